@@ -46,9 +46,9 @@ pub enum Command {
     Finish(u64),
 }
 
-/// The names of the parts that a snapshot consists of.
+/// The key of an [`Item`] in a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Place {
+pub enum ItemKey {
     /// The number of jobs that were ever added.
     Added,
     /// The job with this number.
@@ -71,7 +71,7 @@ impl StateMachine for WorkQueue {
     /// Asks how many jobs wait.
     type Query = ();
     type Answer = u64;
-    type Place = Place;
+    type Place = ItemKey;
     type Item = Item;
 
     fn apply(&mut self, command: &Command) -> Option<(u64, Job)> {
@@ -95,18 +95,18 @@ impl StateMachine for WorkQueue {
         self.jobs.values().filter(|job| job.worker.is_none()).count() as u64
     }
 
-    fn items(&self, after: Option<&Place>) -> impl Iterator<Item = (Place, Item)> {
-        let added = (after.is_none() && self.added > 0).then_some((Place::Added, Item::Added(self.added)));
-        let first = if let Some(Place::Job(number)) = after { number + 1 } else { 0 };
-        let jobs = self.jobs.range(first..).map(|(number, job)| (Place::Job(*number), Item::Job(job.clone())));
+    fn items(&self, after: Option<&ItemKey>) -> impl Iterator<Item = (ItemKey, Item)> {
+        let added = (after.is_none() && self.added > 0).then_some((ItemKey::Added, Item::Added(self.added)));
+        let first = if let Some(ItemKey::Job(number)) = after { number + 1 } else { 0 };
+        let jobs = self.jobs.range(first..).map(|(number, job)| (ItemKey::Job(*number), Item::Job(job.clone())));
         added.into_iter().chain(jobs)
     }
 
-    fn put(&mut self, place: Place, item: Item) {
-        match (place, item) {
-            (Place::Job(number), Item::Job(job)) => drop(self.jobs.insert(number, job)),
+    fn put(&mut self, key: ItemKey, item: Item) {
+        match (key, item) {
+            (ItemKey::Job(number), Item::Job(job)) => drop(self.jobs.insert(number, job)),
             (_, Item::Added(added)) => self.added = added,
-            (Place::Added, Item::Job(_)) => {}
+            (ItemKey::Added, Item::Job(_)) => {}
         }
     }
 
@@ -121,7 +121,7 @@ impl StateMachine for WorkQueue {
         reply.as_ref().map_or(1, |(_, job)| size_of_job(job))
     }
 
-    fn item_size(_: &Place, item: &Item) -> usize {
+    fn item_size(_: &ItemKey, item: &Item) -> usize {
         if let Item::Job(job) = item { size_of_job(job) } else { 16 }
     }
 }

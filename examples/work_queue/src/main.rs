@@ -1,7 +1,7 @@
 //! Three nodes that run the queue, and two of its users.
 //!
-//! The nodes run in this process, and exchange their messages over sockets. In use each one runs on
-//! a host of its own, with the same addresses.
+//! The nodes run in this process and communicate over sockets. In production each runs on its own
+//! host, and all are given the same list of addresses.
 
 use paxos::embed::{Config, Node};
 use std::error::Error;
