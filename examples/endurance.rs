@@ -2,8 +2,10 @@
 //! up while writes go on.
 //!
 //! ```bash
-//! cargo build --release && cargo run --release --example endurance   # 1,000,000 writes of 10,000 keys; one node misses 200,000 more
-//! cargo run --release --example endurance -- 300000 10000 50000      # other numbers of writes, keys, and missed writes
+//! # 1,000,000 writes of 10,000 keys; one node misses 200,000 more
+//! cargo build --release && cargo run --release --example endurance
+//! # other numbers of writes, keys, and missed writes
+//! cargo run --release --example endurance -- 300000 10000 50000
 //! ```
 //!
 //! Starts three nodes with the limits that ship, and prints their data directories, memory,

@@ -1,8 +1,10 @@
 //! How long a node with many keys takes to start, and how much memory it then needs.
 //!
 //! ```bash
-//! cargo run --release --example scale                 # 1,000,000 keys, each written in a slot of its own
-//! cargo run --release --example scale -- 1000000 256  # the same, with 256 keys in each slot
+//! # 1,000,000 keys, each written in a slot of its own
+//! cargo run --release --example scale
+//! # the same, with 256 keys in each slot
+//! cargo run --release --example scale -- 1000000 256
 //! ```
 //!
 //! Writes a store as a node leaves it: a snapshot, the tail of the log before it, and the log

@@ -1,8 +1,10 @@
 //! How much throughput a cluster loses when its nodes record every step (`node --trace`).
 //!
 //! ```bash
-//! cargo build --release && cargo run --release --example traced          # 5 rounds of 5 seconds each way
-//! cargo run --release --example traced -- 9 10                           # 9 rounds of 10 seconds each way
+//! # 5 rounds of 5 seconds each way
+//! cargo build --release && cargo run --release --example traced
+//! # 9 rounds of 10 seconds each way
+//! cargo run --release --example traced -- 9 10
 //! ```
 //!
 //! Each round starts three new nodes without a trace, and then three with one. 64 clients write at

@@ -125,8 +125,8 @@ fn ok((status, body): (u16, &[u8])) -> Result<usize> {
     Ok(body.len())
 }
 
-/// The least number of bytes in an answer to `operation`, if there are `keys` keys with values of
-/// `bytes`. A smaller answer is wrong.
+/// The minimum size in bytes of a correct answer to `operation`, given `keys` keys whose values are
+/// `bytes` bytes long.
 pub(crate) fn least(operation: Operation, keys: u64, bytes: usize) -> usize {
     match operation {
         Operation::Put | Operation::Bulk => 0,
@@ -163,8 +163,7 @@ fn to_gateway(operation: Operation, key: u64, val: &str) -> Vec<u8> {
         Operation::Put => put(format!("{{\"key\":\"{one}\",\"value\":\"{}\"}}", code(val))),
         Operation::Read => range(format!("{{\"key\":\"{one}\"}}")),
         Operation::LocalRead => range(format!("{{\"key\":\"{one}\",\"serializable\":true}}")),
-        // The end of a range of all keys with a prefix is the prefix with its last byte raised by
-        // one.
+        // etcd selects a prefix by a range that ends at the prefix with its last byte incremented.
         Operation::Keys => {
             range(format!("{{\"key\":\"{}\",\"range_end\":\"{}\",\"keys_only\":true}}", code("key/"), code("key0")))
         }

@@ -145,8 +145,8 @@ impl Plan {
         let (mut cluster, leader) = Cluster::start(system, &self.paths).await?;
         let (api, val) = (cheapest_api(system), value(SMALL)?);
         fill(api, cluster.address(leader), Operation::Put, 1, 100, &val).await?;
-        // The followers may have heard from the leader just before its death, or a while ago. Both
-        // belong to the measurement.
+        // The kill is not aligned with heartbeats, so the measured time varies with the age of the
+        // last heartbeat.
         sleep(Duration::from_millis(500)).await;
         let mut ready = Vec::new();
         for address in cluster.others(leader) {
@@ -203,8 +203,8 @@ fn written(cluster: &Cluster) -> Result<u64> {
     cluster.servers().iter().map(|server| server.written_bytes()).sum()
 }
 
-/// Writes at all `addresses` until one write is acknowledged. New attempts do not wait for earlier
-/// ones, so the measured time holds no pauses of the client.
+/// Sends writes to all `addresses` until one is acknowledged. Attempts overlap, so a hanging
+/// attempt does not add to the measured time.
 async fn first_write(api: Api, addresses: &[String], ready: Vec<Caller>, val: &Arc<str>) {
     async fn attempt(mut caller: Caller, val: Arc<str>) -> bool {
         caller.call(Operation::Put, 0, &val).await.is_ok()

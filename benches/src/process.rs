@@ -72,8 +72,8 @@ impl Server {
         field(&fs::read_to_string(&path).with_context(|| path.clone())?, "write_bytes:")
     }
 
-    /// The largest resident memory that the process ever had, including mapped files, and its
-    /// present memory without them; in bytes.
+    /// The peak resident memory including mapped files, and the current resident memory excluding
+    /// them. Both are in bytes.
     pub(crate) fn memory(&self) -> Result<(u64, u64)> {
         let path = format!("/proc/{}/status", self.child.id());
         let status = fs::read_to_string(&path).with_context(|| path.clone())?;

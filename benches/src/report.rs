@@ -30,8 +30,8 @@ pub(crate) struct Disk {
     pub(crate) written: f64,
 }
 
-/// The memory of each node, in bytes: its peak, including mapped files, and what it had at the end
-/// without them.
+/// The memory of each node in bytes: the peak including mapped files, and the final size excluding
+/// them.
 pub(crate) struct Memory {
     pub(crate) system: System,
     pub(crate) leader: usize,

@@ -102,9 +102,9 @@ impl Cluster {
     }
 }
 
-/// The default options, with another pipeline and other timeouts. The pipeline is that of
-/// `setting`. The timeouts are several round trips long, and so long that only the first node ever
-/// leads, even while the disks of all others are busy with a snapshot.
+/// The default options with the pipeline of `setting` and longer timeouts. The timeouts span
+/// several round trips and keep the first node the leader, even while snapshots occupy the other
+/// nodes' disks.
 fn options(setting: &Setting, leads: bool) -> Options {
     let resend = Duration::from_millis(50).max(Duration::from_secs_f64(5.0 * setting.round_trip));
     let election = if leads { 10 * resend..12 * resend } else { 20 * resend..30 * resend };

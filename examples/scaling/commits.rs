@@ -13,8 +13,8 @@ use std::time::Instant;
 
 /// The largest size of a store, in bytes.
 pub(crate) const ROOM: usize = 4 << 30;
-/// About how many bytes are written to each store. If slots are large, it is more, since some
-/// commits are needed in any case.
+/// The approximate number of bytes written to each store. Large slots exceed it, because at least
+/// `COMMITS_MIN` commits are measured.
 const BYTES: usize = 24 << 20;
 const COMMITS_MIN: usize = 24;
 

@@ -9,8 +9,8 @@ pub(crate) struct Line {
 }
 
 impl Line {
-    /// The line with the least sum of squared relative errors. So slots with one operation count as
-    /// much as full ones. No part is negative.
+    /// Fits a line with non-negative coefficients by least squares. Errors are relative, so slots
+    /// with one operation weigh as much as full ones.
     pub(crate) fn through(points: &[(f64, f64)]) -> Line {
         let (mut s, mut sx, mut sxx, mut sy, mut sxy) = (0.0, 0.0, 0.0, 0.0, 0.0);
         for (x, y) in points {

@@ -21,8 +21,8 @@ pub(crate) struct Load {
     pub(crate) processors: f64,
 }
 
-/// Keeps `count` requests under way at `node`, which `next` makes. Measures for `time`, after
-/// `warm` has passed.
+/// Keeps `count` requests in flight at `node`; `next` creates each one. Warms up for `warm`, then
+/// measures for `time`.
 pub(crate) fn run(
     node: &NodeHandle,
     count: usize,

@@ -146,8 +146,8 @@ impl Group {
         (0..count).map(begin).collect()
     }
 
-    /// Writes `count` values of `value_bytes` bytes in one slot. Adds the time of each phase to
-    /// `total`, and the values that a follower saved. Of these, the last `kept` are kept.
+    /// Writes `count` values of `value_bytes` bytes in one slot, and adds the time of each phase to
+    /// `total`. Also keeps the last `kept` values that a follower saved there.
     fn slot(&mut self, count: usize, value_bytes: usize, kept: usize, total: &mut Measured) {
         let now = self.now;
         let requests: Vec<_> = (0..count as u64).map(|at| write(self.written + at, value_bytes)).collect();

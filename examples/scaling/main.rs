@@ -2,8 +2,10 @@
 //! `docs/performance.md` describes the method and the results.
 //!
 //! ```bash
-//! cargo run --release --example scaling               # takes two minutes
-//! cargo run --release --example scaling -- --quick    # takes less than one: fewer and shorter measurements
+//! # takes two minutes
+//! cargo run --release --example scaling
+//! # takes less than a minute: fewer and shorter measurements
+//! cargo run --release --example scaling -- --quick
 //! ```
 //!
 //! First measures the cost of each stage of a write on this machine. From that it predicts how many

@@ -5,8 +5,8 @@ use crate::stages::{Commits, Costs};
 use crate::write::KEY_BYTES;
 use paxos::model::replica::Options;
 
-/// How many bytes of requests a node takes in at a time, and how many bytes each request counts
-/// besides its key and value.
+/// The limit on the total size of a node's pending requests, and the overhead that each request
+/// adds to its key and value. Both are in bytes.
 const ADMITTED_BYTES: f64 = (8 << 20) as f64;
 const REQUEST_BYTES: f64 = 256.0;
 /// How many bytes an operation counts besides its key and value, towards the size of an entry.
@@ -100,8 +100,8 @@ fn http_threads(setting: &Setting) -> f64 {
     (setting.cores - 1.0).max(1.0)
 }
 
-/// The processor time for a group, in seconds. That is for all nodes and clients if they run
-/// together, and otherwise for the machine of the leader.
+/// The processor time for a group, in seconds. It covers all nodes and clients if they share a
+/// machine, and otherwise only the leader's machine.
 fn work(costs: &Costs, setting: &Setting, size: f64) -> f64 {
     let steps = costs.steps[&(setting.nodes, setting.value)];
     let (nodes, others) = (setting.nodes as f64, setting.nodes as f64 - 1.0);

@@ -15,8 +15,8 @@ use std::time::Duration;
 pub(crate) const NODES: [usize; 3] = [3, 5, 7];
 /// The lengths of values, in bytes.
 pub(crate) const VALUES: [usize; 2] = [32, 4096];
-/// The numbers of operations in a slot that are measured, to draw lines through them. The last one
-/// is nearly the largest that is proposed.
+/// The slot sizes, in operations, at which costs are measured to fit a line. The last is close to
+/// the largest batch that a leader proposes.
 const COUNTS: [usize; 3] = [1, 16, 240];
 
 /// The time and the processor time of a commit in seconds, by the number of operations in it. Other

@@ -1,5 +1,5 @@
-//! The cost of waking another thread and of sending a message over a socket. Also measures how late
-//! a thread wakes that waits for a certain moment.
+//! Measures the cost of waking another thread, the cost of sending a message over a socket, and how
+//! far a timed wait overshoots its deadline.
 
 use crate::{Failure, cpu};
 use crossbeam_channel::at;

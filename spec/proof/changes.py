@@ -1,8 +1,8 @@
-"""Compares the proved clauses with those of MultiPaxos.tla where they do not hold.
+"""Compares the proved clauses with those of MultiPaxos.tla in states that break them.
 
-Changes.tla changes one variable in the states that a few steps lead to, whether or not a step could
-do this. It says in how many of the resulting states each clause is broken. TLC and tests/clauses.rs
-count the same.
+Changes.tla changes one variable in each state that is reachable within a few steps, even in ways
+that no action allows. It records how many of the resulting states break each clause. This script,
+TLC and tests/clauses.rs must all find these counts.
 """
 
 import itertools
@@ -36,7 +36,7 @@ class Changes:
         return sum(self.bits(name, *terms, last) for last in range(end))
 
     def alternatives(self) -> Iterator[dict[str, tuple[int, int]]]:
-        """Yields each possible change: for each relation the tuples that go, and those that come instead."""
+        """Yields each possible change: for each relation, the tuples to remove and to add."""
         nodes, ballots, slots, values = (range(self.bounds.size[sort]) for sort in STATE["vote"])
         votes, ends = [None, *itertools.product(ballots, values)], range(len(slots) + 1)
         for n, top in itertools.product(nodes, [None, *ballots]):

@@ -1,5 +1,5 @@
-"""Visits every state of protocol.py within the bounds of spec/tla/scopes/, and compares their number
-with TLC's.
+"""Visits every state of protocol.py within the bounds of spec/tla/scopes/, and compares their
+number with TLC's.
 
 The formulas that are run are those that are proved: guards and effects are translated from Z3 to
 Python. A relation is the set of its tuples, stored as the bits of a number. Every clause of the
@@ -43,8 +43,8 @@ State = tuple[int, ...]
 SCOPES = Path(__file__).resolve().parent.parent / "tla" / "scopes"
 MODULE = SCOPES.parent / "MultiPaxos.tla"
 
-# These clauses hold in TLA+ by the type of a variable, since a number there is a set here, or by
-# the definition of MembersAt.
+# TLA+ needs none of these clauses. They follow from the definition of MembersAt, or from the types:
+# TLA+ uses numbers where the proof uses sets.
 BY_TYPE = {"AboveIsReached", "ReachedIsAboveLower", "StoredIsPrefix", "MarksArePrefix"}
 BY_TYPE |= {"MembersAgree", "MembersAreDecided", "MembersAreNamed", "MembersAreKept"}
 
@@ -71,7 +71,7 @@ def found_in(pattern: str, text: str, flags: int = 0) -> str:
 
 
 class Bounds:
-    """The size of each sort, as a file of scopes/ gives it, and who names whom as members.
+    """The size of each sort, and the members that each value names, from a file in scopes/.
 
     Quorums are the smallest majorities.
     """
@@ -222,7 +222,7 @@ class Translator:
         return leads_to
 
     def settled(self, state: State) -> State:
-        """The state with the members of slots that follow from what is decided in it, and no others."""
+        """Returns the state with each slot's members recomputed from the decided entries."""
         rules, decided = PLACES["rules"], state[PLACES["decided"]]
 
         def ruled(members: int) -> State:
@@ -257,7 +257,7 @@ class Translator:
 
 
 def explore(path: Path) -> tuple[int, float]:
-    """Returns the number of states and the seconds that it took; raises where a clause does not hold."""
+    """Returns the number of states and the seconds taken. Raises if a clause is broken."""
     started = time.monotonic()
     bounds = Bounds(path)
     translator = Translator(bounds)

@@ -50,7 +50,8 @@ right_before = relation("right_before", Slot, Slot)  # t + 1 = s
 STATE = {
     "reached": (Node, Ballot),  # [promised] promised[n] >= b
     "above": (Node, Ballot),  # [promised] promised[n] > b
-    "accepted": (Node, Slot, Ballot, Value),  # [accepted] the latest vote for a slot that is not stored as decided
+    # [accepted] the latest vote for a slot that is not stored as decided
+    "accepted": (Node, Slot, Ballot, Value),
     "accepted_to": (Node, Slot, Ballot),  # [accepted] that vote is in b or above
     "stored": (Node, Slot),  # [log] the slot is stored as decided, and the vote there dropped
     "log": (Node, Slot, Value),  # [log] what was decided there
@@ -155,7 +156,8 @@ class Action:
     name: str
     parameters: str
     guards: Callable[..., dict[str, Any]]  # from the state and the parameters: name -> formula
-    effects: Callable[..., dict[str, Any]]  # the same: name of a relation -> a function like those of State
+    # from the state and the parameters: name of a relation -> a function like those of State
+    effects: Callable[..., dict[str, Any]]
 
     def constants(self) -> list[Any]:
         """The parameters, under names that no quantifier binds."""
@@ -379,8 +381,8 @@ INVARIANT: dict[str, Callable[[State], Any]] = {
         "b s v", lambda b, s, v: implies(at.mark(b, s), at.proposal(b, s, v), at.decided(s, v))
     ),
     "LogIsDecided": lambda at: every("n s v", lambda n, s, v: implies(at.log(n, s, v), at.decided(s, v))),
-    # One number is enough to name the decided slots, in the store and in messages; and no vote is
-    # kept for a slot that is stored as decided.
+    # The decided slots form a prefix, so one number identifies them in the store and in messages.
+    # No vote is kept for a slot that is stored as decided.
     "StoredIsPrefix": lambda at: every(
         "n s t", lambda n, s, t: implies(at.stored(n, s), before(t, s), at.stored(n, t))
     ),

@@ -152,9 +152,7 @@ def counterexample(questions: Iterable[tuple[str, Callable[[], Any]]]) -> str | 
 
 
 def doubt(report: Report) -> None:
-    """Asks whether the proof could be empty: whether the invariant contradicts itself, or has more than it
-    needs.
-    """
+    """Checks that the proof is not vacuous, and that its guards and clauses are needed."""
     print("\nThe invariant holds where members have changed, and each action can be taken there (sat)")
     changed = some("x s", lambda x, s: z3.And(BEFORE.rules(x, s), x != first))
     report.line("the invariant", z3.sat, lambda: ask(*invariant(), changed))

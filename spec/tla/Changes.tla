@@ -89,13 +89,13 @@ NextChanges == /\ ~ changed
                   \/ (Change /\ changed' = TRUE)
 SpecChanges == InitChanges /\ [][NextChanges]_<<vars, changed>>
 
-\* Register 1 has the number of broken states that are still expected for each clause. TLC can count
-\* in this way because it runs with a single thread, which evaluates the invariant once in each state.
+\* For each clause, register 1 holds how many more states are expected to break it. The count is
+\* exact because TLC runs with one thread and evaluates the invariant once in each state.
 ASSUME TLCSet(1, Breaks)
 ASSUME \A clause \in DOMAIN Breaks : Breaks[clause] = 0 => PrintT(<<"as many", clause>>)
 
-\* Counts one more state in which the clause is broken. False if there are more than expected. Prints a
-\* line when there are as many as expected.
+\* Counts one more state that breaks the clause. Prints a line when the count reaches the expected
+\* number, and is false when it exceeds that number.
 Counted(clause) == LET left == TLCGet(1)[clause] - 1 IN
   /\ TLCSet(1, [TLCGet(1) EXCEPT ![clause] = left])
   /\ left = 0 => PrintT(<<"as many", clause>>)

@@ -9,7 +9,7 @@
 (* Parliament" (L. Lamport, 1998).                                       *)
 (*                                                                       *)
 (* The state consists of what the acceptors have stored and of all       *)
-(* messages that were ever sent. Three things follow from that:          *)
+(* messages that were ever sent. This has three consequences:            *)
 (*                                                                       *)
 (*  - A message may be lost, late or repeated: it is then read never,    *)
 (*    later or several times.                                            *)
@@ -58,7 +58,7 @@ VARIABLES
   reports,    \* Phase 1b, `Promise`: the votes that promises report, one element for each slot.
   proposals,  \* Phase 2a, `Accept`.
   votes,      \* Phase 2b, `Accepted`.
-  marks,      \* `Heartbeat`: for each ballot, its leader says that all slots below this are decided.
+  marks,      \* `Heartbeat`: for each ballot, its leader says all slots below this are decided.
   decided     \* `Decided` and `Part`: the values that any replica takes for decided.
 
 vars == <<promised, accepted, log, reports, proposals, votes, marks, decided>>

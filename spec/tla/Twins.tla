@@ -29,8 +29,8 @@ ProposeUnheeding(b, s, v) ==
 SpecProposeUnheeding ==
   Init /\ [][Next \/ \E b \in Ballot, s \in Slot, v \in Value : ProposeUnheeding(b, s, v)]_vars
 
-\* A candidate counts promises that leave out the slot, as if they reported no vote there. But the slot
-\* is left out because it is decided.
+\* A candidate treats a promise that omits the slot as reporting no vote there. In fact the slot is
+\* omitted because it is decided.
 ProposeBehind(b, s, v) ==
   /\ ~ \E p \in proposals : p.bal = b /\ p.slot = s
   /\ s >= marks[b]
@@ -42,7 +42,8 @@ ProposeBehind(b, s, v) ==
 SpecProposeBehind ==
   Init /\ [][Next \/ \E b \in Ballot, s \in Slot, v \in Value : ProposeBehind(b, s, v)]_vars
 
-\* An acceptor whose leader has marked a slot decides its own vote there, even one of another ballot.
+\* An acceptor decides its own vote in a slot that its leader has marked, even if the vote is from
+\* another ballot.
 DecideMarkedAnyhow(n, b, s, v) ==
   /\ s < marks[b]
   /\ accepted[n][s] # NoVote

@@ -3,9 +3,9 @@
 
 Each of three nodes is replaced by one of the present version, and then again by one of the first
 release. After that, nodes are killed for a while, and each starts again with either version. At the
-end the upgrade is finished: the feature level is raised, nodes are killed and stopped once more, and
-the first release must refuse to go on with the data of a node. Every write must be done exactly
-once, every read must show the last write, and in the end all nodes must hold the same.
+end the upgrade is finished: the feature level is raised, nodes are killed and stopped once more,
+and the first release must refuse to go on with the data of a node. Every write must be done exactly
+once, every read must show the last write, and in the end all nodes must agree.
 """
 
 from __future__ import annotations
@@ -97,7 +97,7 @@ def content(address: str) -> list[str]:
 
 
 def finish_upgrade(cluster: Cluster) -> None:
-    """Raises the feature level. That needs a connection between all nodes, which may take a moment."""
+    """Raises the feature level. All nodes must be connected first, which may take a moment."""
     end = time.monotonic() + PATIENCE
     while True:
         status, answer = ask(cluster.clients[0], "POST", "/upgrade")

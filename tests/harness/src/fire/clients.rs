@@ -25,8 +25,8 @@ const LISTED: [&str; 3] = ["counted-", "versioned-", "pair-"];
 pub(crate) const FILLING: &str = "filling-";
 /// How long a client repeats a write in its session before it gives up.
 const AGAIN: Duration = Duration::from_secs(4);
-/// When a client finds a node down, it sends its next local reads to that node, up to this number.
-/// So the judge sees the first answers after the node's return.
+/// The maximum number of local reads that a client directs at a node after finding it down. They
+/// let the judge see the node's first answers after its restart.
 const EAGER: u32 = 60;
 /// The longest pause of a client between two requests, in microseconds.
 const PAUSE_US: u64 = 8_000;
@@ -282,9 +282,9 @@ impl Client<'_> {
         self.history.push(key, Operation { node, begin, end, act, outcome });
     }
 
-    /// Sends a write, half of all writes in a session. A write in a session is repeated, at any
-    /// node, until it is answered. Returns the node that was asked last, and the answer. That is
-    /// `Ok(None)` if the outcome is unknown, and `Err` if the write was refused.
+    /// Sends a write. Half of all writes use a session and are retried, at any node, until they are
+    /// answered. Returns the last node tried and the answer: `Ok(None)` if the outcome is unknown,
+    /// `Err` if the write was refused.
     fn send_write(&mut self, method: &str, path: &str, body: &str) -> (usize, Result<Option<(u16, Value)>, ()>) {
         let mut headers = Vec::new();
         if self.random.percent(50)
@@ -307,8 +307,8 @@ impl Client<'_> {
             hasty = false;
             match self.sender.send_and_wait(to, (method, path, body), &headers, (ms, wait)) {
                 Attempt::Answer(status @ (200 | 409), body) => return (node, Ok(Some((status, body)))),
-                // Status 408: the node hung after it had read the head of the request, and then
-                // found the body too late. It has not carried out the request.
+                // Status 408: the node hung after reading the request's headers, and timed out on
+                // the body. It has not carried out the request.
                 Attempt::Answer(503 | 408, _) | Attempt::NotSent => {}
                 Attempt::Answer(504, body) => {
                     refused = Ok(None);

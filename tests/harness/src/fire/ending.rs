@@ -10,8 +10,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// How long it may take until every node does a write, and again until all nodes show the same
-/// slot.
+/// The timeout for every node to complete a write. The same timeout then applies for all nodes to
+/// reach the same slot.
 const RECOVERY: Duration = Duration::from_secs(30);
 
 /// Calls `attempt` until it returns a value. `what` completes the error message: "30s after the

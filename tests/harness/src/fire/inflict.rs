@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 const BACK: Duration = Duration::from_secs(20);
 /// How long a node may take to answer a request for its status, in milliseconds.
 const STATUS_MS: u64 = 300;
-/// How long the test waits until a killed node has missed enough writes to need a snapshot, and
-/// then until that node answers after its restart.
+/// The timeout for a killed node to fall so far behind that it needs a snapshot. The same timeout
+/// applies to its first answer after the restart.
 const BEHIND: Duration = Duration::from_secs(8);
 /// After all nodes were killed, one of them is started this much later. The others elect a leader
 /// meanwhile.
@@ -97,8 +97,8 @@ impl<'a> Inflictor<'a> {
         Ok(())
     }
 
-    /// Waits until every node serves. The other clients do not show this: they also succeed when
-    /// only some of the nodes serve.
+    /// Waits until every node serves. Progress of the regular clients does not prove that, because
+    /// they can use any node.
     fn all_serve(&mut self, step: &Step) -> Result<(), String> {
         let end = Instant::now() + BACK;
         for node in 0..self.nodes.count() {
@@ -238,9 +238,8 @@ impl<'a> Inflictor<'a> {
         }
     }
 
-    /// Lets the faults of the disks last for a moment, and then kills all nodes as nearly at once
-    /// as possible. They are made to hang first: a node that ran on could save what the others
-    /// lose.
+    /// Lets the disk faults act briefly, then kills all nodes. It suspends them all first, so that
+    /// no node outlives the others and saves the writes that they lose.
     fn kill_all_soon(&mut self) -> Result<(), String> {
         std::thread::park_timeout(Duration::from_millis(400));
         self.stopped += self.nodes.look()?;

@@ -46,8 +46,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// The nodes take a snapshot after so few slots that logs are truncated, and snapshots sent, within
-/// seconds.
+/// Slots between snapshots. The value is small, so that nodes truncate logs and send snapshots
+/// within seconds.
 pub(crate) const SNAPSHOT_EVERY: u64 = 64;
 /// How many slots before the snapshot a node keeps.
 pub(crate) const TAIL: u64 = 32;
@@ -79,8 +79,8 @@ pub struct Settings {
     /// Whether each node gets a network namespace. Otherwise a proxy on the loopback interface
     /// carries all messages.
     pub namespaces: bool,
-    /// Whether nodes stop voting for a while, and vote again. The nodes then find each other by the
-    /// log. A proxy is not on that way, so without namespaces no fault disturbs the links.
+    /// Whether voters temporarily become learners. Nodes then take their peers' addresses from the
+    /// log and bypass the proxy, so link faults need namespaces.
     pub members: bool,
     /// Only faults whose names contain this text take place.
     pub only: String,

@@ -33,8 +33,8 @@ pub struct Nodes<'a> {
 }
 
 impl<'a> Nodes<'a> {
-    /// Configures the nodes and starts none. In the configuration of a node, the address of each
-    /// peer is the near end of the link to that peer.
+    /// Configures the nodes without starting them. Each node is given the addresses of its links as
+    /// those of its peers.
     pub fn new(
         directory: &Path,
         program: &Path,

@@ -2,14 +2,11 @@
 //! pair of nodes and each direction it has a link with an address of its own. In the configuration
 //! of a node, that address stands for the peer.
 //!
-//! A link carries both datagrams and connections. On a connection, each direction belongs to
-//! another link: what the node that connected sends goes over its own link, and what the peer
-//! answers goes over the peer's link. So when the link from A to B is down, B hears nothing from A,
-//! no matter which of them opened the connection.
+//! A link carries both datagrams and connections. Bytes from A to B always use the link from A to
+//! B, whichever node opened the connection. So while that link is down, B hears nothing from A.
 //!
-//! A *stalled* link holds back what it is given and delivers it later, as a network does that
-//! recovers before connections time out. A link that is *cut* breaks connections and loses
-//! datagrams.
+//! A *stalled* link buffers data and delivers it later, like a network that recovers before
+//! connections time out. A *cut* link breaks connections and drops datagrams.
 
 use crate::random::Random;
 use std::io;

@@ -38,8 +38,8 @@ impl Default for Sender {
 }
 
 impl Sender {
-    /// Sends a request that the node may take `ms` milliseconds for, and waits `wait` for the
-    /// answer. `take` reads the body of the answer.
+    /// Sends a request with a server-side timeout of `ms` milliseconds, and waits up to `wait` for
+    /// the answer. `take` reads the answer's body.
     fn run<T>(
         &self,
         to: SocketAddr,
@@ -69,8 +69,8 @@ impl Sender {
         self.send_and_wait(to, what, headers, (ms, longer(ms)))
     }
 
-    /// As [`Sender::send`], but with a waiting time of its own, which can be shorter than the node
-    /// may take.
+    /// Like [`Sender::send`], but with an explicit client-side timeout, which may be shorter than
+    /// the node's.
     pub fn send_and_wait(
         &self,
         to: SocketAddr,

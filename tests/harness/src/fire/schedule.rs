@@ -1,5 +1,5 @@
-//! The schedule of faults, which the seed alone determines. Only the role of a node can depend on
-//! the run: some faults hit whichever node leads at that moment.
+//! The schedule of faults, determined by the seed. Only the target of a fault can vary between
+//! runs: some faults hit whichever node leads at that moment.
 
 use super::proxy::{State, Weather};
 use crate::random::Random;
@@ -46,7 +46,7 @@ pub(crate) enum Fault {
     /// The disk waits before each write and each sync. The number is the time in microseconds.
     SlowDisk(Who, u32),
     /// All nodes are killed while their disks are slow, so that writes under way are lost. The
-    /// number is as for `SlowDisk`.
+    /// number is the disks' delay in microseconds.
     KillAllAtSlowDisks(u32),
     /// All nodes are killed while their disks are full. Writes that were acknowledged meanwhile
     /// must survive.
@@ -177,8 +177,8 @@ fn deck(random: &mut Random, nodes: usize) -> Vec<Fault> {
     deck
 }
 
-/// Steps for `ms` milliseconds. Only faults that are `possible`, and whose names contain `only`,
-/// take place.
+/// Draws a schedule that lasts `ms` milliseconds. It uses only faults that are `possible` and whose
+/// names contain `only`.
 pub(crate) fn schedule(seed: u64, nodes: usize, ms: u64, only: &str, possible: Possible) -> Vec<Step> {
     let mut random = Random::new(seed, 0);
     let (mut steps, mut deck_left, mut time) = (Vec::new(), Vec::new(), 0);

@@ -38,11 +38,11 @@
 struct words {
     volatile uint32_t delay_us;      /* how long each write and sync waits */
     volatile uint32_t syncs_fail;    /* the error of each sync, or 0 */
-    volatile uint32_t full;          /* 1: no write finds room; 2: only meta pages of LMDB find none */
+    volatile uint32_t full;          /* ENOSPC for 1: all writes; 2: only LMDB meta pages */
     volatile uint32_t journal_alone; /* 1: only syncs of the journal fail */
     volatile int64_t wall_ms;        /* how far the wall clock is ahead */
     volatile uint64_t hits;          /* how many calls met a fault */
-    volatile uint64_t held, written; /* how many writes were held back, and how many of those were synced */
+    volatile uint64_t held, written; /* writes held back, and how many of those were synced */
 };
 
 static struct words none, *words = &none;
@@ -99,7 +99,7 @@ static int refused(int file) {
     return 0;
 }
 
-/* A write that is held back until its file is synced. All such writes form a list, in their order. */
+/* A write that is held back until its file is synced. These writes form an ordered list. */
 struct late {
     struct late *next;
     int file;
@@ -121,8 +121,8 @@ static int is_journal(int file) {
 /* Whether this is LMDB's repair of a meta page for which there was no room. */
 static int is_written_back(off64_t at) { return words->full == 2 && at < 8192; }
 
-/* Whether writes to this file are held back. Those of the journal are, and those of LMDB, unless the
- * file was opened so that each write is synced by itself. */
+/* Whether writes to this file are held back. True for the journal, and for LMDB unless the file
+ * was opened for synchronous writes. */
 static int is_held(int file) {
     int before = errno;
     int flags = fcntl(file, F_GETFL);

@@ -5,8 +5,8 @@
 //! search over orders is needed, and *n* operations are judged in *n* log *n* steps. A history is
 //! linearizable if and only if all of this holds:
 //!
-//! 1. All operations that saw one version saw the same value, and something made that state. That
-//!    is the write that was answered with this version, or a write of unknown outcome, or the start
+//! 1. All operations that saw one version saw the same value, and that state has a source: the
+//!    write that was answered with this version, or a write of unknown outcome, or the start
 //!    of the run. If the key is absent, it can also be the floor: the version that every absent key
 //!    shows, which rises by itself when the cluster forgets deleted keys.
 //! 2. No operation that saw or made a later state ended before an operation of an earlier state
@@ -125,8 +125,8 @@ fn gather(operations: &[Operation]) -> Result<(BTreeMap<u64, State>, Unknown), S
     Ok((states, unknown))
 }
 
-/// For each state that no answered write made, finds the write of unknown outcome that did, and
-/// removes it from `unknown`.
+/// Attributes each state that no answered write explains to a write of unknown outcome, and removes
+/// that write from `unknown`.
 fn attribute(
     states: &mut BTreeMap<u64, State>,
     unknown: &mut Unknown,

@@ -10,15 +10,15 @@ pub(super) struct Known {
     /// For each version that was seen or made: the start of its write, or 0 if that is not known,
     /// and the value.
     made: BTreeMap<u64, (Time, Val)>,
-    /// The ends of all operations but local reads, in rising order. Each comes with the highest
-    /// version that any client had seen by then.
+    /// The end times of all operations except local reads, in ascending order. Each is paired with
+    /// the highest version that any client had seen by then.
     shown: Vec<(Time, u64)>,
     /// Writes of unknown outcome: their start, value, and the version asked for.
     unknown: Vec<(Time, Val, Option<u64>)>,
 }
 
-/// How many states after the last certain one are considered. More writes than this are never under
-/// way at a time.
+/// How many states to consider after the last certain one. This is an upper bound on the number of
+/// concurrent writes.
 const AHEAD: usize = 64;
 
 impl Known {
@@ -39,8 +39,8 @@ impl Known {
                     *ver
                 }
                 (_, Outcome::Seen(Entry { val, ver })) => {
-                    // A delete has no value of its own, so it cannot be told which delete made this
-                    // state, or whether the floor did.
+                    // Deletes carry no unique value, so this state cannot be attributed to a
+                    // particular delete or to the floor.
                     let begin = begins.get(val).filter(|_| *val != 0).copied().unwrap_or(0);
                     known.made.entry(*ver).or_insert((begin, *val));
                     *ver
@@ -72,8 +72,8 @@ impl Known {
         let least = self.answered_before(begin);
         let there = self.made.get(&least).map_or(0, |(_, val)| *val);
         let later = self.made.range(least + 1..).take(AHEAD).filter(|(_, (begun, _))| *begun <= end);
-        // A write of unknown outcome can no longer add a state if it asked for a version that is
-        // passed, or if its value was already seen.
+        // A write of unknown outcome cannot take effect once the key has reached the write's
+        // version, or once the write's value has been seen.
         let seen = |val: Val| val != 0 && self.made.range(..=least).any(|(_, (_, made))| *made == val);
         let open = |(_, val, ver): &&(Time, Val, Option<u64>)| ver.is_none_or(|ver| ver > least) && !seen(*val);
         let unknown = self.unknown.iter().take_while(|(begun, ..)| *begun <= end).filter(open).map(|(_, val, _)| *val);
@@ -84,8 +84,8 @@ impl Known {
 
 pub(super) type Keys = BTreeMap<String, Known>;
 
-/// Checks that no local read of a node shows an earlier state of the log than an earlier answer of
-/// that node, for any key and also after restarts.
+/// Checks that a local read is at least as recent as every earlier answer of the same node, across
+/// keys and restarts.
 pub(super) fn judge_local(history: &History, known: &Keys) -> Result<(), String> {
     let mut nodes: BTreeMap<usize, Vec<(Time, bool, &str, &Operation)>> = BTreeMap::new();
     for (key, operations) in &history.keys {
@@ -101,8 +101,8 @@ pub(super) fn judge_local(history: &History, known: &Keys) -> Result<(), String>
     for (node, mut events) in nodes {
         events.sort_by_key(|(time, ended, ..)| (*time, *ended));
         let mut highest: BTreeMap<&str, u64> = BTreeMap::new();
-        // The latest start among the writes that this node has shown. The node has applied
-        // everything that was answered before then.
+        // The latest start time of any write whose result this node has returned. The node must
+        // have applied every write that was answered before that time.
         let mut begun = 0;
         let mut needed: BTreeMap<(&str, Time, Time), u64> = BTreeMap::new();
         for (_, ended, key, operation) in events {

@@ -46,8 +46,8 @@ pub struct Nodes {
     settings: Settings,
     began: Instant,
     in_flight: BTreeSet<(Id, Id, Msg)>,
-    /// How many messages a node received from itself in a way that no real loop delivers them. A
-    /// loop delivers them in order, once each, and never after a restart.
+    /// The number of messages from a node to itself that were reordered, repeated, or delivered
+    /// after a restart. A real node's loop does none of these.
     pub out_of_turn: usize,
 }
 

@@ -56,9 +56,9 @@ impl Client {
         }
     }
 
-    /// Records how `task` was answered. `applied` is the applied state of the node that answered,
-    /// if that node still runs. Returns the slot whose state a local read showed. Returns an error
-    /// if no node may answer the request so.
+    /// Records the answer to `task`. `applied` is the applied state of the answering node, if it
+    /// still runs. For a local read, returns the slot that it observed. Returns an error if the
+    /// answer is invalid for the request.
     pub(crate) fn ends_answered(
         &mut self,
         task: &Task,

@@ -62,8 +62,8 @@ pub(crate) enum Doing {
     /// A backup: a read, and then the applied state of the node that answered.
     Backup,
     OpenSession,
-    /// A command as a leader or an operator gives it: it forgets deleted keys, ends unused
-    /// sessions, raises the feature level, or changes who votes.
+    /// A maintenance command, normally issued by a leader or an operator. It forgets deleted keys,
+    /// ends unused sessions, raises the feature level, or changes the voters.
     Upkeep,
 }
 
@@ -189,8 +189,9 @@ impl Client {
         self.task = Some(Task { doing, request, begin: now, until: now + AGAIN, maybe: false, node, attempt: None });
     }
 
-    /// Raises the feature level. Afterwards lets some of the nodes vote, and the others learn. A
-    /// leader may wait for other nodes with that, so it needs the client's own session.
+    /// A request that raises the feature level or, once it is raised, picks random voters and
+    /// learners. It needs the client's own session, because the leader may hold it back while
+    /// waiting for other nodes.
     fn change_members(&mut self, seen: &Seen) -> Option<(Doing, Request)> {
         let (session, sequence) = self.session.as_mut()?;
         *sequence += 1;
@@ -224,8 +225,8 @@ impl Client {
             && let Some((id, sequence)) = &mut self.session
         {
             *sequence += 1;
-            // All earlier requests of this client are over. A client may say so later than it
-            // could.
+            // All earlier requests of this client have finished, but a client may acknowledge them
+            // late.
             let acknowledged_below = sequence.saturating_sub(*self.random.pick(&[0, 0, 1, 5])).max(1);
             session = Some((OperationId { session: *id, sequence: *sequence }, acknowledged_below));
         }
@@ -259,8 +260,8 @@ impl Client {
         self.write(&[PROBED], val, None)
     }
 
-    /// Whether the client may repeat its request. It may if the request has a place in a session,
-    /// by which the cluster recognises it.
+    /// Whether the client may retry its request. That needs a session and a sequence number, by
+    /// which the cluster detects duplicates.
     pub(crate) fn may_repeat(&self, now: Time) -> bool {
         self.task
             .as_ref()

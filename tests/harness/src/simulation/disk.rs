@@ -1,6 +1,6 @@
-//! The store of a simulated node, in memory or on a real disk. The simulation can make it full,
-//! nearly full, or let a commit fail. It also notices outputs that leave a node before the save
-//! that they need.
+//! The store of a simulated node, in memory or on a real disk. The simulation can make it full or
+//! nearly full, or fail a commit. It also detects outputs that leave a node before the state that
+//! they depend on is saved.
 
 use crate::outbox::Outbox;
 use paxos::Stored;
@@ -27,8 +27,8 @@ pub(crate) enum Full {
 
 enum Under {
     Memory(MemoryStore),
-    /// LMDB in this directory, for this node. The store is `None` until it is opened for the first
-    /// time, and while it is opened again.
+    /// An LMDB store, its directory, and the node's number. The store is `None` before it is first
+    /// opened and while it is being reopened.
     Lmdb(Option<Box<DiskStore>>, PathBuf, u64),
 }
 

@@ -25,8 +25,8 @@ use std::time::{Duration, Instant};
 
 /// How long clients begin new requests after all faults have ended.
 const CALM: Time = 300 * MS;
-/// How long after all faults every node must have done a write, and all must have applied the same
-/// log. A node looks only every 5 s whether its full disk has room again.
+/// The timeout, from the end of all faults, for every node to complete a write and apply the same
+/// log. It is long because a node checks a full disk for free space only every 5 s.
 const RECOVERY: Time = 30_000 * MS;
 /// How soon the loop of a node takes up new inputs.
 const TURN: std::ops::Range<Time> = 1..50;
@@ -290,8 +290,8 @@ impl Life {
         Ok(())
     }
 
-    /// The node, if that process of it still runs and does not pause. If the node pauses, the event
-    /// comes again at the end of the pause.
+    /// Returns the node if `process` is still its running process and is not paused. If it is
+    /// paused, reschedules the event for the end of the pause.
     fn awake(&mut self, id: usize, process: u64, event: fn(usize, u64) -> Event) -> Option<&mut Node> {
         if self.nodes[id].processes != process || self.nodes[id].up.is_none() {
             return None;

@@ -84,8 +84,8 @@ pub fn live(seed: u64) -> Lived {
     attempt(seed, 0).0
 }
 
-/// A digest of what is drawn before the life of a seed begins. If it changes, the seed no longer
-/// stands for the same life.
+/// A digest of the random choices that `seed` yields before its life begins. If the digest changes,
+/// the seed no longer reproduces the same life.
 pub fn drawn(seed: u64) -> u64 {
     let mut random = Random::new(seed, 0);
     let plan = Plan::draw(&mut random);

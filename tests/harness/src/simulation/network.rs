@@ -2,8 +2,8 @@
 //! On its way a frame can be lost, repeated, delayed or altered. A frame that arrives is decoded as
 //! a real node does it.
 //!
-//! In some lives the links are encrypted. What is lost on its way then breaks the connection, with
-//! everything that follows on it, and the next message makes another one.
+//! In some lives the links are encrypted. A lost frame then breaks the connection, and all later
+//! frames on it are lost, too. The next message opens a new connection.
 
 use super::Time;
 use super::plan::{MS, Weather};
@@ -82,8 +82,8 @@ impl Network {
         self.cut[src * self.nodes + dst]
     }
 
-    /// Puts a message on a link. Returns its frame with the time of arrival: none if it is lost, or
-    /// two if it is repeated.
+    /// Puts a message on a link. Returns the frames to deliver, with their arrival times: normally
+    /// one, none if the message is lost, two if it is duplicated.
     pub(crate) fn carry(
         &mut self,
         (src, dst): (usize, usize),

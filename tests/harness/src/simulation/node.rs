@@ -58,8 +58,8 @@ impl Up {
 /// A node, with what outlives its processes.
 pub(super) struct Node {
     pub(super) disk: Disk,
-    /// How many processes the node has had. This number tells events of the present process from
-    /// those of earlier ones.
+    /// How many times the node has been started. This distinguishes events of the current process
+    /// from those of earlier ones.
     pub(super) processes: u64,
     pub(super) up: Option<Up>,
     /// The node does nothing until this time.

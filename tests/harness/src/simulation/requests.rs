@@ -12,15 +12,15 @@ use tokio::sync::oneshot::error::TryRecvError;
 const GRACE: u64 = 250 * MS;
 
 impl Life {
-    /// Has a client act without an answer: it begins a request, repeats one, or gives one up.
-    /// Returns an error if a node has let a request wait for too long.
+    /// Lets a client start, retry or abandon a request. Returns an error if a node has left a
+    /// request unanswered for too long.
     pub(super) fn client(&mut self, index: usize) -> Result<(), String> {
         self.clients[index].next = None;
         let Some(task) = &mut self.clients[index].task else { return self.begin(index) };
         let Some(attempt) = task.attempt.take() else { return self.attempt(index) };
         let node = &self.nodes[attempt.node];
-        // The node is excused if it was started again or paused meanwhile. Nor need it answer a
-        // client that gave up early.
+        // A missing answer is acceptable if the node restarted or paused meanwhile, or if the
+        // client gave up early.
         let excused = attempt.hasty || node.processes != attempt.process || node.paused + GRACE > self.now;
         if !excused && node.up.is_some() {
             return Err(format!(
