@@ -23,7 +23,7 @@
 use super::compaction::{Compaction, Pace};
 use super::delta::Delta;
 use super::full_disk::is_full;
-use super::identity::{FORMAT, Identity};
+use super::identity::{FORMAT_AT_LEVEL_1, Identity};
 use super::journal::{self, AppendError, Journal};
 use super::journal_replay::{read_journal, replay};
 use super::lmdb::LmdbStore;
@@ -137,7 +137,7 @@ impl<M: Hosted> DiskStore<M> {
     fn record_of(&self, value: &Durable<M>) -> Option<Vec<u8>> {
         let delta = Delta::of(self.committed.as_ref()?, value)?;
         // LMDB raises the format of the store, before any record has such an entry.
-        if self.lmdb.format() < FORMAT && delta.is_of_level_1() {
+        if self.lmdb.format() < FORMAT_AT_LEVEL_1 && delta.is_of_level_1() {
             return None;
         }
         let record = delta.encode();

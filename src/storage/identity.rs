@@ -12,6 +12,8 @@ use std::fmt;
 /// has no snapshots, format 2 has no journal, format 3 does not split long records, and format 4
 /// has no settings.
 pub const FORMAT: u32 = 6;
+/// The format that feature level 1 requires. It stays fixed when [`FORMAT`] is raised.
+pub(super) const FORMAT_AT_LEVEL_1: u32 = 6;
 /// Versions between two releases wrote this format. Its settings have another layout.
 pub(super) const FORMAT_UNRELEASED: u32 = 5;
 /// The format of a store until the feature level is raised. Programs of the first release read it.

@@ -9,7 +9,7 @@
 //! makes the new pages valid. Both syncs are on.
 
 use super::directory::{self, Lock};
-use super::identity::{FORMAT, FORMAT_AT_LEVEL_0, Identity};
+use super::identity::{FORMAT, FORMAT_AT_LEVEL_0, FORMAT_AT_LEVEL_1, Identity};
 use super::lmdb_create::create;
 use super::lmdb_files::FILE;
 use super::lmdb_map::{allocate_reader_table, environment};
@@ -237,8 +237,8 @@ impl<M: Hosted> LmdbStore<M> {
         let empty = Durable::default();
         let before = self.committed.as_deref().unwrap_or(&empty);
         // Until the store needs the next format, programs of the first release can open it.
-        let raised = (self.identity.format < FORMAT && needs_settings(before, value))
-            .then(|| Identity { format: FORMAT, ..self.identity.clone() });
+        let raised = (self.identity.format < FORMAT_AT_LEVEL_1 && needs_settings(before, value))
+            .then(|| Identity { format: FORMAT_AT_LEVEL_1, ..self.identity.clone() });
         if let Some(identity) = &raised {
             tables.write_identity(&mut txn, identity)?;
         }

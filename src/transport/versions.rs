@@ -21,9 +21,11 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// The newest version of the protocol that this program speaks. It has the messages about feature
-/// levels, those that hand over the leadership, and those that compare states.
+/// The newest protocol version that this program speaks.
 pub const NEWEST: u16 = 4;
+/// The protocol version that added the messages for feature levels, leadership transfer and state
+/// comparison. It stays fixed when [`NEWEST`] is raised.
+const WITH_FEATURE_LEVELS: u16 = 4;
 
 /// What a node says about its versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -163,7 +165,7 @@ impl PeerVersions {
 
 /// The first version of the protocol that has `message`.
 fn needed<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value>(message: &Message<C, R, Q, A, P, I>) -> u16 {
-    if message.is_of_first_release() { PROTOCOL } else { NEWEST }
+    if message.is_of_first_release() { PROTOCOL } else { WITH_FEATURE_LEVELS }
 }
 
 #[cfg(test)]
