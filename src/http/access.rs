@@ -8,7 +8,7 @@
 
 use super::errors::{ErrorCode, HttpError};
 use super::request::{HttpRequest, SESSION};
-use super::rights::{self, Right, Touched, USERS_KEY, User, Users};
+use super::rights::{self, Access, Right, Touched, USERS_KEY, User, Users};
 use super::routes::Route;
 use super::service::Service;
 use crate::maintenance::submit_apart;
@@ -126,7 +126,7 @@ impl Service {
     /// Refuses a request that its user may not make.
     pub(super) async fn admit(&self, request: &HttpRequest, route: &Route, rest: &str) -> Result<(), HttpError> {
         let Some(guard) = &self.guard else { return Ok(()) };
-        if rights::is_open(route) {
+        if route.access == Access::Public {
             return Ok(());
         }
         // Its time is up, whoever asks.
@@ -136,13 +136,13 @@ impl Service {
             return Err(error);
         }
         // The state of a node can be seen even if it reaches no other.
-        let is_local = rights::is_of_node(route, request) || request.is_read() && request.is_local().unwrap_or(false);
+        let is_local = route.access.is_of_node() || request.is_read() && request.is_local().unwrap_or(false);
         let users = self.users_now(guard, request, is_local).await?;
         if !users.need_rights() {
             return Ok(());
         }
-        let caller = judged(request, users, || Touched::by(request, route, rest))?;
-        let session = if route.path == "/session/{id}" { Some(rest) } else { request.header(SESSION)? };
+        let caller = judged(request, users, || Touched::by(request, route.access, rest))?;
+        let session = if route.access == Access::EndSession { Some(rest) } else { request.header(SESSION)? };
         if session.is_some_and(|session| !caller.has_opened(session)) {
             // The client may have opened it before users had rights. Then it opens another one.
             let message = "the session is not open, or not that of this user; the outcome is unknown";

@@ -1,7 +1,7 @@
 //! The socket of a client's connection. It notices that the client is gone, and gives up on one
 //! that reads nothing.
 
-use super::places::Place;
+use super::places::ConnectionActivity;
 use rustix::net::sockopt;
 use std::io;
 use std::pin::{Pin, pin};
@@ -30,24 +30,24 @@ fn set_options(socket: &TcpStream) {
     let _ = sockopt::set_tcp_keepcnt(socket, QUESTIONS_MAX);
 }
 
-/// A socket that tells its [`Place`] what the connection is doing.
+/// A socket that tells its [`ConnectionActivity`] what the connection is doing.
 pub(super) struct ClientSocket {
     socket: TcpStream,
-    place: Arc<Place>,
+    activity: Arc<ConnectionActivity>,
     /// Whether a write waits for the client.
     writing: bool,
 }
 
 impl ClientSocket {
-    pub(super) fn new(socket: TcpStream, place: Arc<Place>) -> ClientSocket {
+    pub(super) fn new(socket: TcpStream, activity: Arc<ConnectionActivity>) -> ClientSocket {
         set_options(&socket);
-        ClientSocket { socket, place, writing: false }
+        ClientSocket { socket, activity, writing: false }
     }
 
     /// Notes whether a write waits for the client, and passes its result on.
     fn wrote<T>(&mut self, written: Poll<T>) -> Poll<T> {
         self.writing = written.is_pending();
-        self.place.sent(self.writing);
+        self.activity.sent(self.writing);
         written
     }
 
@@ -56,7 +56,7 @@ impl ClientSocket {
     /// hyper does not read at that time. So this asks the system to wake the connection's task when
     /// anything arrives, the end of the connection included.
     fn check_client(&self, cx: &mut Context<'_>) -> io::Result<()> {
-        if !self.place.is_answering() || self.socket.poll_read_ready(cx).is_pending() {
+        if !self.activity.is_answering() || self.socket.poll_read_ready(cx).is_pending() {
             return Ok(());
         }
         let ready = pin!(self.socket.ready(Interest::READABLE | Interest::WRITABLE));
@@ -67,7 +67,7 @@ impl ClientSocket {
             }
             // An earlier response that is still being sent ends first.
             if ready.is_read_closed() && !self.writing {
-                self.place.half_closed();
+                self.activity.half_closed();
             }
         }
         Ok(())
@@ -78,9 +78,9 @@ impl AsyncRead for ClientSocket {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let read = Pin::new(&mut self.socket).poll_read(cx, buffer);
         if read.is_ready() {
-            self.place.heard();
+            self.activity.heard();
         } else if !self.writing {
-            self.place.silent();
+            self.activity.silent();
         }
         read
     }

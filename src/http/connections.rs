@@ -11,7 +11,7 @@ use super::errors::{ErrorCode, HttpError};
 use super::malformed::{self, HEAD_MAX, HEAD_TIMEOUT, Muted};
 use super::places::{Occupied, Places};
 use super::response::HttpResponse;
-use super::routes::outcome;
+use super::routes::{is_served_beyond_limit, outcome};
 use crate::addresses::Listeners;
 use crate::log_throttle;
 use crate::tls::{Secured, Tls, Welcomed, of_io};
@@ -43,9 +43,6 @@ const YOUNG: Duration = Duration::from_millis(300);
 const BEYOND_TIME_MAX: Duration = Duration::from_secs(10);
 /// The time in which the request must arrive on a connection beyond `connections_max`.
 const BEYOND_HEAD_TIMEOUT: Duration = Duration::from_secs(1);
-/// The paths that are answered beyond `connections_max`. Whoever watches over the node needs them
-/// most when it is busy.
-const BEYOND_PATHS: [&str; 3] = ["/healthz", "/readyz", "/metrics"];
 /// How long a new connection waits for the place of one that was asked to give way.
 const GIVE_WAY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time to send an error that ends a connection and to wait until the client has closed it.
@@ -149,15 +146,15 @@ where
     /// one request is answered.
     async fn serve(self, stream: TcpStream, beyond: Option<usize>) {
         let Connection { routes, tls, mut stop, occupied } = self;
-        let place = &occupied.place;
-        let stream = WriteTimeout::new(ClientSocket::new(stream, place.clone()), WRITE_TIMEOUT);
+        let activity = &occupied.activity;
+        let stream = WriteTimeout::new(ClientSocket::new(stream, activity.clone()), WRITE_TIMEOUT);
         let stream = match &tls {
             None => Secured::plain(stream),
             Some(tls) => {
                 let head_timeout = if beyond.is_some() { BEYOND_HEAD_TIMEOUT } else { HEAD_TIMEOUT };
                 let accepted = tokio::select! {
                     accepted = timeout(head_timeout, tls.accept_client(stream)) => accepted,
-                    () = place.gives_way() => return,
+                    () = activity.gives_way() => return,
                     () = stopped_for(&mut stop, YOUNG) => return,
                 };
                 match accepted {
@@ -186,15 +183,15 @@ where
             if let Some(certified) = &certified {
                 request.extensions_mut().insert(certified.clone());
             }
-            let refused = beyond.filter(|_| !BEYOND_PATHS.contains(&request.uri().path()));
-            place.begin_answer(matches!(*request.method(), Method::GET | Method::HEAD));
+            let refused = beyond.filter(|_| !is_served_beyond_limit(request.uri().path()));
+            activity.begin_answer(matches!(*request.method(), Method::GET | Method::HEAD));
             let response = refused.is_none().then(|| service.call(request));
             Box::pin(async move {
                 let response = match response {
                     Some(response) => response.await,
                     None => Ok(too_many(refused.unwrap_or_default()).into_response()),
                 };
-                place.end_answer();
+                activity.end_answer();
                 response
             })
         });
@@ -212,14 +209,14 @@ where
         let mut end = tokio::select! {
             biased;
             ended = poll_fn(|cx| connection.poll_without_shutdown(cx)) => End::Http(ended),
-            () = place.gives_way() => End::GivesWay,
+            () = activity.gives_way() => End::GivesWay,
             () = async { tokio::join!(stopped(&mut stop), young); } => End::Stops,
         };
         if let End::Stops = end {
             Pin::new(&mut connection).graceful_shutdown();
             end = End::Http(poll_fn(|cx| connection.poll_without_shutdown(cx)).await);
         }
-        let is_answering = place.is_answering();
+        let is_answering = activity.is_answering();
         let Parts { io, read_buf, .. } = connection.into_parts();
         let (mut stream, held_back) = io.into_inner().into_parts();
         let error = match end {

@@ -25,7 +25,7 @@ const FOUND_MAX: usize = 256;
 
 /// What a connection is doing. Only the task of the connection changes it.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct ConnectionActivity {
     /// The moment from which `unused_since` is counted.
     start: Instant,
     /// When the connection became unused, in milliseconds since `start`. 0 while it is in use.
@@ -39,7 +39,7 @@ pub(super) struct Place {
     leave: Notify,
 }
 
-impl Place {
+impl ConnectionActivity {
     fn now(&self) -> u64 {
         u64::try_from(self.start.elapsed().as_millis()).unwrap_or(u64::MAX).max(1)
     }
@@ -126,7 +126,7 @@ pub(super) struct Places {
 #[derive(Debug, Default)]
 struct Table {
     latest: u64,
-    open: BTreeMap<u64, Arc<Place>>,
+    open: BTreeMap<u64, Arc<ConnectionActivity>>,
     /// The numbers of unused connections that the latest search found, the longest unused one last.
     /// Some of them may have ended since.
     found: Vec<u64>,
@@ -136,8 +136,9 @@ struct Table {
 impl Table {
     /// Looks for unused connections.
     fn search(&mut self) {
-        let candidates = self.open.iter().filter(|(_, place)| !place.asked.load(Relaxed));
-        let mut unused: Vec<_> = candidates.filter_map(|(number, place)| Some((place.unused()?, *number))).collect();
+        let candidates = self.open.iter().filter(|(_, activity)| !activity.asked.load(Relaxed));
+        let mut unused: Vec<_> =
+            candidates.filter_map(|(number, activity)| Some((activity.unused()?, *number))).collect();
         unused.sort_unstable();
         let longest = unused.split_off(unused.len().saturating_sub(FOUND_MAX));
         self.found = longest.into_iter().map(|(_, number)| number).collect();
@@ -147,9 +148,9 @@ impl Table {
     /// Asks the first connection that was found and is still open and unused to give way.
     fn ask_found(&mut self) -> bool {
         while let Some(number) = self.found.pop() {
-            if let Some(place) = self.open.get(&number).filter(|place| place.unused().is_some()) {
-                place.asked.store(true, Relaxed);
-                place.leave.notify_one();
+            if let Some(activity) = self.open.get(&number).filter(|activity| activity.unused().is_some()) {
+                activity.asked.store(true, Relaxed);
+                activity.leave.notify_one();
                 return true;
             }
         }
@@ -161,7 +162,7 @@ impl Table {
 pub(super) struct Occupied {
     places: Arc<Places>,
     number: u64,
-    pub(super) place: Arc<Place>,
+    pub(super) activity: Arc<ConnectionActivity>,
 }
 
 impl Occupied {
@@ -189,7 +190,7 @@ impl Places {
 
     /// Adds a connection.
     pub(super) fn occupy(self: &Arc<Self>) -> Occupied {
-        let place = Arc::new(Place {
+        let activity = Arc::new(ConnectionActivity {
             start: self.start,
             unused_since: AtomicU64::new(0),
             answering: AtomicBool::new(false),
@@ -200,8 +201,8 @@ impl Places {
         let mut table = self.table();
         table.latest += 1;
         let number = table.latest;
-        table.open.insert(number, place.clone());
-        Occupied { places: self.clone(), number, place }
+        table.open.insert(number, activity.clone());
+        Occupied { places: self.clone(), number, activity }
     }
 
     /// Asks the connection that has been unused for the longest time to give way. Returns false if
@@ -228,8 +229,8 @@ mod tests {
 
     /// Lets the place be unused for `seconds` longer, if it is unused.
     fn age(occupied: &Occupied, seconds: u64) {
-        let since = occupied.place.unused_since.load(Relaxed);
-        occupied.place.unused_since.store(since.saturating_sub(1000 * seconds), Relaxed);
+        let since = occupied.activity.unused_since.load(Relaxed);
+        occupied.activity.unused_since.store(since.saturating_sub(1000 * seconds), Relaxed);
     }
 
     #[test]
@@ -237,14 +238,14 @@ mod tests {
         let places = Places::new(Instant::now().checked_sub(MINUTE).expect("the clock began earlier"));
         let search_again = || places.table().searched = None;
         let [idle, later, polls, writes, busy] = [(); 5].map(|()| places.occupy());
-        polls.place.begin_answer(true);
-        writes.place.begin_answer(false);
-        busy.place.begin_answer(true);
+        polls.activity.begin_answer(true);
+        writes.activity.begin_answer(false);
+        busy.activity.begin_answer(true);
         for occupied in [&idle, &later, &polls, &writes, &busy] {
-            occupied.place.silent();
+            occupied.activity.silent();
         }
         for occupied in [&polls, &writes] {
-            occupied.place.half_closed();
+            occupied.activity.half_closed();
         }
         assert!(!places.make_room(), "all were used a moment ago");
         for (occupied, seconds) in [(&idle, 9), (&polls, 8), (&later, 7), (&writes, 6), (&busy, 5)] {
@@ -253,11 +254,11 @@ mod tests {
         places.table().searched = Some(Instant::now() + MINUTE);
         assert!(!places.make_room(), "it has just looked");
         search_again();
-        assert!(places.make_room() && idle.place.gives_way().now_or_never().is_some());
-        assert!(places.make_room() && polls.place.gives_way().now_or_never().is_some());
+        assert!(places.make_room() && idle.activity.gives_way().now_or_never().is_some());
+        assert!(places.make_room() && polls.activity.gives_way().now_or_never().is_some());
         assert!(places.make_room());
-        later.place.begin_answer(true);
-        assert!(later.place.gives_way().now_or_never().is_none(), "a request came first");
+        later.activity.begin_answer(true);
+        assert!(later.activity.gives_way().now_or_never().is_none(), "a request came first");
         search_again();
         assert!(!places.make_room(), "two were asked already, and three are in use");
         drop((idle, polls));
@@ -269,20 +270,20 @@ mod tests {
         let places = Places::new(Instant::now().checked_sub(MINUTE).expect("the clock began earlier"));
         let [first, ended, sending] = [(); 3].map(|()| places.occupy());
         for (occupied, seconds) in [(&first, 9), (&ended, 8)] {
-            occupied.place.silent();
+            occupied.activity.silent();
             age(occupied, seconds);
         }
         assert!(places.make_room(), "the search finds both");
         drop(ended);
         assert!(!places.make_room(), "nobody would give way");
         // A client that reads slowly uses its connection until it has read everything.
-        sending.place.begin_answer(true);
-        sending.place.end_answer();
-        sending.place.sent(true);
+        sending.activity.begin_answer(true);
+        sending.activity.end_answer();
+        sending.activity.sent(true);
         age(&sending, 7);
         places.table().searched = None;
         assert!(!places.make_room());
-        sending.place.sent(false);
+        sending.activity.sent(false);
         age(&sending, 7);
         places.table().searched = None;
         assert!(places.make_room());

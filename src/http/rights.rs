@@ -6,7 +6,6 @@
 
 use super::errors::HttpError;
 use super::request::HttpRequest;
-use super::routes::{KEY_PATH, Route};
 use crate::{KEY_MAX, RESTORE_MAX};
 use ring::hmac;
 use serde::{Deserialize, Serialize};
@@ -126,30 +125,53 @@ pub(super) enum Touched {
     Cluster,
 }
 
-/// Whether everybody gets an answer: it says only that the node lives.
-pub(super) fn is_open(route: &Route) -> bool {
-    route.path == "/healthz"
+/// The rights that a route requires, once the cluster has users.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Access {
+    /// No credentials.
+    Public,
+    /// Any authenticated user.
+    Readiness,
+    /// The right `health`.
+    Health,
+    /// Read access to the requested key.
+    ReadKey,
+    /// Read access to all keys under the parameter `prefix`.
+    ReadPrefix,
+    /// Read access to all keys.
+    ReadAll,
+    /// Write access to the requested key.
+    WriteKey,
+    /// Write access to the keys in the body.
+    Restore,
+    /// Any write access.
+    OpenSession,
+    /// Any write access, and ownership of the session in the path.
+    EndSession,
+    /// The right `admin`.
+    Admin,
 }
 
-/// Whether a request asks for the state of this node alone.
-pub(super) fn is_of_node(route: &Route, request: &HttpRequest) -> bool {
-    request.is_read() && matches!(route.path, "/readyz" | "/metrics" | "/status" | "/config" | "/members")
+impl Access {
+    /// Whether the route only reports the state of this node.
+    pub(super) fn is_of_node(self) -> bool {
+        matches!(self, Access::Readiness | Access::Health)
+    }
 }
 
 impl Touched {
-    /// What a request to `route` touches. `rest` is the part of the path that the braces stand for.
-    /// A route that is missing here is left to administrators.
-    pub(super) fn by(request: &HttpRequest, route: &Route, rest: &str) -> Result<Touched, HttpError> {
-        Ok(match (route.path, request.is_read()) {
-            ("/readyz", _) => Touched::Readiness,
-            _ if is_of_node(route, request) => Touched::Health,
-            ("/kvstore/", _) => Touched::Read(Keys::Beginning(request.parameter("prefix")?.unwrap_or("").into())),
-            (KEY_PATH, true) => Touched::Read(Keys::One(request.key(rest)?)),
-            (KEY_PATH, false) => Touched::Write(vec![Keys::One(request.key(rest)?)]),
-            ("/session" | "/session/{id}", _) => Touched::Session,
-            ("/backup", _) => Touched::Read(Keys::Beginning(String::new())),
-            ("/restore", _) => Touched::Write(restored(request)?),
-            _ => Touched::Cluster,
+    /// What a request touches. `rest` is the part of the path that matches the route's braces.
+    pub(super) fn by(request: &HttpRequest, access: Access, rest: &str) -> Result<Touched, HttpError> {
+        Ok(match access {
+            Access::Public | Access::Readiness => Touched::Readiness,
+            Access::Health => Touched::Health,
+            Access::ReadKey => Touched::Read(Keys::One(request.key(rest)?)),
+            Access::ReadPrefix => Touched::Read(Keys::Beginning(request.parameter("prefix")?.unwrap_or("").into())),
+            Access::ReadAll => Touched::Read(Keys::Beginning(String::new())),
+            Access::WriteKey => Touched::Write(vec![Keys::One(request.key(rest)?)]),
+            Access::Restore => Touched::Write(restored(request)?),
+            Access::OpenSession | Access::EndSession => Touched::Session,
+            Access::Admin => Touched::Cluster,
         })
     }
 }

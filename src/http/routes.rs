@@ -9,6 +9,7 @@ use super::conditions::refuse_unsupported;
 use super::errors::{ErrorCode, HttpError};
 use super::request::{self, HttpRequest};
 use super::response::{self, HttpResponse};
+use super::rights::Access;
 use super::service::Service;
 use hyper::body::Body;
 use std::collections::BTreeSet;
@@ -27,6 +28,10 @@ pub struct Route {
     pub methods: &'static [&'static str],
     /// The label `kind` of the metrics.
     pub kind: &'static str,
+    /// The rights that a request needs.
+    pub(super) access: Access,
+    /// Whether the path is served even on a connection beyond `connections_max`.
+    is_served_beyond_limit: bool,
     handler: Handler,
 }
 
@@ -36,40 +41,78 @@ type Answer<'a> = Pin<Box<dyn Future<Output = Result<HttpResponse, HttpError>> +
 
 /// All routes. The first path that matches a request counts.
 pub const ROUTES: &[Route] = &[
-    route("/kvstore/", &["GET"], "keys", |service, request, _| Box::pin(service.list_keys(request))),
-    route(KEY_PATH, &["GET"], "get", |service, request, key| Box::pin(service.get(request, key))),
-    route(KEY_PATH, &["PUT", "POST"], "put", |service, request, key| Box::pin(service.put(request, key))),
-    route(KEY_PATH, &["DELETE"], "delete", |service, request, key| Box::pin(service.delete(request, key))),
-    route("/session", &["POST"], "session", |service, request, _| Box::pin(service.open_session(request))),
-    route("/session/{id}", &["DELETE"], "session", |service, request, id| Box::pin(service.end_session(request, id))),
-    route("/healthz", &["GET"], "operator", |service, request, _| Box::pin(service.healthz(request))),
-    route("/readyz", &["GET"], "operator", |service, request, _| Box::pin(service.readyz(request))),
-    route("/metrics", &["GET"], "operator", |service, request, _| Box::pin(service.metrics(request))),
-    route("/status", &["GET"], "operator", |service, request, _| Box::pin(service.status(request))),
-    route("/config", &["GET"], "operator", |service, request, _| Box::pin(service.config(request))),
-    route("/config", &["PUT"], "operator", |service, request, _| Box::pin(service.set_config(request))),
-    route("/upgrade", &["POST"], "operator", |service, request, _| Box::pin(service.upgrade(request))),
-    route("/members", &["GET"], "operator", |service, request, _| Box::pin(service.list_members(request))),
-    route("/members", &["POST"], "operator", |service, request, _| Box::pin(service.add_member(request))),
-    route(MEMBER_PATH, &["PUT"], "operator", |service, request, node| Box::pin(service.change_member(request, node))),
-    route(MEMBER_PATH, &["DELETE"], "operator", |service, request, node| {
+    route("/kvstore/", &["GET"], "keys", Access::ReadPrefix, |service, request, _| {
+        Box::pin(service.list_keys(request))
+    }),
+    route(KEY_PATH, &["GET"], "get", Access::ReadKey, |service, request, key| Box::pin(service.get(request, key))),
+    route(KEY_PATH, &["PUT", "POST"], "put", Access::WriteKey, |service, request, key| {
+        Box::pin(service.put(request, key))
+    }),
+    route(KEY_PATH, &["DELETE"], "delete", Access::WriteKey, |service, request, key| {
+        Box::pin(service.delete(request, key))
+    }),
+    route("/session", &["POST"], "session", Access::OpenSession, |service, request, _| {
+        Box::pin(service.open_session(request))
+    }),
+    route("/session/{id}", &["DELETE"], "session", Access::EndSession, |service, request, id| {
+        Box::pin(service.end_session(request, id))
+    }),
+    route("/healthz", &["GET"], "operator", Access::Public, |service, request, _| Box::pin(service.healthz(request)))
+        .beyond_limit(),
+    route("/readyz", &["GET"], "operator", Access::Readiness, |service, request, _| Box::pin(service.readyz(request)))
+        .beyond_limit(),
+    route("/metrics", &["GET"], "operator", Access::Health, |service, request, _| Box::pin(service.metrics(request)))
+        .beyond_limit(),
+    route("/status", &["GET"], "operator", Access::Health, |service, request, _| Box::pin(service.status(request))),
+    route("/config", &["GET"], "operator", Access::Health, |service, request, _| Box::pin(service.config(request))),
+    route("/config", &["PUT"], "operator", Access::Admin, |service, request, _| Box::pin(service.set_config(request))),
+    route("/upgrade", &["POST"], "operator", Access::Admin, |service, request, _| Box::pin(service.upgrade(request))),
+    route("/members", &["GET"], "operator", Access::Health, |service, request, _| {
+        Box::pin(service.list_members(request))
+    }),
+    route("/members", &["POST"], "operator", Access::Admin, |service, request, _| {
+        Box::pin(service.add_member(request))
+    }),
+    route(MEMBER_PATH, &["PUT"], "operator", Access::Admin, |service, request, node| {
+        Box::pin(service.change_member(request, node))
+    }),
+    route(MEMBER_PATH, &["DELETE"], "operator", Access::Admin, |service, request, node| {
         Box::pin(service.remove_member(request, node))
     }),
-    route("/leader", &["POST"], "operator", |service, request, _| Box::pin(service.move_leader(request))),
-    route("/backup", &["GET"], "backup", |service, request, _| Box::pin(service.backup(request))),
-    route("/users", &["GET"], "operator", |service, request, _| Box::pin(service.users(request))),
-    route("/users", &["DELETE"], "operator", |service, request, _| Box::pin(service.end_rights(request))),
-    route(USER_PATH, &["PUT"], "operator", |service, request, name| Box::pin(service.set_user(request, name))),
-    route(USER_PATH, &["DELETE"], "operator", |service, request, name| Box::pin(service.remove_user(request, name))),
-    route("/restore", &["POST"], "restore", |service, request, _| Box::pin(service.restore(request))),
+    route("/leader", &["POST"], "operator", Access::Admin, |service, request, _| {
+        Box::pin(service.move_leader(request))
+    }),
+    route("/backup", &["GET"], "backup", Access::ReadAll, |service, request, _| Box::pin(service.backup(request))),
+    route("/users", &["GET"], "operator", Access::Admin, |service, request, _| Box::pin(service.users(request))),
+    route("/users", &["DELETE"], "operator", Access::Admin, |service, request, _| {
+        Box::pin(service.end_rights(request))
+    }),
+    route(USER_PATH, &["PUT"], "operator", Access::Admin, |service, request, name| {
+        Box::pin(service.set_user(request, name))
+    }),
+    route(USER_PATH, &["DELETE"], "operator", Access::Admin, |service, request, name| {
+        Box::pin(service.remove_user(request, name))
+    }),
+    route("/restore", &["POST"], "restore", Access::Restore, |service, request, _| Box::pin(service.restore(request))),
 ];
 
-const fn route(path: &'static str, methods: &'static [&'static str], kind: &'static str, handler: Handler) -> Route {
-    Route { path, methods, kind, handler }
+const fn route(
+    path: &'static str,
+    methods: &'static [&'static str],
+    kind: &'static str,
+    access: Access,
+    handler: Handler,
+) -> Route {
+    Route { path, methods, kind, access, is_served_beyond_limit: false, handler }
+}
+
+/// Whether requests for `path`, with any method, are served beyond `connections_max`.
+pub(super) fn is_served_beyond_limit(path: &str) -> bool {
+    ROUTES.iter().any(|route| route.is_served_beyond_limit && route.matches(path).is_some())
 }
 
 /// The path of the routes that answer for one key.
-pub(super) const KEY_PATH: &str = "/kvstore/{key}";
+const KEY_PATH: &str = "/kvstore/{key}";
 /// The path of the routes that change one member.
 const MEMBER_PATH: &str = "/members/{node}";
 /// The path of the routes that change one user.
@@ -78,6 +121,11 @@ const USER_PATH: &str = "/users/{name}";
 const OTHER: &str = "other";
 
 impl Route {
+    /// Exempts this path from `connections_max`: monitoring needs it most when the node is busy.
+    const fn beyond_limit(self) -> Route {
+        Route { is_served_beyond_limit: true, ..self }
+    }
+
     /// Whether `path` is that of this route; if so, the part that the braces stand for.
     fn matches<'a>(&self, path: &'a str) -> Option<&'a str> {
         match self.path.split_once('{') {
