@@ -28,7 +28,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 /// The name of the file in a node's data directory.
-pub const FILE: &str = "new-token.json";
+pub const FILE: &str = crate::storage::NEW_TOKEN_FILE;
 /// The pause between two looks at the file, and between two attempts.
 const PAUSE: Duration = Duration::from_secs(1);
 

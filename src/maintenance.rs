@@ -9,6 +9,7 @@
 //! all nodes apply it at the same slot. Only the decision that a session is too old needs a clock;
 //! it is made here, because the replica has none.
 
+pub use crate::config::Limits;
 use crate::machine::Hosted;
 use crate::node::{ClientAnswer, NodeHandle};
 use futures_util::FutureExt;
@@ -40,17 +41,6 @@ const SAVED_AFTER: Slot = 2;
 const FILL_AGAIN: Duration = Duration::from_secs(20);
 /// The time that one command may take, in milliseconds.
 const TIMEOUT_MS: u32 = 5000;
-
-/// The limits that maintenance keeps.
-#[derive(Clone, Copy, Debug)]
-pub struct Limits {
-    /// A client's session ends after this time without a write. `None` means never.
-    pub session_timeout: Option<Duration>,
-    /// The number of deleted keys that are remembered with their versions.
-    pub tombstones_max: usize,
-    /// The number of slots from one snapshot to the next, until the log sets it.
-    pub snapshot_every: Slot,
-}
 
 /// Samples of this node's progress: at each instant, everything below the slot was applied.
 #[derive(Debug, Default)]

@@ -8,6 +8,7 @@
 
 use crate::Machine;
 use crate::addresses::NodeSockets;
+pub use crate::addresses::sockets::Sockets;
 use crate::config::{Config, NodeConfig, TlsMode};
 use crate::first_token;
 use crate::http::{self, About, Member, Service, token_of_nodes};
@@ -22,7 +23,6 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::net::{TcpListener, UdpSocket};
 use tokio::sync::watch;
 use tokio::task::JoinHandle as Task;
 use tokio::time::timeout;
@@ -36,38 +36,6 @@ const LAST_ERRORS_TIMEOUT: Duration = Duration::from_millis(500);
 /// interval.
 const UNKNOWN_TIME: Duration = Duration::from_secs(3);
 const UNKNOWN_AGAIN: Duration = Duration::from_secs(30);
-
-/// The sockets of a node that listens at one address for each purpose. [`NodeSockets`] may have
-/// several.
-#[derive(Debug)]
-pub struct Sockets {
-    /// For the connections of other nodes.
-    pub tcp: TcpListener,
-    /// For the datagrams of other nodes. Its port is that of `tcp`.
-    pub udp: UdpSocket,
-    /// For the connections of clients.
-    pub http: TcpListener,
-}
-
-impl Sockets {
-    /// Listens at the addresses `rpc` and `store`. An error names the address that is not
-    /// available.
-    pub fn bind<'a>(rpc: &'a str, store: &'a str) -> BoxFuture<'a, Result<Sockets, String>> {
-        Box::pin(async move {
-            let tcp = TcpListener::bind(rpc)
-                .await
-                .map_err(|error| format!("rpc: cannot listen for peers on {rpc}: {error}"))?;
-            let local = tcp.local_addr().map_err(|error| error.to_string())?;
-            let udp = UdpSocket::bind(local)
-                .await
-                .map_err(|error| format!("rpc: cannot listen for peers on {local}/udp: {error}"))?;
-            let http = TcpListener::bind(store)
-                .await
-                .map_err(|error| format!("store: cannot listen for clients on {store}: {error}"))?;
-            Ok(Sockets { tcp, udp, http })
-        })
-    }
-}
 
 /// A running node.
 pub struct Server {

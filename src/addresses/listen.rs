@@ -3,8 +3,8 @@
 use super::listeners::Listeners;
 use super::names::{all_addresses, is_ip_address};
 use super::own_host::{self, Peers};
+use super::sockets::Sockets;
 use crate::config::{Config, split};
-use crate::server::Sockets;
 use futures_util::future::BoxFuture;
 use rustix::io::Errno;
 use socket2::{Domain, Socket, Type};
@@ -100,7 +100,7 @@ impl NodeSockets {
 }
 
 /// One of the two addresses of a node.
-struct Place {
+struct ListenAddress {
     /// The option that says where to listen.
     field: String,
     /// Its value: `host:port`.
@@ -110,8 +110,8 @@ struct Place {
     addresses: Vec<SocketAddr>,
 }
 
-impl Place {
-    async fn look_up(config: &Config, index: usize, name: &str) -> Result<Place, Fault> {
+impl ListenAddress {
+    async fn look_up(config: &Config, index: usize, name: &str) -> Result<ListenAddress, Fault> {
         let node = config.node(index).map_err(|error| Fault::Final(error.to_string()))?;
         let told = if name == "rpc" { &node.rpc } else { &node.store };
         let (is_told, (field, text)) = match config.listen(index, name) {
@@ -119,7 +119,7 @@ impl Place {
             None => (true, (config.field(index, name), told.clone())),
         };
         match all_addresses(text.clone()).await {
-            Ok(addresses) => Ok(Place { field, text, is_told, addresses }),
+            Ok(addresses) => Ok(ListenAddress { field, text, is_told, addresses }),
             Err(error) if is_ip_address(&text) => {
                 Err(Fault::Final(format!("{field}: cannot listen on {text}: {error}")))
             }
@@ -139,7 +139,7 @@ impl Place {
 
     /// Listens on all addresses of this host instead.
     fn widen(&mut self) {
-        let Place { field, text, addresses, .. } = self;
+        let ListenAddress { field, text, addresses, .. } = self;
         let Some(loopback) = addresses.first() else { return };
         tracing::warn!(
             "{field}: on this host {text} is the loopback address {loopback}, where no other host reaches it (see /etc/hosts). The node \
@@ -152,7 +152,7 @@ impl Place {
 
 async fn try_bind(config: &Config, index: usize) -> Result<NodeSockets, Fault> {
     let (mut rpc, mut http) =
-        (Place::look_up(config, index, "rpc").await?, Place::look_up(config, index, "store").await?);
+        (ListenAddress::look_up(config, index, "rpc").await?, ListenAddress::look_up(config, index, "store").await?);
     let is_misled = rpc.is_misled() || http.is_misled();
     if is_misled || rpc.is_confined() {
         match own_host::peers(config, index).await {
@@ -160,13 +160,13 @@ async fn try_bind(config: &Config, index: usize) -> Result<NodeSockets, Fault> {
                 if !rpc.is_misled() && rpc.is_confined() {
                     tracing::warn!("{}: no other host reaches {}, and a peer is on another host", rpc.field, rpc.text);
                 }
-                [&mut rpc, &mut http].into_iter().filter(|place| place.is_misled()).for_each(Place::widen);
+                [&mut rpc, &mut http].into_iter().filter(|listen| listen.is_misled()).for_each(ListenAddress::widen);
             }
             Peers::Unknown if is_misled => {
-                let place = if rpc.is_misled() { rpc } else { http };
+                let listen = if rpc.is_misled() { rpc } else { http };
                 return Err(Fault::NoName(format!(
                     "{}: {} is a loopback address of this host, and no name of a peer has an address yet",
-                    place.field, place.text
+                    listen.field, listen.text
                 )));
             }
             Peers::Here | Peers::Unknown => {}
@@ -179,31 +179,31 @@ async fn try_bind(config: &Config, index: usize) -> Result<NodeSockets, Fault> {
 
 type Listening = (Listeners, Vec<Arc<UdpSocket>>);
 
-/// Listens at each address of `place` that this host has. Port 0 stands for any port that is free
+/// Listens at each address of `listen` that this host has. Port 0 stands for any port that is free
 /// at all of them.
-fn listen_on(place: &Place, whom: &str, datagrams: bool) -> Result<Listening, Fault> {
-    let mut listening = listen_once(place, whom, datagrams);
-    if place.addresses.iter().all(|address| address.port() == 0) {
+fn listen_on(listen: &ListenAddress, whom: &str, datagrams: bool) -> Result<Listening, Fault> {
+    let mut listening = listen_once(listen, whom, datagrams);
+    if listen.addresses.iter().all(|address| address.port() == 0) {
         // The system knows only which port is free at the first address.
         for _ in 1..PORT_TRIES {
             if listening.is_ok() {
                 break;
             }
-            listening = listen_once(place, whom, datagrams);
+            listening = listen_once(listen, whom, datagrams);
         }
     }
     listening
 }
 
-fn listen_once(place: &Place, whom: &str, datagrams: bool) -> Result<Listening, Fault> {
-    let mut addresses = place.addresses.clone();
+fn listen_once(listen: &ListenAddress, whom: &str, datagrams: bool) -> Result<Listening, Fault> {
+    let mut addresses = listen.addresses.clone();
     // The address `[::]` stands for those of IPv4, too.
     if let [SocketAddr::V6(only)] = *addresses
         && only.ip().is_unspecified()
     {
         addresses.push((Ipv4Addr::UNSPECIFIED, only.port()).into());
     }
-    let why = |at, error| format!("{}: cannot listen for {whom} on {at}: {error}", place.field);
+    let why = |at, error| format!("{}: cannot listen for {whom} on {at}: {error}", listen.field);
     let (mut listeners, mut sockets, mut missing) = (Vec::new(), Vec::new(), Vec::new());
     let mut port = addresses.first().map_or(0, SocketAddr::port);
     for mut at in addresses {

@@ -13,6 +13,7 @@ mod listen;
 mod listeners;
 mod names;
 mod own_host;
+pub(crate) mod sockets;
 
 pub use listen::NodeSockets;
 pub use listeners::Listeners;

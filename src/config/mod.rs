@@ -17,12 +17,12 @@ pub(crate) use address::{check as check_address, split};
 pub use node::{Listen, NodeConfig, NodeDetails};
 pub use tls::{TlsMode, TlsOptions};
 
-use crate::maintenance::Limits;
 use crate::storage::STORE_MIB_MAX;
 use crate::strict_json::Object;
 use crate::transport::Kind;
 use crate::{TIMEOUT_MS_MAX, text_file};
 use node::NodeOptions;
+use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::{Options, settings};
 use serde::{Deserialize, Serialize};
 use std::fmt::{self, Display};
@@ -36,6 +36,19 @@ pub const WINDOW_MAX: u64 = settings::WINDOW_MAX;
 /// The largest `snapshot_every` for each MiB of the store. A slot takes space even without a value,
 /// and the log between two snapshots must not fill the store.
 const SLOTS_PER_MIB: u64 = 1024;
+/// The longest cluster name, in bytes. A datagram has no room for a longer one.
+pub(crate) const CLUSTER_NAME_MAX: usize = 64;
+
+/// The limits that maintenance keeps.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    /// A client's session ends after this time without a write. `None` means never.
+    pub session_timeout: Option<Duration>,
+    /// The number of deleted keys that are remembered with their versions.
+    pub tombstones_max: usize,
+    /// The number of slots from one snapshot to the next, until the log sets it.
+    pub snapshot_every: Slot,
+}
 
 /// Defines [`Config`] from a list of options. An option has a name, a type and a default, and most
 /// have a `check`. The check gets the whole configuration; its error says what is wrong with the
@@ -72,7 +85,10 @@ macro_rules! options {
 options! {
     /// The cluster's name. Nodes of different clusters refuse each other's messages.
     cluster: String = "paxos".into(),
-        check |config| must((1..=64).contains(&config.cluster.len()), "be 1 to 64 bytes long");
+        check |config| must(
+            (1..=CLUSTER_NAME_MAX).contains(&config.cluster.len()),
+            &format!("be 1 to {CLUSTER_NAME_MAX} bytes long"),
+        );
 
     /// The nodes. A node's number is its index here.
     #[serde(deserialize_with = "node::objects")]

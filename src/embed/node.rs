@@ -2,7 +2,7 @@
 
 use super::session::{Error, Session, ask};
 use crate::addresses::NodeSockets;
-use crate::config::{self, NodeConfig, TlsMode};
+use crate::config::{self, CLUSTER_NAME_MAX, NodeConfig, TlsMode};
 use crate::http::Member;
 use crate::machine::Hosted;
 use crate::node::Status;
@@ -15,9 +15,6 @@ use tokio::sync::watch;
 
 /// A new cluster raises the feature level after this time: no node of it is of the first release.
 const RAISE_LEVEL_AFTER_MS: u64 = 1000;
-
-/// The longest name of a cluster with that of its machine: a datagram has room for no longer one.
-const NAMES_MAX: usize = 64;
 
 /// What all nodes of a cluster are started with.
 #[derive(Clone, Debug)]
@@ -63,9 +60,10 @@ impl Config {
 /// An error if the name of a cluster with that of its machine is too long.
 fn ensure_short(name: &str) -> Result<(), String> {
     let length = name.len();
-    let error =
-        || format!("`{name}`, the name of the cluster and the machine, has {length} bytes of at most {NAMES_MAX}");
-    if length > NAMES_MAX { Err(error()) } else { Ok(()) }
+    let error = || {
+        format!("`{name}`, the name of the cluster and the machine, has {length} bytes of at most {CLUSTER_NAME_MAX}")
+    };
+    if length > CLUSTER_NAME_MAX { Err(error()) } else { Ok(()) }
 }
 
 /// Why a node did not start, or how it failed.

@@ -3,10 +3,10 @@
 //! A delta covers ballots, slot numbers, the log and the votes. It cannot express a change of
 //! snapshots.
 
-use super::schema::is_of_level_1;
 use crate::machine::{Hosted, in_bytes, of_bytes};
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
+use paxos_model::machine::Value;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::Entry;
@@ -99,4 +99,9 @@ fn change<V: Clone>(values: &mut OrdMap<Slot, V>, changes: Vec<(Slot, Option<V>)
             None => drop(values.remove(&slot)),
         }
     }
+}
+
+/// Whether an entry has an operation that came with feature level 1.
+pub(super) fn is_of_level_1<C: Value>(entry: &Entry<C>) -> bool {
+    entry.operations().iter().any(|operation| operation.level() > 0)
 }

@@ -3,7 +3,7 @@
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
 use super::{OpenError, journal, lmdb_files, reserve};
-use crate::{first_token, private_files};
+use crate::private_files;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -12,10 +12,12 @@ use std::time::Duration;
 
 /// The name of the lock file.
 pub(super) const LOCK: &str = "lock";
+/// The name of the file in which `node token` leaves the hash of a new token.
+pub(crate) const NEW_TOKEN_FILE: &str = "new-token.json";
 
 /// The files in the directory of a store. The last one belongs to the connections with other nodes.
 const FILES: [&str; 7] =
-    [LOCK, lmdb_files::FILE, lmdb_files::READERS, journal::FILE, reserve::FILE, first_token::FILE, "peers.json"];
+    [LOCK, lmdb_files::FILE, lmdb_files::READERS, journal::FILE, reserve::FILE, NEW_TOKEN_FILE, "peers.json"];
 
 /// Sees to it that nobody but the owner of the directory `path` can use the files in it.
 pub(super) fn make_private(path: &Path) -> io::Result<()> {

@@ -11,8 +11,7 @@ use super::lmdb_files::FILE;
 use super::lmdb_map::{allocate_reader_table, map};
 use super::reserve::SMALL_COMMIT_BYTES;
 use super::schema::Tables;
-use super::{OpenError, journal};
-use crate::first_token;
+use super::{NEW_TOKEN_FILE, OpenError, journal};
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
@@ -59,7 +58,7 @@ fn refuse_remains(path: &Path) -> Result<(), OpenError> {
         let name = item.file_name();
         // The journal of a store is created before its data file.
         let is_expected = name == LOCK
-            || name == first_token::FILE
+            || name == NEW_TOKEN_FILE
             || name == journal::FILE && journal::is_unused(path).map_err(unusable)?;
         if item.file_type().map_err(unusable)?.is_file() && !is_expected {
             let why = format!(

@@ -62,6 +62,7 @@ mod upgrade;
 
 use crate::machine::Hosted;
 use crate::{Machine, StoredOf};
+pub(crate) use directory::NEW_TOKEN_FILE;
 pub use errors::{CommitError, OpenError};
 pub use file_system::refuse_network;
 use identity::Identity;

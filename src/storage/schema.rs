@@ -21,18 +21,16 @@
 //! settings.
 
 use super::codec::{decode, encode};
-use super::delta::changes;
+use super::delta::{changes, is_of_level_1};
 use super::identity::Identity;
 use super::split_table::{SplitTable, Table, write_changes};
 use super::state_tables::{StateHeader, StateTables};
 use crate::machine::Hosted;
 use heed::{Env, RoTxn, RwTxn, WithoutTls};
 use imbl::OrdMap;
-use paxos_model::machine::Value;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::Entry;
 use paxos_model::replica::settings::Settings;
 use paxos_model::replica::snapshot::Arriving;
 use paxos_model::replica::snapshot_items::SnapshotKeyOf;
@@ -338,11 +336,6 @@ fn settings_of<M: Hosted>(value: &Durable<M>) -> SettingsRecord {
 pub(super) fn needs_settings<M: Hosted>(before: &Durable<M>, value: &Durable<M>) -> bool {
     settings_of(value) != SettingsRecord::default()
         || changes(&before.log, &value.log).iter().any(|(_, entry)| entry.as_ref().is_some_and(is_of_level_1))
-}
-
-/// Whether an entry has an operation that came with feature level 1.
-pub(super) fn is_of_level_1<C: Value>(entry: &Entry<C>) -> bool {
-    entry.operations().iter().any(|operation| operation.level() > 0)
 }
 
 /// The two pairs of state tables, the one with the snapshot first.

@@ -1,0 +1,36 @@
+//! Listens at one address for peers and one for clients.
+
+use futures_util::future::BoxFuture;
+use tokio::net::{TcpListener, UdpSocket};
+
+/// The sockets of a node that listens at one address for each purpose.
+/// [`NodeSockets`](super::NodeSockets) may have several.
+#[derive(Debug)]
+pub struct Sockets {
+    /// For the connections of other nodes.
+    pub tcp: TcpListener,
+    /// For the datagrams of other nodes. Its port is that of `tcp`.
+    pub udp: UdpSocket,
+    /// For the connections of clients.
+    pub http: TcpListener,
+}
+
+impl Sockets {
+    /// Listens at the addresses `rpc` and `store`. An error names the address that is not
+    /// available.
+    pub fn bind<'a>(rpc: &'a str, store: &'a str) -> BoxFuture<'a, Result<Sockets, String>> {
+        Box::pin(async move {
+            let tcp = TcpListener::bind(rpc)
+                .await
+                .map_err(|error| format!("rpc: cannot listen for peers on {rpc}: {error}"))?;
+            let local = tcp.local_addr().map_err(|error| error.to_string())?;
+            let udp = UdpSocket::bind(local)
+                .await
+                .map_err(|error| format!("rpc: cannot listen for peers on {local}/udp: {error}"))?;
+            let http = TcpListener::bind(store)
+                .await
+                .map_err(|error| format!("store: cannot listen for clients on {store}: {error}"))?;
+            Ok(Sockets { tcp, udp, http })
+        })
+    }
+}
