@@ -1,9 +1,9 @@
 //! What a node needs to encrypt connections: its certificate and key, and whom it believes. All of
 //! it is made from one reading of the files, so that no part is newer than another.
 
+use super::error_text;
 use super::files::Texts;
 use super::names::{self, Content};
-use super::words;
 use crate::config::{TlsMode, TlsOptions};
 use paxos_client::tls::{self as agent, provider};
 use std::path::PathBuf;
@@ -65,7 +65,7 @@ pub(crate) struct Material {
 fn store(certificates: &[CertificateDer<'static>], option: &str) -> Result<Arc<RootCertStore>, String> {
     let mut store = RootCertStore::empty();
     for certificate in certificates {
-        store.add(certificate.clone()).map_err(|error| format!("{option}: {}", words::of(&error)))?;
+        store.add(certificate.clone()).map_err(|error| format!("{option}: {}", error_text::of(&error)))?;
     }
     Ok(store.into())
 }
@@ -105,7 +105,7 @@ impl Material {
         let users_verifier = client_verifier(&client_roots, &revoked, "client_ca", true)?;
         let wrong_key = |error: Error| match error {
             Error::InconsistentKeys(_) => "key: it does not belong to the certificate".to_owned(),
-            other => format!("certificate: {}", words::of(&other)),
+            other => format!("certificate: {}", error_text::of(&other)),
         };
         let of_peers = match &peers_verifier {
             None => None,
@@ -214,7 +214,7 @@ fn check(verifier: Option<&Arc<dyn ClientCertVerifier>>, chain: &Chain) -> Resul
 
 fn in_words<T>(checked: Result<T, Error>) -> Result<(), String> {
     checked.map(drop).map_err(|error| match error {
-        Error::InvalidCertificate(error) => words::of_certificate(&error),
+        Error::InvalidCertificate(error) => error_text::of_certificate(&error),
         other => other.to_string(),
     })
 }

@@ -7,7 +7,7 @@
 //! | `material.rs` | makes of the files what a connection needs, and checks certificates |
 //! | `secured.rs` | a connection that is encrypted or not |
 //! | `shown.rs` | the certificates that the other side has shown |
-//! | `words.rs` | says in words what went wrong |
+//! | `error_text.rs` | says in words what went wrong |
 //! | `authority.rs` | makes certificates for those who have none |
 //! | `simulated.rs` | connections whose bytes a simulation carries |
 //!
@@ -15,6 +15,7 @@
 //! or none. Connections that are open keep running if their certificates would still be taken.
 
 pub mod authority;
+mod error_text;
 mod files;
 mod material;
 pub mod names;
@@ -23,13 +24,12 @@ mod shown;
 pub mod simulated;
 #[cfg(test)]
 mod tests;
-mod words;
 
+pub(crate) use error_text::of_io;
 pub(crate) use material::{Chain, Material};
 pub(crate) use names::Holder;
 pub(crate) use secured::{Secured, WritingHalf};
 pub(crate) use shown::Shown;
-pub(crate) use words::of_io;
 
 use crate::config::{Config, TlsMode, TlsOptions, split};
 use crate::{log_throttle, metrics};
