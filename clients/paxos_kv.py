@@ -62,8 +62,8 @@ class KVStoreDict:
         gets a share of the time that is left. If a node doesn't answer within its share, a read
         goes on to the next node, and a write raises `OutcomeUnknown`.
 
-        A cluster with users asks for a `token`. At addresses with `https`, `context` says whom to
-        believe, as `ssl.create_default_context(cafile="ca.pem")` does, and may hold a certificate.
+        A cluster with users asks for a `token`. At addresses with `https`, `context` holds the
+        trusted CAs and any client certificate: `ssl.create_default_context(cafile="ca.pem")`.
         """
         self._access = _Access(token, context)
         self.addresses = [self._address(address) for address in addresses or ["http://localhost:4000"]]
@@ -205,7 +205,7 @@ class KVStoreDict:
             pause = min(2 * pause, 0.1)
 
     def session(self) -> Session:
-        """Returns the same dictionary with writes that are each done once, whatever repeats them."""
+        """Returns a view of this dictionary in which retried writes are applied only once."""
         token, context = self._access.token, self._access.context
         return Session(*self.addresses, timeout=self.timeout, token=token, context=context)
 
@@ -246,16 +246,16 @@ class KVStoreDict:
 class Session(KVStoreDict):
     """A dictionary whose writes are each done once, however often they are sent.
 
-    So a write that gets no answer is sent again, to any node, until its time is up. Only then is its
-    outcome unknown, and `retry` asks for it once more:
+    So a write that gets no answer is sent again, to any node, until its time is up. Only then is
+    its outcome unknown, and `retry` asks for it once more:
 
         with store.session() as session:
             session.update("counter", lambda number: (number or 0) + 1)
 
     The nodes keep the last answer of each session. Leaving the `with` block ends the session. One
     that isn't used for an hour ends by itself. The next write then opens another session, and is
-    sent again there under the same version. If the version is taken by then, and the write may have
-    taken it, its outcome is unknown.
+    sent again there under the same version. If that causes a version conflict that the first
+    attempt could explain, the outcome is unknown.
     """
 
     def __init__(
@@ -408,7 +408,7 @@ class _Request:
         return request
 
     def may_have_written(self, entry: dict[str, Any]) -> bool:
-        """Returns whether this write may have been done, where a key now has this entry.
+        """Returns whether this write may have been applied, given the key's current entry.
 
         Each version of a key is written once.
         """
@@ -507,9 +507,9 @@ def _is_direct(address: str) -> bool:
 
 
 class _Bounded:
-    """A socket with one moment by which everything must be sent and received.
+    """A socket with one deadline for all sending and receiving.
 
-    The timeout of a plain socket begins again with every byte that arrives. Without such a moment, this
+    The timeout of a plain socket restarts with every byte that arrives. Without a deadline, this
     is a plain socket.
     """
 

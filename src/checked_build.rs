@@ -1,9 +1,9 @@
 //! Which version of the protocol this program was built from, and whether the model checker has
 //! checked that version.
 //!
-//! The build script `build.rs` knows the sources, the versions of their dependencies, and the
-//! compiler. Whether arithmetic panics at an overflow, as it does in the check, is up to the
-//! profile of whoever builds the program. The compiler tells the crates that.
+//! `build.rs` identifies the sources, the dependency versions and the compiler. The model checker
+//! also runs with overflow checks. Those depend on the build profile, so each crate gets that
+//! setting from the compiler.
 
 use paxos_model::OVERFLOW_CHECKS;
 

@@ -1,8 +1,7 @@
-//! The settings that all nodes have in common from feature level 1 on, as operators see them: by
-//! their names in the configuration file.
+//! The cluster-wide settings of feature level 1, under their names in the configuration file.
 //!
-//! The file of a node counts until the level is raised. Afterwards a difference does nothing, and
-//! is shown.
+//! A node uses its own file until the level is raised. After that, a differing value in the file is
+//! reported but has no effect.
 
 use paxos_model::replica::settings::{Change, Settings};
 use serde_json::{Map, Value};
@@ -57,8 +56,8 @@ impl DifferenceLog {
     }
 }
 
-/// The fewest sessions that an operator may allow. Nodes and idempotency keys need some themselves,
-/// and each further client takes the session of another one.
+/// The lowest session limit that an operator may set. Nodes and idempotency keys use sessions too,
+/// and at the limit each new client evicts another's session.
 const SESSIONS_MIN: u64 = 1024;
 
 /// The changes that an operator asks for. An error says which of them cannot be made. The store has

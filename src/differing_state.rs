@@ -8,8 +8,8 @@ use paxos_model::replica::ballot::Slot;
 use std::io::{ErrorKind, Write};
 use std::path::Path;
 
-/// The name of the file in the node's data directory. Whoever replaces the node removes it with the
-/// rest.
+/// The marker file in the data directory. It is deleted with the directory when the node is
+/// replaced.
 const FILE: &str = "state_differs";
 
 /// Why a node with such a state ends.

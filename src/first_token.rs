@@ -1,11 +1,11 @@
-//! The first token of a cluster, and one in place of a token that was lost.
+//! Creates a cluster's first admin token, or replaces a lost one.
 //!
-//! Whoever may write to the data directory of a node may make one: `node token` leaves the hash of
-//! the token there. The node brings it into the log once it can, and deletes the file. The user may
-//! then administer the cluster, and a token that the user had before is void.
+//! This requires write access to a node's data directory, where `node token` leaves the token's
+//! hash in a file. The node commits the hash to the log and deletes the file. The user becomes an
+//! administrator, and the user's previous token is revoked.
 //!
-//! From then on, users need rights. A node of the first release knows none, and would let everybody
-//! do everything. So the feature level is raised before, which keeps such nodes out.
+//! Access control is enforced from then on. Nodes of the first release would not enforce it, so the
+//! feature level is raised first to exclude them.
 
 use crate::http::{hash_of_token, new_token, set_first_token};
 use crate::level::{behind, first_settings};
@@ -42,8 +42,8 @@ struct NewToken {
     number: String,
 }
 
-/// Makes a token for `user`, which counts once the node with this data directory has run for a
-/// moment. Returns the token.
+/// Creates and returns a token for `user`. It becomes valid once the node with this data directory
+/// has committed it to the log.
 pub fn make(data: &Path, user: &str) -> Result<String, String> {
     crate::http::check_name_of_user(user)?;
     let token = new_token();

@@ -1,4 +1,4 @@
-//! Raises the feature level by itself, if the configuration says when.
+//! Raises the feature level automatically, if `raise_level_after_ms` is set.
 //!
 //! The leader waits until every node has supported the next level for the configured time. Until
 //! then each node can still go back to the version before. The replica asks every member once more
@@ -25,8 +25,8 @@ pub(crate) fn behind(versions: &PeerVersions, members: u64, this_node: u64) -> V
     (0..members).filter(|peer| *peer != this_node && !supports(peer)).collect()
 }
 
-/// The settings with which the level is first raised: those of this node's `file`, as far as the
-/// store of each node has room for them, and a number for the cluster.
+/// The initial cluster-wide settings: those of this node's `file`, capped to fit the smallest
+/// store, plus a cluster ID.
 pub(crate) fn first_settings(file: &Settings, versions: &PeerVersions) -> Arc<Settings> {
     let members = file.latest().members.keys().map(|node| usize::from(*node) as u64);
     let snapshot_every = file.snapshot_every.min(versions.snapshot_every_max(members));

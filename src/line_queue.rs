@@ -1,13 +1,12 @@
-//! Output that never holds a node up: its log, and the lines that it prints.
+//! Non-blocking output for a node's log and printed lines.
 //!
-//! A write to a pipe that nobody reads waits for a reader, and so does a write to a terminal after
-//! Ctrl-S. A node that waited with it would serve nobody, and would not heed SIGTERM. So the node
-//! puts its lines into a bounded queue, and a thread of their own writes them. Lines that find the
-//! queue full are dropped and counted. Once the output takes lines again, it is told how many are
-//! missing.
+//! Writing blocks on an unread pipe, or on a terminal after Ctrl-S. A blocked node would neither
+//! serve clients nor handle SIGTERM. So lines go into a bounded queue that a dedicated thread
+//! drains. If the queue is full, lines are dropped, and their count is reported when output
+//! resumes.
 //!
-//! Existing crates for logs that never block print an error of their own to the standard error when
-//! the process ends, which waits for a reader once more.
+//! Existing non-blocking log crates are unsuitable: at exit they print an error to stderr, which
+//! can block again.
 
 use std::cell::Cell;
 use std::io::{self, Write};
@@ -31,8 +30,8 @@ struct Shared {
     state: Mutex<State>,
     /// Notified when a line is queued, and when the writer thread has written what it took.
     changed: Condvar,
-    /// Whether the formatter of the log colours its lines. Its escape sequences are then kept. It
-    /// has already escaped those that come from users.
+    /// Whether the log formatter uses colour. If so, escape sequences are kept: the formatter has
+    /// already escaped any in user input.
     coloured: bool,
 }
 
@@ -61,8 +60,8 @@ impl LineQueue {
         Ok(queue)
     }
 
-    /// Queues a line, or drops it if the queue is full. Characters that steer a terminal or begin a
-    /// line are escaped, so that a user's text stays text.
+    /// Queues a line, or drops it if the queue is full. Control characters and line breaks are
+    /// escaped, so that user input cannot control the terminal or forge a line.
     pub fn push(&self, line: &str) {
         self.0.push(line, None, QUEUED_BYTES);
     }
@@ -102,8 +101,8 @@ impl Shared {
         // The writer thread only reports how many lines are missing. That line is never dropped.
         let bytes_max = if WRITES.get() { usize::MAX } else { bytes_max };
         let mut state = self.lock();
-        // After a dropped line, all further ones are dropped until the thread takes the queue. So
-        // all missing lines are missing at one place.
+        // After one drop, keep dropping until the thread drains the queue, so that the lost lines
+        // form a single gap.
         let full = state.dropped > 0 || state.lines.len().saturating_add(line.len()) > bytes_max;
         if full && bytes_max != usize::MAX {
             state.dropped += 1;
@@ -133,8 +132,7 @@ impl Shared {
     /// Writes what is queued, until the process ends.
     fn write_to(&self, mut output: impl Write, tell_missing: &dyn Fn(u64)) {
         WRITES.set(true);
-        // Lines that the output refused since it last took one. Its reader may have closed it, and
-        // another one may open it again.
+        // Lines lost since the last successful write. A closed output may get a new reader later.
         let mut refused = 0;
         loop {
             let (lines, dropped) = self.take();
@@ -164,8 +162,7 @@ fn steers(character: char) -> bool {
     character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// Appends `line` with characters that steer in the form that they have in JSON. So a line that is
-/// JSON stays JSON.
+/// Appends `line` with control characters as JSON escapes, so that a JSON line stays valid.
 fn escape(line: &str, kept: Option<char>, into: &mut Vec<u8>) {
     let mut rest = line;
     while let Some(at) = rest.find(|character: char| steers(character) && Some(character) != kept) {

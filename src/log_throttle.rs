@@ -1,7 +1,6 @@
-//! Logs warnings that can occur very often: each at most once in ten seconds, with the number of
-//! times that it was left out. Otherwise anybody who sends garbage to a node could fill its disk
-//! with log lines. Lines about a state that may flap have a limit of their own, [`ChangeLimit`],
-//! because the last of them must be true.
+//! Rate-limits frequent warnings to one in ten seconds each, with a count of those suppressed.
+//! Otherwise sending garbage to a node could fill its disk with log lines. Flapping states use
+//! [`ChangeLimit`] instead, which always logs the final state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -63,9 +62,8 @@ impl ChangeLimit {
 /// The most reasons that are logged while a peer is not connected.
 const REASONS_MAX: usize = 16;
 
-/// The reasons why a peer is not connected. Each is logged once, since they may take turns for
-/// hours: a host that is switched off gives no answer, then there is no route to it, then it gives
-/// no answer again.
+/// The reasons already logged for a peer being unreachable. Each is logged once, because a
+/// powered-off host can alternate between timeouts and "no route" for hours.
 #[derive(Debug, Default)]
 pub(crate) struct LossReasons {
     last: String,
@@ -82,8 +80,8 @@ impl LossReasons {
         self.logged.len() < REASONS_MAX && self.logged.insert(why.to_owned())
     }
 
-    /// Notes that the peer is connected. If this connection ends for the last reason, too, that is
-    /// not logged again: the peer may accept each connection and close it at once.
+    /// Records that the peer is connected. The last reason for disconnection stays suppressed,
+    /// since the peer may keep accepting and closing connections.
     pub(crate) fn connected(&mut self) {
         self.logged.clear();
     }

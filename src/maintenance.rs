@@ -23,9 +23,9 @@ use tokio::time::{Instant, sleep};
 
 /// How often the node looks for work. It looks more often if [`Limits::session_timeout`] is short.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The session timeout is divided into this many steps, and the age of a session is known to a
-/// step. A session ends late by at most two steps, or by one step and two intervals if a step is
-/// longer than an interval.
+/// Session ages are measured in steps of the session timeout divided by this number. A session
+/// expires at most two steps late, or one step plus twice [`INTERVAL`] if a step is longer than
+/// that interval.
 const STEPS: u32 = 16;
 /// The shortest step.
 const STEP_MIN: Duration = Duration::from_millis(50);
@@ -35,9 +35,8 @@ const COLLECT_MAX: usize = 4096;
 /// A node saves a new snapshot together with its next votes. So every node has saved it once this
 /// many further slots are decided.
 const SAVED_AFTER: Slot = 2;
-/// The pause before [`fill`] is repeated if nothing was applied since. The log may have stayed long
-/// because it was kept for another node that is receiving a snapshot. It is no longer kept when
-/// that node has made no progress for this time.
+/// The delay before [`fill`] is retried on an idle cluster. The log may have been retained for a
+/// peer that is receiving a snapshot; it is released once that peer has stalled for this long.
 const FILL_AGAIN: Duration = Duration::from_secs(20);
 /// The time that one command may take, in milliseconds.
 const TIMEOUT_MS: u32 = 5000;
@@ -93,8 +92,8 @@ pub async fn run<M: Hosted>(node: NodeHandle<M>, limits: Limits) {
         if tombstones > limits.tombstones_max {
             collect(&node, limits.tombstones_max).await;
         }
-        // If nothing was applied since the last time, another snapshot helps only if the log was
-        // kept for another node then, and is not any more.
+        // If nothing was applied since the last fill, another snapshot helps only after a log
+        // retained for a peer has been released.
         if full && filled.is_none_or(|(at, slot)| slot != applied || now.duration_since(at) >= FILL_AGAIN) {
             filled = fill(&node, limits.snapshot_every).await.map(|slot| (now, slot));
         }
@@ -137,9 +136,9 @@ async fn collect<M: Hosted>(node: &NodeHandle<M>, most: usize) {
     }
 }
 
-/// Fills the slots up to the next snapshot with commands that change nothing. The snapshot replaces
-/// the log, which can fill the store long before if it has few but very large entries. Returns the
-/// slot below which everything is applied then, or `None` if a command failed.
+/// Proposes no-ops until the next snapshot truncates the log. A few very large entries can fill the
+/// store long before a snapshot is due. Returns the first unapplied slot, or `None` if a command
+/// failed.
 async fn fill<M: Hosted>(node: &NodeHandle<M>, every: Slot) -> Option<Slot> {
     let settings = node.applied().await.ok()?.settings;
     let every = settings.map_or(every, |settings| settings.snapshot_every).max(1);
@@ -168,9 +167,8 @@ pub(crate) async fn submit_apart<M: Hosted>(node: &NodeHandle<M>, act: Act<M::Co
 /// An operation in a session, and the number below which that session is acknowledged.
 type InSession = Option<(OperationId, u64)>;
 
-/// Performs an act in a session of its own, which ends afterwards. `perform` submits an operation.
-/// A leader proposes some acts only once other nodes have answered it. In the node's session, one
-/// that waits would hold up the others.
+/// Performs an act in a temporary session; `perform` submits each operation. The leader delays some
+/// acts until its peers respond, which would block other operations in the node's shared session.
 pub(crate) async fn apart<'a, M: Hosted, E>(
     node: &NodeHandle<M>,
     act: Act<M::Command>,

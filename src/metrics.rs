@@ -145,8 +145,8 @@ pub fn install() -> Result<PrometheusHandle, String> {
     Ok(handle)
 }
 
-/// Makes all series whose labels are known. A counter that first appears with a count hides its
-/// first rise, and an alert on it comes too late.
+/// Initializes all series with known labels to 0. Otherwise Prometheus would miss a counter's first
+/// increase, and alerts would fire late.
 fn begin_at_zero() {
     for Metric { name, kind, labels, .. } in METRICS {
         match kind {

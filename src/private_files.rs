@@ -49,8 +49,8 @@ pub fn open(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-/// Makes private those files in the directory `path` whose names are `ours`. If the directory holds
-/// nothing else, it becomes private as well, unless it is one that everybody uses, such as `/tmp`.
+/// Restricts the files in `path` that match `ours` to their owner. If there are no other files,
+/// restricts the directory too, unless it is a shared one such as `/tmp`.
 ///
 /// This is for directories of earlier versions, and for files that another user left there. Files
 /// that this process may not change stay as they are.
@@ -105,8 +105,8 @@ fn make_private(file: &File, path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Gives `file` to the owner that `like` has. Only root can do this. For anybody else, and on file
-/// systems without owners, the file stays as it is.
+/// Changes the owner of `file` to that of `like`. Does nothing unless the process is root and the
+/// file system supports ownership.
 fn give_to(file: &File, like: &Metadata) {
     if file.metadata().is_ok_and(|metadata| metadata.uid() != like.uid()) {
         let _ = fchown(file, Some(like.uid()), Some(like.gid()));
@@ -118,8 +118,8 @@ fn directory_of(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// A file that gets its name when it is complete. Until then it has a temporary name in the same
-/// directory. If it is dropped before, nothing is left.
+/// A file that is written under a temporary name in its target directory, and renamed when
+/// complete. Dropping it earlier deletes it.
 #[derive(Debug)]
 pub struct NewFile {
     temporary: NamedTempFile,
@@ -155,8 +155,7 @@ impl NewFile {
         self.temporary.as_file()
     }
 
-    /// Syncs the file and gives it its name. Another file of this name is replaced, or an error if
-    /// not `may_replace`.
+    /// Syncs the file and renames it. If the target exists, this fails unless `may_replace` is set.
     pub fn finish(self, may_replace: bool) -> io::Result<()> {
         let NewFile { temporary, path } = self;
         temporary.as_file().sync_all()?;
@@ -187,7 +186,7 @@ pub enum Output {
 impl Output {
     /// Opens what the user named: `-` is the standard output.
     ///
-    /// A FIFO is opened when somebody reads from it, and not earlier.
+    /// Opening a FIFO blocks until it has a reader.
     pub fn open(path: &Path) -> io::Result<Output> {
         if path == Path::new("-") {
             return Ok(Output::Stream(Box::new(io::stdout())));

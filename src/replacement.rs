@@ -6,10 +6,10 @@
 //! `node replace` tells each other node that the next store of this peer is expected. A node
 //! refuses that store all the same until one of these is certain:
 //!
-//! - *This node* has everything that was chosen before the new store existed. It has, once it has
-//!   answered a linearizable read that began after the new store first introduced itself.
-//! - *The newcomer* has everything, as it tells by `/readyz`. It can be ready before this node
-//!   admits it, if the other nodes have.
+//! - *This node* knows every value chosen before the new store existed. A linearizable read proves
+//!   this, if it began after the new store's first introduction.
+//! - *The newcomer* knows all those values, as reported by its `/readyz`. It can catch up through
+//!   other nodes that have already admitted it.
 //!
 //! So in every majority that the newcomer belongs to, some node knows each write that was chosen
 //! before. In a cluster of two nodes this is always so, and the newcomer is admitted at once.
@@ -160,9 +160,9 @@ fn get_by(
     Ok((answer.status().as_u16(), body.map_err(|error| format!("its answer is not that of a node: {error}"))?))
 }
 
-/// Checks that node `index` of `config`, which is stopped and has `stored` this, may be told that
-/// `peer` has a new store. `known` is the store that the peer had. An error says which rule is
-/// broken, and what to do.
+/// Checks that it is safe to tell the stopped node `index` that `peer` has a new store. `stored` is
+/// the node's durable state, and `known` is the peer's old store. An error names the violated rule
+/// and the remedy.
 pub fn check(
     config: &Config,
     index: usize,
@@ -185,8 +185,8 @@ pub fn check(
             format!("node {other} does not answer at {address} ({why}), and may be the only one that has some writes. Start it first")
         })?;
         let catch_up = format!("start node {index}, wait until /readyz answers 200 at node {other}, and stop it again");
-        // Without the two nodes the others may still be a majority, and can say that they are
-        // ready.
+        // The nodes other than this one and the peer may still form a majority, and can then report
+        // readiness.
         if others.len() > config.nodes.len() / 2 {
             is_up_to_date(address, asker).map_err(|why| format!("node {other} is not ready ({why}): {catch_up}"))?;
         } else if status["decided"].as_u64().unwrap_or(0).saturating_add(config.window) < decided {

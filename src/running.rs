@@ -1,5 +1,5 @@
-//! Starts and stops what every node has, whatever its state machine: the store, the node loop, the
-//! connections to the other nodes, and the tasks that keep the cluster in order.
+//! Starts and stops the parts of a node that are independent of its state machine: the store, the
+//! node loop, peer connections and background tasks.
 //!
 //! [`crate::server`] adds the HTTP interface of the key-value store to it, and [`crate::embed`] an
 //! interface for the program that the node runs in.
@@ -53,16 +53,14 @@ pub(crate) struct Seat {
     pub(crate) cluster_id: u64,
 }
 
-/// The name of the cluster, as its nodes tell it and as it stands in their stores. Another machine
-/// has another one, so that neither its nodes nor its stores are taken for those of the key-value
-/// store.
+/// The cluster name used in introductions and in stores. It depends on the state machine, so that
+/// nodes and stores of a custom machine are never mistaken for those of the key-value store.
 pub(crate) fn cluster_of<M: Hosted>(config: &Config) -> String {
     if M::NAME == Machine::NAME { config.cluster.clone() } else { format!("{}/{}", config.cluster, M::NAME) }
 }
 
-/// Opens the store of a node, and the file beside it that names the stores of the peers. The node
-/// has this `number` and the options of `config.nodes[index]`; `joins` says whether the log names
-/// its peers, and not the file.
+/// Opens the store of node `number` and its file of pinned peer stores, using the options in
+/// `config.nodes[index]`. With `joins`, membership comes from the log instead of the configuration.
 pub fn open_store<M: Hosted>(
     config: &Config,
     index: usize,
@@ -90,8 +88,8 @@ pub fn open_store<M: Hosted>(
     open().map_err(|error: String| format!("{}: {error}", config.field(index, "data")))
 }
 
-/// Lowers `store_max_mib` if the system gives this process too little room for larger stores of
-/// `nodes` nodes.
+/// Lowers `store_max_mib` if `nodes` stores of that size would exceed the process's resource
+/// limits.
 pub fn limit_store(config: &mut Config, nodes: usize) -> Result<(), String> {
     let Some(SmallerStore { mib, limit }) = store_mib_max(nodes).filter(|smaller| smaller.mib < config.store_max_mib)
     else {
@@ -229,8 +227,7 @@ impl<M: Hosted> Running<M> {
         self.result.clone().unwrap_or(Ok(()))
     }
 
-    /// Waits until the node ends by itself, which it does only if it cannot go on. Returns the
-    /// reason.
+    /// Waits until the node stops with a fatal error, and returns the reason.
     pub(crate) async fn failed(&mut self) -> String {
         let why = self.result().await.err().unwrap_or_else(|| "the node ended".into());
         match self.node.status().borrow().differs {

@@ -1,10 +1,10 @@
-//! Starts and stops a whole node of the key-value store: what every node has, which is in
-//! `running.rs`, and the HTTP interface.
+//! Starts and stops a node of the key-value store: the common parts in `running.rs`, plus the HTTP
+//! interface.
 //!
 //! A node stops in this order: it accepts no more clients, answers the open requests, hands over
 //! the leadership if it leads, ends the loop, and closes the store. Each step has a time limit.
 //!
-//! What programs call returns boxed futures: other futures are compiled again with each program.
+//! Public functions return boxed futures, because unboxed ones would be recompiled for each binary.
 
 use crate::Machine;
 use crate::addresses::NodeSockets;
@@ -32,8 +32,8 @@ const REQUESTS_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the node waits for clients to receive the errors for requests that were still open when
 /// the loop ended.
 const LAST_ERRORS_TIMEOUT: Duration = Duration::from_millis(500);
-/// A node that joins warns if no other one has connected to it for this long, and then at this
-/// interval.
+/// A joining node warns if no peer has connected within this time, and repeats the warning every
+/// [`UNKNOWN_AGAIN`].
 const UNKNOWN_TIME: Duration = Duration::from_secs(3);
 const UNKNOWN_AGAIN: Duration = Duration::from_secs(30);
 
@@ -138,8 +138,7 @@ impl Server {
         self.running.node.status()
     }
 
-    /// Waits until the node ends by itself, which it does only if it cannot go on. Returns the
-    /// reason.
+    /// Waits until the node stops with a fatal error, and returns the reason.
     pub fn failed(&mut self) -> BoxFuture<'_, String> {
         Box::pin(self.running.failed())
     }

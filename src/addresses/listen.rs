@@ -17,9 +17,8 @@ use tokio::time::{Instant, sleep};
 
 /// The first and the longest pause between two attempts to listen.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
-/// How long the node waits until its host has the address that it is configured for. The network
-/// may still be starting. But the address may also be that of another host, and then somebody must
-/// be told.
+/// How long the node waits for its configured address to appear on this host while the network
+/// starts. The wait is bounded so that a wrong address is reported.
 const MISSING_TIME: Duration = Duration::from_secs(30);
 /// The same reason for waiting is logged again after this time.
 const LOG_AGAIN: Duration = Duration::from_secs(30);
@@ -61,8 +60,8 @@ impl NodeSockets {
         self.peers.are_on_loopback() && self.clients.are_on_loopback()
     }
 
-    /// Listens where node `index` of `config` is to listen. Waits for names that have no address
-    /// yet, as they may after a start of the whole site. An error names the option that is wrong.
+    /// Binds the sockets of node `index`. Waits for names that do not resolve yet, as happens when
+    /// a whole site boots. An error names the faulty option.
     pub fn bind(config: &Config, index: usize) -> BoxFuture<'_, Result<NodeSockets, String>> {
         let store = config.nodes.get(index).and_then(|node| split(&node.store));
         if config.nodes.len() > 1 && store.is_some_and(|(_, port)| port == 0) {

@@ -11,8 +11,7 @@ use tokio::net::{TcpListener, TcpStream};
 #[derive(Debug)]
 pub struct Listeners {
     sockets: Vec<TcpListener>,
-    /// The socket that is asked first. It changes, so that many connections at one address keep
-    /// nobody out at another.
+    /// The socket to poll first. It rotates, so that a busy address cannot starve the others.
     first: AtomicUsize,
 }
 

@@ -1,4 +1,5 @@
-//! From names to addresses. A name may have several addresses, none yet, or other ones tomorrow.
+//! Name resolution and listening. A name may resolve to several addresses or none, and its
+//! addresses may change.
 //!
 //! | question | file |
 //! |---|---|
@@ -7,7 +8,7 @@
 //! | How are connections accepted on several addresses? | `listeners.rs` |
 //! | How is a peer's name looked up, even if the name server is silent? | `names.rs` |
 //!
-//! Which address of a peer is connected to is decided in [`crate::transport`].
+//! [`crate::transport`] chooses which of a peer's addresses to connect to.
 
 mod listen;
 mod listeners;

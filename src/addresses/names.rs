@@ -58,8 +58,8 @@ impl Name {
     }
 }
 
-/// Whether the host of `address` is written as an IP address, valid or not: no name ends in a
-/// number.
+/// Whether the host of `address` looks like an IP address, valid or not. Host names never end in a
+/// numeric label.
 pub(super) fn is_ip_address(address: &str) -> bool {
     let host = split(address).map_or(address, |(host, _)| host).trim_end_matches('.');
     let last = host.rsplit('.').next().unwrap_or(host);
@@ -68,8 +68,8 @@ pub(super) fn is_ip_address(address: &str) -> bool {
 
 /// All addresses of `host:port`, each once. Fails if there are none.
 ///
-/// An IPv4 address that is written as one of IPv6, like `::ffff:10.0.0.1`, becomes one of IPv4: a
-/// socket that is for IPv6 alone cannot listen there.
+/// An IPv4-mapped address such as `::ffff:10.0.0.1` is converted to IPv4, because an IPv6-only
+/// socket cannot bind it.
 pub(super) async fn all_addresses(text: String) -> io::Result<Vec<SocketAddr>> {
     let mut found: Vec<SocketAddr> = Vec::new();
     for mut address in lookup_host(text).await? {

@@ -28,9 +28,9 @@ pub(super) fn is_loopback(addresses: &[SocketAddr]) -> bool {
     addresses.iter().all(|address| address.ip().to_canonical().is_loopback())
 }
 
-/// Whether the host in `address` is a name, and not one that always means this host.
+/// Whether the host in `address` is a name other than a standard loopback alias.
 ///
-/// Such names are `localhost` and others that the usual `/etc/hosts` has: `ip6-localhost`,
+/// The aliases are `localhost` and its variants in a typical `/etc/hosts`: `ip6-localhost`,
 /// `ip6-loopback`, `localhost4.localdomain4`.
 pub(super) fn has_host_name(address: &str) -> bool {
     let host = split(address).map_or(address, |(host, _)| host).trim_end_matches('.').to_ascii_lowercase();

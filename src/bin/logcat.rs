@@ -1,8 +1,8 @@
 //! `logcat`: prints the log of a node from its data directory, one line a slot, after a summary of
 //! the snapshot that the log continues. The node may be running.
 //!
-//! People read operations in words. Programs get them in the form of the first release, which is
-//! that of Rust's `Debug`.
+//! Operations are printed in plain words for people. For programs they keep the format of the first
+//! release, Rust's `Debug`.
 
 use clap::Parser;
 use paxos::storage::identity::Identity;
@@ -64,8 +64,8 @@ fn print_log(out: &mut impl Write, directory: &Path, in_words: bool) -> io::Resu
     out.flush()
 }
 
-/// Says why there is nothing to print. The store's own message advises a node, which could also
-/// create a store.
+/// Explains why the store cannot be read. The store's own error text is meant for a node, which can
+/// also create a store.
 fn why_unreadable(directory: &Path, error: &OpenError) -> String {
     let path = directory.display();
     match error {

@@ -1,5 +1,5 @@
-//! How an address is written: `host:port`, or a host alone. An error names what is wrong with the
-//! text. The look-up of a wrong name would only say that there is no such name.
+//! Validates address syntax: `host:port`, or just a host. This gives more precise errors than a
+//! failed DNS lookup would.
 
 use std::net::Ipv6Addr;
 

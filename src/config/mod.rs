@@ -1,6 +1,5 @@
-//! The configuration file. Each option stands once in this folder, with its meaning, its default
-//! and the check of its value: those of the cluster in `options!`, and those of one node in
-//! `node.rs`.
+//! The configuration file. Each option is defined once, with its documentation, default and
+//! validation: cluster options in `options!`, node options in `node.rs`.
 //!
 //! The file is either an object with the options, or only the array of `nodes`, as the Go original
 //! has it. Every error begins with the option that is wrong.
@@ -274,8 +273,8 @@ impl Config {
         Config { nodes, ..Config::default() }
     }
 
-    /// The configuration of a node that joins a cluster. It has the options of this one, and this
-    /// node alone, since the log names the others.
+    /// Derives the configuration of a joining node. It keeps the options and lists only that node,
+    /// since the other members come from the log.
     pub fn of_joining(self, cluster: String, node: NodeConfig, listen: Listen) -> Result<Config, ConfigError> {
         let config = Config { cluster, nodes: vec![node], details: vec![NodeDetails::listening(listen)], ..self };
         config.validate()?;

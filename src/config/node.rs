@@ -27,8 +27,8 @@ pub struct NodeConfig {
     pub transport: Option<Kind>,
 }
 
-/// What the file says of a node beyond [`NodeConfig`]. That struct keeps its fields, so that
-/// programs which build one still compile.
+/// Node options added after [`NodeConfig`] was released. They are separate so that code that
+/// constructs a `NodeConfig` still compiles.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeDetails {
     /// Where the node listens.
@@ -50,7 +50,7 @@ impl NodeDetails {
     }
 }
 
-/// Where a node listens, if not at the addresses that it has for others. Each is a host, or
+/// A node's listen addresses, if they differ from its advertised ones. Each is a host, or
 /// `host:port`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Listen {
@@ -171,8 +171,8 @@ impl Config {
         self.details.get(index).cloned().unwrap_or_default()
     }
 
-    /// The place of a node's option, under the name that the file uses: `nodes[0].http`. Here the
-    /// option has its name in [`NodeConfig`].
+    /// The path of a node's option as spelled in the file, such as `nodes[0].http`. `name` is the
+    /// field's name in [`NodeConfig`].
     pub fn field(&self, index: usize, name: &str) -> String {
         let Spelling { badger, http } = self.details(index).spelling;
         let name = match name {
@@ -183,8 +183,8 @@ impl Config {
         format!("nodes[{index}].{name}")
     }
 
-    /// Where node `index` listens for other nodes (`rpc`) or for clients (`store`): the option that
-    /// says so, and `host:port`. `None` if that is the address that it has for others.
+    /// The option name and `host:port` on which node `index` listens for peers (`rpc`) or clients
+    /// (`store`). `None` if it listens on its advertised address.
     pub(crate) fn listen(&self, index: usize, name: &str) -> Option<(String, String)> {
         let (Listen { rpc, http }, node) = (self.details(index).listen, self.nodes.get(index)?);
         let (name, listen, told) = if name == "rpc" { ("rpc", rpc, &node.rpc) } else { ("http", http, &node.store) };
@@ -201,8 +201,8 @@ impl Config {
 
 /// Checks the options of all nodes.
 pub(super) fn check_nodes(config: &Config) -> Result<(), ConfigError> {
-    // Port 0 stands for any free port. A node says in its first line where it serves clients, but
-    // nobody tells its peers.
+    // Port 0 means any free port. A node prints its client address at startup, but its peers have
+    // no way to learn such a port.
     let any_port = |here: &str| {
         error(format!("{here}: port 0 stands for any free port, but others must know the port. Write one from 1 on"))
     };

@@ -13,12 +13,12 @@ const NODE: &str = "{node}";
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TlsMode {
-    /// None is.
+    /// No connection is encrypted.
     Off,
-    /// Those are whose other side can do it. This is for the time in which nodes or clients change
-    /// from one to the other.
+    /// Connections are encrypted if the other side supports TLS. Use this while migrating to or
+    /// from TLS.
     Optional,
-    /// All are, and others are refused.
+    /// Unencrypted connections are refused.
     #[default]
     Required,
 }

@@ -1,4 +1,4 @@
-//! Runs nodes within a program of one's own, with a state machine of one's own.
+//! Embeds nodes in your program, with your own state machine.
 //!
 //! The machine implements [`StateMachine`](crate::model::machine::StateMachine) and [`Hosted`].
 //! Each node keeps it on its disk and exchanges messages with the others, as the programs of this

@@ -24,8 +24,8 @@ pub struct Config {
     /// The options of the cluster, as `docs/configuration.md` describes them. Its list of nodes is
     /// not used.
     pub options: config::Config,
-    /// Allows that other hosts reach the nodes without encryption. [`config::Config::tls`]
-    /// encrypts.
+    /// Allows unencrypted connections from other hosts. Set [`config::Config::tls`] to encrypt them
+    /// instead.
     pub insecure: bool,
 }
 
@@ -78,8 +78,8 @@ impl fmt::Display for StartError {
 
 impl std::error::Error for StartError {}
 
-/// A running node. It ends when it is dropped. [`Node::stop`] lets another one lead before, and
-/// waits until the store is closed.
+/// A running node. Dropping it stops it. For a graceful shutdown call [`Node::stop`], which hands
+/// over leadership and waits until the store is closed.
 pub struct Node<M: Hosted> {
     running: Running<M>,
     timeout: Duration,
@@ -120,8 +120,7 @@ impl<M: Hosted> Node<M> {
         Session::open(self.running.node.clone(), self.timeout, self.session_lasts).await
     }
 
-    /// Answers `query` from a state that has every write which was answered before this call, by
-    /// any node.
+    /// A linearizable read: it sees every write that any node acknowledged before this call.
     pub async fn read(&self, query: M::Query) -> Result<M::Answer, Error> {
         self.answer(Request::Read(query)).await
     }
@@ -145,8 +144,7 @@ impl<M: Hosted> Node<M> {
         self.running.node.status()
     }
 
-    /// Waits until the node ends by itself, which it does only if it cannot go on. Returns the
-    /// reason.
+    /// Waits until the node stops with a fatal error, and returns the reason.
     pub async fn failed(&mut self) -> String {
         self.running.failed().await
     }

@@ -34,8 +34,8 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
-/// Sends `request` to the node until it has an outcome, for `time` at most. After an answer that
-/// leaves the outcome open, it is only sent again if `may_repeat` says so.
+/// Retries `request` until it has an outcome or `time` has passed. After an unknown outcome, it
+/// retries only if `may_repeat` allows it.
 pub(super) async fn ask<M: Hosted>(
     node: &NodeHandle<M>,
     request: RequestOf<M>,
@@ -93,8 +93,8 @@ fn uncertain(reason: Uncertainty) -> &'static str {
 /// A session: the cluster does each of its writes at most once, in order, and keeps the reply until
 /// the next one.
 ///
-/// A write whose answer is lost is sent again until its time is up. A session that was not used for
-/// long is opened anew by the next write.
+/// A write whose reply is lost is retried until it times out. After a long idle period, the next
+/// write reopens the session.
 pub struct Session<M: Hosted> {
     node: NodeHandle<M>,
     id: SessionId,
@@ -119,7 +119,7 @@ impl<M: Hosted> Session<M> {
             return Err(Error::NotDone(format!("the command is larger than {COMMAND_MAX} bytes, or not allowed")));
         }
         if self.is_lost || self.used.elapsed() >= self.lasts {
-            // What may still be under way of the last write must not be done after this one.
+            // End the old session first, so that its last write cannot be applied after this one.
             if submit(&self.node, Act::ExpireSession(self.id)).await.is_none() {
                 return Err(Error::NotDone("the session of an earlier write cannot be ended yet".into()));
             }
@@ -128,7 +128,7 @@ impl<M: Hosted> Session<M> {
         }
         let operation = OperationId { session: self.id, sequence: self.next };
         let request = Request::Write { session: Some((operation, self.next)), act: Act::Apply(command) };
-        // The number stays the same, so the cluster does it once. After these answers it would not.
+        // Retries are deduplicated by sequence number, except after these two answers.
         let may_repeat = |reason| !matches!(reason, Some(Uncertainty::SessionExpired | Uncertainty::Acknowledged));
         // If the caller drops this future, the outcome stays unknown.
         self.is_lost = true;
@@ -161,7 +161,7 @@ impl<M: Hosted> Drop for Session<M> {
 
 /// Opens a session.
 async fn open<M: Hosted>(node: &NodeHandle<M>, time: Duration) -> Result<SessionId, Error> {
-    // A session that was opened and not heard of ends by itself.
+    // Retrying is safe: a session whose reply was lost simply expires.
     match ask(node, Request::Write { session: None, act: Act::OpenSession }, time, |_| true).await? {
         Outcome::Done(Done::Opened(id)) => Ok(id),
         other => Err(Error::NotDone(format!("unexpected: {other:?}"))),

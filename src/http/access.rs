@@ -1,10 +1,10 @@
-//! Finds out who asks, and refuses what that user may not do.
+//! Authenticates and authorizes requests.
 //!
-//! # When a change holds
+//! # When a change of rights takes effect
 //!
-//! A node goes by rights that a quorum has confirmed within the last [`VALID`]. A change of rights
-//! is answered only after that time. So once it is answered, no node goes by the rights before.
-//! Reads of what one node has applied, and its state, go by the rights that this node has applied.
+//! A node caches rights for [`VALID`] after a quorum has confirmed them. A change of rights is
+//! acknowledged only after that time, when all older caches have expired. Local reads and status
+//! requests are the exception: they use the rights in the node's own applied state.
 
 use super::errors::{ErrorCode, HttpError};
 use super::request::{HttpRequest, SESSION};
@@ -162,8 +162,7 @@ impl Service {
     /// The users by which this node goes now.
     async fn users_now(&self, guard: &Guard, request: &HttpRequest, is_local: bool) -> Result<Arc<Users>, HttpError> {
         let is_fresh = guard.known().confirmed.is_some_and(|at| at.elapsed() < VALID);
-        // Before feature level 1 there are no users, so nothing need be asked for the state of a
-        // node.
+        // Users exist only from feature level 1 on, so level 0 needs no lookup.
         if is_local && !is_fresh && self.node.status().borrow().level > 0 {
             match timeout(LOCAL_TIMEOUT, self.node.applied()).await {
                 Ok(Ok(executor)) => guard.note(&executor.machine.get(&USERS_KEY.into()), None),
@@ -179,8 +178,8 @@ impl Service {
         })
     }
 
-    /// Reads the entry of the users. So whatever confirms that this node is up to date also tells
-    /// it who may do what.
+    /// Reads the entry that holds the users. One read thus both confirms that this node is up to
+    /// date and refreshes its cached rights.
     pub(super) async fn entry_of_users(&self, request: &HttpRequest, local: bool) -> Result<(Entry, Slot), HttpError> {
         let began = Instant::now();
         let (entry, applied) = self.entry(request, &USERS_KEY.into(), local).await?;
@@ -271,8 +270,8 @@ fn identify(request: &HttpRequest, users: &Users) -> Result<(String, Vec<Right>)
     }
 }
 
-/// The token with which a node asks others over HTTP, if users need rights there. `machine` is what
-/// the node has applied.
+/// The token for HTTP requests between nodes, if access control is on. `machine` is this node's
+/// applied state.
 pub(crate) fn token_of_nodes(machine: &Machine) -> Option<String> {
     Users::parse(&machine.get(&USERS_KEY.into()).val).ok()?.token_of_nodes()
 }
@@ -302,8 +301,8 @@ pub(crate) async fn warn_if_open(node: NodeHandle) {
     }
 }
 
-/// Gives a user a first token, or a new one in place of a lost one, and the right to administer.
-/// `number` names this change, which node `node` makes once. Returns whether it is done.
+/// Sets a user's first or replacement token and grants `admin`. `number` identifies the change, so
+/// that node `of` applies it only once. Returns whether it succeeded.
 pub(crate) async fn set_first_token(node: &NodeHandle, number: &str, of: u64, name: &str, hash: &str) -> bool {
     let Some(entry) = entry_of_users(node).await else { return false };
     let Ok(mut users) = Users::parse(&entry.val) else { return false };

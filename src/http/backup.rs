@@ -104,13 +104,12 @@ impl Service {
         }
     }
 
-    /// Writes all entries that the cluster lacks, or none if one of them conflicts with the present
-    /// one.
+    /// Writes all entries that the cluster lacks. Writes nothing if any entry conflicts with an
+    /// existing one.
     ///
-    /// The applied state shows which entries are lacking. Then one command writes these, if all of
-    /// them can still be written. If one of the keys has changed in the meantime, the applied state
-    /// is asked again. That need not be a conflict: the cluster may have forgotten a key that is
-    /// deleted in the backup, too.
+    /// The missing entries are found in the applied state and written by one atomic command. If a
+    /// key changed in between, both steps are repeated. Such a change need not be a conflict: the
+    /// cluster may have collected the tombstone of a key that is also deleted in the backup.
     async fn restore_entries(&self, request: &HttpRequest, entries: Vec<Entry>) -> Result<HttpResponse, HttpError> {
         if entries.len() > RESTORE_MAX {
             let message = format!("at most {RESTORE_MAX} entries are restored at a time");
@@ -136,8 +135,8 @@ impl Service {
                 }
                 Err(present) => return Ok(entry_of(409, &present)),
             };
-            // The command is sent even if nothing is lacking. In a client's session it gets the
-            // answer that the first attempt got.
+            // Send the command even if nothing is missing, so that a retry in a client's session
+            // gets the result of the first attempt.
             let act = Act::Apply(Command::Write { puts: lacking, atomic: true });
             let written = match self.act(request, session, act).await? {
                 Done::Applied(Reply::Written(written)) => written,
@@ -149,8 +148,8 @@ impl Service {
                 let present = puts.len().saturating_sub(restored);
                 return Ok(json_of(200, &json!({"restored": restored, "present": present})));
             }
-            // The session keeps this result for good, so the next attempt is made without it. That
-            // is safe, since an entry with its version can be written twice without harm.
+            // The session has cached this result, so retry outside the session. That is safe
+            // because versioned writes are idempotent.
             (session, confirmed) = (None, 0);
         }
     }
@@ -166,8 +165,8 @@ fn lacking(mut machine: Machine, puts: &[Put]) -> Result<Vec<Put>, Entry> {
         };
         match written.into_iter().next() {
             Some(Written::Conflict(found)) => {
-                // If the key is deleted in the cluster, too, its version may differ, since the
-                // cluster may have forgotten the key, and then shows the floor.
+                // A key that is deleted on both sides may differ in version: once its tombstone is
+                // collected, the cluster reports the floor.
                 let both_deleted = found.val.is_empty() && put.val.is_empty();
                 if !both_deleted && (&found.val, Some(found.ver)) != (&put.val, put.ver) {
                     return Err(found);

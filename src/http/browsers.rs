@@ -1,13 +1,12 @@
-//! Keeps pages of other web sites from writing. Everybody who reaches a node may write to it, and a
-//! browser sends the requests of any page that its user reads, without asking the user.
+//! Blocks cross-site writes (CSRF). Without access control, anyone who can reach a node can write
+//! to it, including any web page open in a browser.
 //!
 //! Browsers say where a request comes from: in `Sec-Fetch-Site` towards encrypted sites and the
 //! local host, and in `Origin` with every write. So a request without these headers does not come
 //! from a page.
 //!
-//! A page of another site can also look like one of the node's own: its name first leads to that
-//! site, and then to the node (DNS rebinding). So a name that only the request vouches for must be
-//! an address, `localhost`, or one that the configuration has.
+//! With DNS rebinding, a foreign page can appear to have the node's own origin. So a host known
+//! only from the request must be an IP address, `localhost`, or a name in the configuration.
 
 use super::errors::{ErrorCode, HttpError};
 use super::request::HttpRequest;

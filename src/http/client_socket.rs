@@ -12,9 +12,9 @@ use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Sleep, sleep};
 
-/// After this time without a packet of the client, the system asks whether it is still there. A
-/// client cannot say goodbye if its machine or the network failed, or if a firewall has forgotten
-/// the connection. This also keeps firewalls from forgetting a connection whose request waits.
+/// The idle time before TCP keepalive probes start. They detect a client whose host or network
+/// failed, or whose connection a firewall dropped. They also keep firewall state alive while a
+/// request waits.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// The time between two such questions.
 const QUESTION_INTERVAL: Duration = Duration::from_secs(10);

@@ -96,8 +96,8 @@ impl Service {
         Ok(json_of(200, &json!({"level": level})))
     }
 
-    /// `POST /leader`: this node, which leads, hands over to another one. The answer comes once
-    /// that one leads.
+    /// `POST /leader`: transfers leadership from this node to another. Responds once the other node
+    /// leads.
     pub(super) async fn move_leader(&self, request: &HttpRequest) -> Result<HttpResponse, HttpError> {
         request.allow_parameters(&["node"])?;
         let to = request.number("node")?;

@@ -1,9 +1,9 @@
 //! The connections of clients: how many may be open, how long a silent one stays open, and how each
 //! one ends.
 //!
-//! A client that comes when all places are taken gets that of a connection that nobody uses
-//! ([`super::places`]). If there is none, it is served beyond the limit: `/healthz`, `/readyz` and
-//! `/metrics` are answered as always, anything else with an error, and the connection ends.
+//! At the connection limit, a new client evicts an idle connection ([`super::places`]). If none is
+//! idle, the client gets one response and is disconnected. That response is an error, except on the
+//! monitoring routes marked `beyond_limit` in [`super::ROUTES`].
 
 use super::access::Certified;
 use super::client_socket::{ClientSocket, WriteTimeout};
@@ -36,8 +36,7 @@ use warp::{Filter, Rejection};
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The most connections beyond `connections_max`. Further ones are closed at once.
 const BEYOND_MAX: usize = 64;
-/// A node that stops still waits this long for a handshake, and for the first request of a
-/// connection.
+/// During shutdown, a new connection gets this long for its handshake and for its first request.
 const YOUNG: Duration = Duration::from_millis(300);
 /// The longest time that a connection beyond `connections_max` is open.
 const BEYOND_TIME_MAX: Duration = Duration::from_secs(10);
@@ -142,8 +141,8 @@ where
         metrics::gauge!("paxos_http_connections").decrement(1);
     }
 
-    /// Serves a connection to its end. `beyond` is the limit if the connection is beyond it. Then
-    /// one request is answered.
+    /// Serves a connection until it closes. If the connection exceeds the limit, `beyond` holds
+    /// that limit and only one request is answered.
     async fn serve(self, stream: TcpStream, beyond: Option<usize>) {
         let Connection { routes, tls, mut stop, occupied } = self;
         let activity = &occupied.activity;
@@ -203,8 +202,8 @@ where
             // A client that has closed its sending half may still read, so its request is answered.
             .half_close(true)
             .serve_connection(TokioIo::new(Muted::new(stream)), service);
-        // The first request of a new connection is under way, and the client could not tell whether
-        // it was carried out.
+        // A new connection's first request may be in flight. Closing now would leave the client
+        // unsure whether it was carried out.
         let young = sleep(YOUNG);
         let mut end = tokio::select! {
             biased;

@@ -110,8 +110,8 @@ error_codes! {
     Stopping = 503 "stopping";
     /// A write got no answer in time, or the node was interrupted.
     OutcomeUnknown = 504 "outcome_unknown";
-    /// The client's session is not open. The write was done before the session ended, or never will
-    /// be.
+    /// The client's session is not open. The write was either applied before the session ended, or
+    /// will never be applied.
     SessionLost = 504 "session_lost";
     /// The client has said that it has the answer of this operation, so the answer is forgotten.
     Acknowledged = 504 "acknowledged";

@@ -138,8 +138,7 @@ impl Service {
         }
     }
 
-    /// The answer to an earlier request with the same idempotency key that was carried out before
-    /// this one arrived. `None` if there was none.
+    /// The response to an already completed request with the same idempotency key, if there is one.
     pub(super) async fn earlier_answer(
         &self,
         request: &HttpRequest,
@@ -270,8 +269,8 @@ mod tests {
         assert!(page.is_of(7, 1) && !page.is_of(8, 1) && !page.is_of(7, 2));
         assert!(b.read(&log.0));
         assert_eq!((b.record(7).map(|record| (record.request, record.ver)), b.record(8)), (Some((1, 1)), None));
-        // A client that guesses the session's name spoils the ledger. All nodes then take the
-        // other.
+        // A client that guesses the session's name invalidates the ledger. All nodes then switch to
+        // the other ledger.
         for acknowledged_below in [1 << 60, u64::MAX] {
             let foreign = (OperationId { sequence: u64::MAX, ..id }, acknowledged_below);
             log.act(foreign, Act::Apply(Command::RaiseFloor { to: 0 }));
@@ -281,8 +280,8 @@ mod tests {
         assert_ne!(next.session, id.session);
     }
 
-    /// Thousands of keys are remembered, though the session keeps the results of fewer pages, and
-    /// of very few if their values are large. A node that reads the ledger later knows the same.
+    /// The ledger remembers thousands of keys, although the session caches fewer results,
+    /// especially with large values. A node that reads the ledger later finds the same keys.
     #[test]
     fn a_key_is_remembered_for_thousands_of_pages_whatever_the_size_of_the_values() {
         let mut log = Log::default();

@@ -16,8 +16,8 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, timeout_at};
 use warp::http::HeaderValue;
 
-/// Keys that a listing collects before it lets other requests and the messages of peers have their
-/// turn. This takes half a millisecond, or longer where many deleted keys lie in between.
+/// The number of keys that a listing collects before yielding to other tasks. This takes half a
+/// millisecond, or longer if it skips many tombstones.
 pub(super) const KEYS_PER_TURN: u64 = 10_000;
 
 impl Service {

@@ -18,12 +18,12 @@
 //!
 //! # Which session is the ledger
 //!
-//! Nodes may open ledgers at the same time. Each new one draws a *ticket* after its first note: an
-//! operation whose result is a place in the log. The open ledger with the lowest ticket counts. A
-//! node that has its ticket sees every lower one, so all agree.
+//! Several nodes may open a ledger concurrently. After its first note, each new ledger draws a
+//! *ticket*: an operation that returns a log position. The open ledger with the lowest ticket wins.
+//! A node that has its ticket has seen all lower ones, so all nodes agree.
 //!
-//! There are several ledgers side by side, since pages are written one after the other. The hash of
-//! the idempotency key chooses among them.
+//! A ledger's pages are written sequentially, so idempotency keys are sharded by hash over several
+//! ledgers.
 
 use crate::{Command, KEY_MAX, Machine};
 use paxos_model::kv::{Put, Reply, Written};
@@ -42,8 +42,8 @@ const REMEMBERED: u64 = 4096;
 const PAGES_MAX: u64 = 900;
 /// The session keeps fewer pages if their values take more than this many bytes.
 const VALUES_BYTES_MAX: usize = 4 << 20;
-/// A page repeats no further records once they take this many bytes. The largest entry of the log
-/// has room for them beside the longest value.
+/// The limit on older records carried forward in one page, in bytes. They fit in a log entry
+/// together with the longest value.
 const REPEATED_BYTES_MAX: usize = 64 << 10;
 /// The first words of each page.
 const MARK: &str = "paxos idempotency 1";
@@ -215,9 +215,8 @@ impl Ledger {
         })
     }
 
-    /// Reads the pages that were written since the last time. Returns false if the ledger's session
-    /// has ended, or if a client has guessed its name and performed an operation in it. Then no
-    /// node takes it for a ledger any more.
+    /// Reads the pages written since the last call. Returns false if the ledger is no longer valid
+    /// for any node: its session has ended, or a client guessed the session's name and used it.
     pub(super) fn read(&mut self, executor: &Executor<Machine>) -> bool {
         let Some(session) = executor.sessions.get(&self.session) else { return false };
         for (number, done) in session.done.range(self.next..) {
@@ -257,8 +256,8 @@ impl Ledger {
         self.records.get(&name).copied()
     }
 
-    /// The next page, with `put` and the idempotency key `name`: the name of its operation, the
-    /// number below which the session may forget its results, and its command.
+    /// Builds the next page for `put` and the idempotency key `name`. Returns the operation ID, the
+    /// sequence number below which cached results may be dropped, and the command.
     pub(super) fn next_page(&self, name: u128, request: u32, put: Put) -> (OperationId, u64, Command) {
         let number = self.next;
         let mut below = self.below;

@@ -16,9 +16,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// The longest head of a request, in bytes.
 pub(super) const HEAD_MAX: usize = 128 << 10;
-/// The time in which the next head must arrive on a connection. It is also the time that an idle
-/// connection stays open, and longer than balancers keep theirs, which is often 60 s. Otherwise a
-/// balancer would send requests into a connection that the node closes at the same moment.
+/// The timeout for the next request head, and thus the idle timeout. It exceeds the 60 s that is
+/// typical of load balancers, so that they never reuse a connection just as the node closes it.
 pub(super) const HEAD_TIMEOUT: Duration = Duration::from_secs(80);
 /// The longest target of a request, in bytes. This is hyper's limit.
 const TARGET_MAX: usize = 65_534;

@@ -1,7 +1,7 @@
 //! `/members`: who the members are, and how an operator changes them.
 //!
-//! Each request names what shall be, see [`crate::members::wish`]. So it can be given again, to any
-//! node, whatever became of it before.
+//! Each request specifies a target state ([`crate::members::wish`]), so it is always safe to retry
+//! at any node.
 
 use super::errors::{ErrorCode, HttpError};
 use super::request::HttpRequest;
@@ -173,8 +173,8 @@ impl Service {
         self.grant(request, Wish::Add { rpc: new.rpc, http, is_told, promotion }).await
     }
 
-    /// The address for clients of a node that others reach at `rpc`: the two ports are as far apart
-    /// as those of this node.
+    /// The default client address for a node with peer address `rpc`. It uses the same offset
+    /// between the two ports as this node.
     fn usual_http(&self, rpc: &str, port: u16) -> String {
         let own = self.members.all().remove(&self.about.node);
         let port_of = |address: &str| split(address).map(|(_, port)| port);
@@ -255,8 +255,9 @@ impl Service {
         }
     }
 
-    /// Refuses a new address of a member that does not answer there, and an address for a new node
-    /// where somebody answers already: that may be a node of another cluster.
+    /// Probes the address in a membership change. An existing member must respond at its new
+    /// address. A new node's address must be unused, since a listener there may belong to another
+    /// cluster.
     async fn probe(&self, wish: &Wish, act: &Act<Command>) -> Result<(), HttpError> {
         let refuse = |why: String| {
             let message = format!("{why}; nothing was changed, and `force` does it all the same");
@@ -280,8 +281,8 @@ impl Service {
         }
     }
 
-    /// What a wish means: how many nodes vote and may fail, before and after. If it is granted, the
-    /// node, and how that is started if it is new.
+    /// Describes a membership change: the voters and tolerated failures before and after it. A
+    /// completed change also reports the node and, for a new node, its start command.
     fn granted(&self, wish: &Wish, before: &Arc<Settings>, done: Option<(Id, &Arc<Settings>)>) -> Value {
         let (voters, then) = wish.voters(before);
         let may_fail = |voters| Configuration::of_voters(voters).may_fail();

@@ -74,8 +74,8 @@ pub async fn serve(service: Service, listeners: impl Into<Listeners>, connection
     let (node, queued, stop) = (service.node.clone(), service.queued.clone(), service.stop.clone());
     let tls = service.tls.clone();
     let (watches, watched) = (service.watches.clone(), node.clone());
-    // A task of its own, since it takes long to compare two states after a peer's snapshot. It ends
-    // with this function.
+    // This runs in a separate task, because comparing states after a snapshot is installed is slow.
+    // The task ends with this function.
     let mut tasks = JoinSet::new();
     tasks.spawn(async move { watches.run(watched).await });
     tokio::select! {

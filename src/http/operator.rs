@@ -119,8 +119,8 @@ async fn bytes_on_disk(directory: &Path) -> Option<u64> {
     .await
 }
 
-/// Calls `question` in a thread where it may wait for a disk that hangs. Returns `None` once `time`
-/// is up. Further questions then wait for their `turn`, so that a single thread hangs.
+/// Runs `question` on a blocking thread, since the disk may hang. Returns `None` after `time`.
+/// `turn` serializes the calls, so at most one thread is ever stuck.
 async fn ask_disk<T: Send + 'static>(
     turn: &'static Semaphore,
     time: Duration,

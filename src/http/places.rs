@@ -1,13 +1,13 @@
-//! The places for clients' connections, of which there are `connections_max`, and which connections
-//! give up their place when another client needs one.
+//! Tracks the `connections_max` places for client connections, and chooses a connection to evict
+//! when all are taken.
 //!
-//! A connection gives way if nobody has used it for [`UNUSED_MIN`]:
+//! A connection may be evicted after [`UNUSED_MIN`] in one of these states:
 //!
 //! - nothing arrives, and no request is being answered;
-//! - or a read waits for its answer, and the client has closed its sending half. Most such clients
-//!   are gone: a process that was killed looks the same. The others get an error.
+//! - a read is pending and the client has half-closed the connection. Usually that client has died;
+//!   if not, it gets an error.
 //!
-//! While places are free, such connections stay.
+//! No connection is evicted while a place is free.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -127,8 +127,8 @@ pub(super) struct Places {
 struct Table {
     latest: u64,
     open: BTreeMap<u64, Arc<ConnectionActivity>>,
-    /// The numbers of unused connections that the latest search found, the longest unused one last.
-    /// Some of them may have ended since.
+    /// The idle connections found by the last search, with the longest idle last. Some may have
+    /// closed since.
     found: Vec<u64>,
     searched: Option<Instant>,
 }

@@ -171,8 +171,8 @@ fn parse_timeout_ms(query: &BTreeMap<String, String>, default: u32) -> Result<u3
     })
 }
 
-/// Whether the client asks before it sends a body that is too long. Without an answer that tells it
-/// to go on, it does not send the body.
+/// Whether the client waits for `100 Continue` before sending a body that is too long. Such a
+/// client sends no body unless it gets that response.
 fn waits_in_vain(headers: &HeaderMap) -> bool {
     let text = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
     text(EXPECT).is_some_and(|expected| expected.eq_ignore_ascii_case("100-continue"))
@@ -259,9 +259,8 @@ fn parse_query(query: &str) -> Result<BTreeMap<String, String>, HttpError> {
 
 /// The key that is percent-encoded in a path.
 ///
-/// The keys `.` and `..` are taken, because clients of the first release name them so. A client
-/// that removes such segments asks for the list of keys or for no path at all, and so writes
-/// nothing.
+/// The keys `.` and `..` are accepted for clients of the first release. If a client normalizes
+/// these segments away, its request hits the key listing or an unknown path, and writes nothing.
 fn parse_key(encoded: &str) -> Result<Arc<str>, HttpError> {
     if encoded.contains('/') && encoded.split('/').any(is_dot_segment) {
         let message = "the path has a segment . or .., which many clients and proxies remove, so that another key is \
@@ -288,8 +287,8 @@ fn check_key(key: Arc<str>) -> Result<Arc<str>, HttpError> {
     }
 }
 
-/// A session's name, which is written `slot.position`. If users have rights, the mark of its user
-/// follows, which is checked before. An error has `code`.
+/// Parses a session name, `slot.position`. With access control, the owner's mark follows; it has
+/// already been verified. Errors use `code`.
 pub(super) fn parse_session(text: &str, code: ErrorCode) -> Result<SessionId, HttpError> {
     let parts: Vec<&str> = text.split('.').collect();
     let session = match parts[..] {
@@ -401,10 +400,10 @@ impl HttpRequest {
         self.body.as_ref().map(|body| &*body.bytes).map_err(Clone::clone)
     }
 
-    /// The body as JSON of the form `form`.
+    /// Parses the body as JSON. `form` describes the expected shape for error messages.
     ///
-    /// Clients also send files as editors and shells on Windows save them: with a byte order mark,
-    /// or in UTF-16. Such a body is converted after it could not be read as it is.
+    /// If parsing fails, the body is converted from UTF-16 or stripped of a byte order mark, as
+    /// Windows tools write them, and parsed again.
     pub(super) fn json<T: DeserializeOwned>(&self, form: impl Display) -> Result<T, HttpError> {
         let bytes = self.body()?;
         let parsed = serde_json::from_slice(bytes).or_else(|error| match text_file::decode(bytes) {

@@ -1,8 +1,7 @@
-//! Who may do what: the users of a cluster with their rights, and what each request touches.
+//! Authorization: the cluster's users, their rights, and the rights that each request needs.
 //!
-//! The users lie in the log, as the value of a key that no client can name. So all nodes have the
-//! same. Rights are judged before anything is proposed, and say nothing about
-//! how an entry is applied.
+//! The users are replicated as the value of a key that clients cannot access. Rights are checked
+//! before a request is proposed, and never affect how a log entry is applied.
 
 use super::errors::HttpError;
 use super::request::HttpRequest;
@@ -273,8 +272,8 @@ impl Users {
         hex(&tag.as_ref()[..MARK_BYTES])
     }
 
-    /// The token by which nodes know each other when they ask over HTTP. Each finds it in what it
-    /// has applied. It allows to see the state of nodes, and nothing else.
+    /// The token that authenticates HTTP requests between nodes. Each node derives it from its
+    /// applied state. It only permits reading node status.
     pub(super) fn token_of_nodes(&self) -> Option<String> {
         self.need_rights().then(|| format!("{TOKEN}node_{}", self.mark(NODES, "")))
     }

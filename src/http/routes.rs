@@ -135,17 +135,17 @@ impl Route {
         }
     }
 
-    /// The label `kind` of a request to this path with a method that no route has. The labels below
-    /// `/kvstore/` name operations, and such a request is none of them. All other labels name a
-    /// path.
+    /// The metrics label `kind` for an unsupported method on this path. Labels under `/kvstore/`
+    /// name operations, so such a request counts as `other` there. Elsewhere it keeps the path's
+    /// label.
     fn kind_without_method(&self) -> &'static str {
         if self.path.starts_with("/kvstore/") { OTHER } else { self.kind }
     }
 }
 
-/// The route that answers `method` at `path`, with the part of the path that the braces stand for.
-/// If there is none, the error to answer with and the label `kind` of the request. `names_key` says
-/// that the request names a key by a parameter in place of the path.
+/// Finds the route for `method` and `path`, and the part of the path that matches its braces. On
+/// failure, returns the HTTP error and the metrics label `kind`. `names_key` means that the key is
+/// in a query parameter instead of the path.
 fn find<'a>(
     method: &Method,
     path: &'a str,
@@ -201,8 +201,7 @@ pub(super) fn outcome(status: u16) -> &'static str {
     }
 }
 
-/// The labels `kind` and `outcome` that requests are counted under, so that every counter begins
-/// at 0.
+/// All pairs of the labels `kind` and `outcome`, used to initialize the request counters to 0.
 pub(crate) fn counted() -> impl Iterator<Item = (&'static str, &'static str)> {
     let kinds: BTreeSet<&str> = ROUTES.iter().map(|route| route.kind).chain([OTHER]).collect();
     kinds.into_iter().flat_map(|kind| [200, 400, 409, 500, 503, 504].map(|status| (kind, outcome(status))))

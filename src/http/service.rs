@@ -149,7 +149,7 @@ impl Service {
         Service { refused_stores, ..self }
     }
 
-    /// Lets the node tell and change what all nodes have in common. `file` has the settings of this
+    /// Enables reading and changing the cluster-wide settings. `file` holds the settings from this
     /// node's configuration file.
     pub(crate) fn with_settings(self, file: Arc<Settings>, versions: Arc<PeerVersions>) -> Service {
         Service { file, versions, ..self }
@@ -183,8 +183,8 @@ impl Service {
         Service { guard: Some(Arc::default()), ..self }
     }
 
-    /// The members that refuse the store of this node. One that was never started as a member of
-    /// this cluster does not count.
+    /// The members that reject this node's store, excluding any that were never started in this
+    /// cluster.
     pub(super) fn refused_by(&self) -> Vec<u64> {
         let common = self.node.common();
         let settings = common.borrow().settings.clone();
@@ -239,8 +239,8 @@ impl Service {
         }
     }
 
-    /// Performs an act through the log. `session` names the operation in a client's session, and
-    /// has the number below which that session is acknowledged.
+    /// Performs an act through the log. `session` holds the operation's ID in a client session, and
+    /// the sequence number below which the client has all results.
     pub(super) async fn act(
         &self,
         request: &HttpRequest,
@@ -296,8 +296,8 @@ impl Service {
         let late = |_| HttpError::read_failed("the node does not answer in time");
         let executor = timeout_at(request.deadline + GRACE, self.node.applied()).await.map_err(late)?;
         let executor = executor.map_err(|_| HttpError::overloaded())?;
-        // A node whose store is full begins anew from what is stored, which may be less than it has
-        // applied and shown before.
+        // When the store is full, the replica restarts from its stored state, which may be older
+        // than a state that clients have already seen.
         if executor.applied < slot {
             let message = "the node has begun anew, since its store is full; ask another";
             return Err(HttpError::new(ErrorCode::NoAnswer, message));

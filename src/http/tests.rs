@@ -1,5 +1,5 @@
-//! What clients are told by a node that is late, or that began anew because its store was full.
-//! Each test plays the node loop itself.
+//! Tests the responses of a node that is slow, or that restarted because its store was full. Each
+//! test fakes the node loop.
 
 use super::keys::KEYS_PER_TURN;
 use super::routes::routes;
@@ -53,9 +53,9 @@ async fn exchange(node: &FakeLoop, head: Builder, body: &str) -> (u16, Value) {
     (status, serde_json::from_slice(&bytes).expect("the body is JSON"))
 }
 
-/// Plays the loop for one request that reads, in a thread. The loop first says that everything
-/// below `applied` is applied, and then hands out `executor` as the applied state. The thread
-/// returns the operation that the loop was asked for.
+/// Fakes the node loop for one read, on a thread. It reports all slots below `applied` as applied,
+/// and then supplies `executor` as the applied state. The thread returns the request that it
+/// received.
 fn play(node: &Arc<FakeLoop>, applied: u64, executor: Executor<Machine>) -> JoinHandle<Request> {
     let node = node.clone();
     thread::spawn(move || {
@@ -97,8 +97,8 @@ async fn only_a_client_with_a_session_is_told_that_it_has_ended() {
     }
 }
 
-/// A node whose store is full begins anew from what is stored. This may be less than it has shown
-/// to clients before.
+/// When the store is full, the replica restarts from its stored state, which may be older than a
+/// state that clients have already seen.
 #[tokio::test]
 async fn a_read_never_shows_less_than_an_earlier_one() {
     for path in ["/backup", "/kvstore/", "/kvstore/?consistency=local"] {
@@ -111,8 +111,8 @@ async fn a_read_never_shows_less_than_an_earlier_one() {
     }
 }
 
-/// The cluster may forget deleted keys after the node has looked which entries are lacking. The
-/// session keeps that conflict for good, although the key is as the backup has it.
+/// A tombstone may be collected after the node has determined the missing entries. The session then
+/// caches a conflict, although the key matches the backup.
 #[tokio::test]
 async fn a_deleted_key_that_is_forgotten_meanwhile_does_not_stop_a_restore() {
     let node = Arc::new(FakeLoop::new());

@@ -1,8 +1,8 @@
 //! Requests that wait for a key to change (`?wait_ver_gt=`).
 //!
-//! [`Watches::run`] compares the applied state with the one before whenever something was applied,
-//! and wakes only those who wait for a key that changed. The two states share what is equal, so the
-//! comparison takes time for the changes alone. While nobody waits, nothing is compared.
+//! After entries are applied, [`Watches::run`] diffs the old and new states and wakes the watchers
+//! of changed keys. The states share structure, so the cost is proportional to the changes. Without
+//! watchers the diff is skipped.
 
 use crate::Machine;
 use crate::node::NodeHandle;
@@ -19,8 +19,8 @@ use tokio::time::sleep;
 /// The pause after the node loop had too many other requests for the applied state.
 const BUSY_PAUSE: Duration = Duration::from_millis(10);
 
-/// If this many keys changed at once, all who wait are woken. So many change when the node takes
-/// over a snapshot, and to visit them all would take long.
+/// If this many keys change at once, as when a snapshot is installed, all watchers are woken
+/// instead of finishing the slow diff.
 const CHANGES_MAX: usize = 10_000;
 
 /// An entry, and the slot below which everything was applied when it was read.
@@ -50,8 +50,7 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    /// Waits until the key has an entry that differs from that of slot `seen`, and may have changed
-    /// since.
+    /// Waits for a notification about the key that is newer than slot `seen`.
     pub(super) async fn changed_since(&mut self, seen: Slot) -> Seen {
         let later = |change: &Option<Seen>| change.as_ref().is_some_and(|(applied, _)| *applied > seen);
         let change = match self.changes.wait_for(later).await {
@@ -69,8 +68,8 @@ impl Watch {
 impl Drop for Watch {
     fn drop(&mut self) {
         let mut table = self.watches.table();
-        // The receiver is dropped while the table is locked. Otherwise two that end at once could
-        // both leave the key to the other.
+        // Drop the receiver under the table's lock. Otherwise two watches that end concurrently
+        // could each see the other, and neither would remove the key.
         self.changes = watch::channel(None).1;
         if table.keys.get(&self.key).is_some_and(|sender| sender.receiver_count() == 0) {
             table.keys.remove(&self.key);

@@ -16,8 +16,7 @@ const WRITE_BYTES: usize = 128;
 /// LMDB has no empty keys. No text contains this byte.
 const EMPTY_KEY: &[u8] = b"\xffusers";
 
-/// Whether a store may have this entry. Clients cannot name the empty key: nodes keep the users
-/// there, and nothing else.
+/// Whether this entry is valid. The empty key is hidden from clients and may only hold the users.
 fn is_entry(key: &str, val: &str) -> bool {
     val.len() <= VALUE_MAX && key.len() <= KEY_MAX && (!key.is_empty() || are_users(val))
 }

@@ -8,8 +8,8 @@ const KEY_MAX: usize = 511;
 /// How many commands are applied.
 const STEPS: usize = 200;
 
-/// The law of [`Hosted`] that `M` breaks, after some of these commands. `None` if no broken law is
-/// found. `paxos_spec::broken_law` tries those of the machine itself.
+/// Tests the laws of [`Hosted`] on `M` with `commands`, and returns a violated law if it finds one.
+/// `paxos_spec::broken_law` tests the laws of the state machine itself.
 ///
 /// ```
 /// use paxos::model::kv::{Command, Kv, Put};
@@ -86,8 +86,8 @@ mod tests {
         assert_eq!(broken_law::<Kv>(&commands), None);
     }
 
-    /// Two numbers. `SILENT` machines do not tell their changes, and the others have one key for
-    /// both.
+    /// A deliberately faulty machine with two numbers. With `SILENT` it reports no changes;
+    /// otherwise it stores both numbers under one key.
     #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
     struct Pair<const SILENT: bool>(u64, u64);
 

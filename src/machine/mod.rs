@@ -1,4 +1,4 @@
-//! What a node must know of a state machine, beside what the protocol asks of it.
+//! The storage and network hooks that a node needs from a state machine.
 //!
 //! [`StateMachine`] is the interface between the log and the machine. [`Hosted`] adds what the disk
 //! and the network need. For a machine of one's own, two lines are enough:
@@ -58,8 +58,8 @@ pub trait Hosted: StateMachine {
     /// Any query that is answered quickly. Nodes ask it to find out whether the cluster answers.
     fn probe() -> Self::Query;
 
-    /// The items that differ from those of `before`, in the order of their places: each as it is
-    /// now, or `None` if it was removed. A store writes these with each snapshot.
+    /// The items that changed since `before`, ordered by place: the new item, or `None` if it was
+    /// removed. The store writes this diff with each snapshot.
     ///
     /// The default compares all items.
     fn changes<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = (Self::Place, Option<Self::Item>)> + 'a {
@@ -86,14 +86,13 @@ pub trait Hosted: StateMachine {
         })
     }
 
-    /// Whether `command` is refused while the disk is nearly full. Commands that make room must not
-    /// be.
+    /// Whether `command` is refused while the disk is nearly full. Must be false for commands that
+    /// free space.
     fn brings_values(_command: &Self::Command) -> bool {
         true
     }
 
-    /// Whether a client may give `command`. Each node applies this to what other nodes forward,
-    /// too.
+    /// Whether a client may submit `command`. Commands forwarded by peers are checked too.
     fn is_allowed(command: &Self::Command) -> bool {
         Self::size(command) <= COMMAND_MAX
     }
@@ -113,14 +112,14 @@ pub trait Hosted: StateMachine {
         0
     }
 
-    /// The command that forgets deleted items until `keep` of them are left. `None` if there is
-    /// none.
+    /// The command that collects all but `keep` tombstones. `None` if the machine has no such
+    /// command.
     fn collect(_keep: u64) -> Option<Self::Command> {
         None
     }
 
-    /// A number that a store keeps beside the items. The key-value store has one; the item for it
-    /// is then no record of its own.
+    /// A number stored separately from the item records. The key-value store uses it for its
+    /// version floor, so that item needs no record.
     fn floor(&self) -> u64 {
         0
     }
@@ -128,8 +127,8 @@ pub trait Hosted: StateMachine {
     /// Takes over the number that [`Hosted::floor`] gave.
     fn set_floor(&mut self, _floor: u64) {}
 
-    /// The key under which a store keeps the item at `place`; `None` if [`Hosted::floor`] has it.
-    /// Different places have different keys, of at most 511 bytes.
+    /// The storage key of the item at `place`, or `None` if the item is stored as
+    /// [`Hosted::floor`]. Keys must be unique to their place, and at most 511 bytes long.
     fn key(place: &Self::Place) -> Option<Cow<'_, [u8]>> {
         let mut key = in_bytes(place, vec![0]);
         if key.len() > KEY_BYTES_MAX {

@@ -9,7 +9,8 @@
 //! | When does a learner come to vote? | `promote.rs` |
 //! | What does a node do that was removed? | `removal.rs` |
 //!
-//! The file of a node names the members until the feature level is raised. Afterwards the log does.
+//! Membership comes from the configuration file until the feature level is raised, and from the log
+//! afterwards.
 
 pub(crate) mod promote;
 pub(crate) mod register;

@@ -1,7 +1,7 @@
-//! The leader lets learners vote that have caught up, if their registration says so.
+//! The leader promotes learners that have caught up and are registered for promotion.
 //!
-//! All that are connected come to vote in one change. If one of them lags, that change waits in
-//! vain, and then they are tried one by one.
+//! It first tries to promote all connected learners in one change. If a lagging learner stalls that
+//! change, it tries them one at a time.
 
 use crate::machine::Hosted;
 use crate::maintenance::submit_apart;
@@ -20,8 +20,8 @@ use tokio::time::sleep;
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// The learners that are to vote once they have caught up. They must have registered their store,
-/// since from then on it matters that they keep it.
+/// The learners awaiting promotion. Each must have registered its store, because a voter must keep
+/// the same store.
 fn waiting(settings: &Settings) -> Vec<Id> {
     let is_learner = |node: &Id| settings.latest().members.get(node) == Some(&Role::Learner);
     let waits = settings.registered.iter().filter(|(node, registration)| {

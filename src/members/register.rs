@@ -12,8 +12,8 @@ use tokio::time::timeout;
 /// How long the node waits to see its registration before it tries again.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// What `id` still has to register, with the slot since which the settings hold that this is based
-/// on. `own` has its addresses and its store.
+/// The registration that node `id` must submit if the log differs from `own`, its actual addresses
+/// and store. Also returns the slot of the settings on which the change is based.
 fn missing(common: &Common, id: Id, own: &Registration) -> Option<(u64, Registration)> {
     let settings = common.settings.as_ref().filter(|settings| settings.latest().members.contains_key(&id))?;
     let present = settings.registration(id).cloned().unwrap_or_default();
@@ -21,8 +21,8 @@ fn missing(common: &Common, id: Id, own: &Registration) -> Option<(u64, Registra
     (present != wanted).then_some((settings.since, wanted))
 }
 
-/// Registers node `id` as `own` says, and calls `done` once the log has that. Somebody may change
-/// the registration afterwards; it counts until the node starts again.
+/// Registers `own` for node `id`, and calls `done` once it is in the log. Later changes to the
+/// registration are left alone until the node restarts.
 pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, id: Id, own: Registration, done: impl Fn()) {
     let mut common = node.common();
     let is_member =

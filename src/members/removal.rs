@@ -5,15 +5,15 @@ use crate::node::NodeHandle;
 use crate::transport::PeerVersions;
 use tokio::sync::watch;
 
-/// Whether the peers can be right. A cluster whose log names the members has a number, which nodes
-/// compare first. Before that, a cluster of the same name may say so. Then others still connect to
-/// this node.
+/// Whether to believe peers that report this node as removed. Once membership is in the log, peers
+/// are verified by cluster ID. Before that, the report could come from another cluster of the same
+/// name, so it is believed only if no peer is connected.
 pub(crate) fn is_credible<M: Hosted>(node: &NodeHandle<M>, versions: &PeerVersions) -> bool {
     node.common().borrow().settings.is_some() || versions.levels().is_empty()
 }
 
-/// Ends the requests of clients once peers have said it, since this node will not see what becomes
-/// of them.
+/// Interrupts pending client requests once peers report this node as removed, since it will never
+/// learn their outcomes.
 pub(crate) async fn run<M: Hosted>(
     node: NodeHandle<M>,
     versions: impl AsRef<PeerVersions>,

@@ -1,8 +1,8 @@
-//! What an operator wants of the members, and how it comes about.
+//! Plans the steps of a membership change that an operator requests.
 //!
-//! A wish names the state that shall be, not a change. So it can be given again, by anybody, after
-//! any interruption. Each step is an operation in the log that is based on the settings before it.
-//! If somebody else changes them first, nothing happens, and the next step is found anew.
+//! A *wish* specifies a target state, so anyone can safely repeat it after an interruption. Each
+//! step is a log operation conditional on the current settings. If those change first, the step has
+//! no effect and is planned again.
 
 use crate::Command;
 use paxos_model::replica::configuration::Role;
@@ -227,8 +227,8 @@ impl Wish {
         Step::Act(Act::ChangeMembers { based_on: settings.since, members: members.into_iter().collect() })
     }
 
-    /// The nodes that are to vote and do not yet, beside the one that the wish is about.
-    /// [`Wish::voters`] counts them.
+    /// The learners awaiting promotion, other than the wish's own node. [`Wish::voters`] counts
+    /// them as voters.
     pub(crate) fn not_voting_yet(&self, settings: &Settings) -> Vec<u64> {
         let members = members_of(settings);
         let about = match self {

@@ -45,8 +45,7 @@ pub struct Settings {
     pub configuration: Configuration,
     /// The options of the replica.
     pub options: Options,
-    /// How many messages from peers may wait for the loop. As many requests of clients may wait,
-    /// and as many local reads.
+    /// The capacity of each input queue: peer messages, client requests and local reads.
     pub inputs_max: usize,
 }
 
@@ -143,10 +142,10 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.to_self.clear();
         self.start_replica(stored, now);
         self.router.clients().interrupt_admitted();
-        // A replica saves its new incarnation when it takes its first request. This read makes the
-        // replica do so now, while the store still has room for so small a save. Later the save
-        // would include all that the replica has learned meanwhile. That may not fit, and then the
-        // replica could answer no reads. No client waits for number 0.
+        // A replica saves its new incarnation on its first request. Force that now with a dummy
+        // read, while the save is small enough to fit. A later save would include everything
+        // learned meanwhile, and if it did not fit, the replica could serve no reads. Request
+        // number 0 has no client.
         let request = Request::Read(M::probe());
         self.step(Step::Message(Id::from(CLIENT), Message::Request { number: 0, timeout_ms: 1, request }), now);
     }
@@ -180,8 +179,8 @@ impl<M: Hosted> ReplicaDriver<M> {
         let asks_again = waits && state.following.is_some() && state.following != followed;
         self.state = Some(state);
         self.carry_out(out, now);
-        // The leader before may have lost what it was asked. The new one is asked again at once,
-        // not when the next timer runs out.
+        // The previous leader may have lost forwarded requests. Resend them to the new leader
+        // without waiting for the timer.
         if asks_again && self.timers.cancel(&Timer::Resend) {
             self.timers.set(Timer::Resend, Duration::ZERO..Duration::ZERO, now);
         }

@@ -17,8 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::{oneshot, watch};
 
-/// Messages from peers that wait for the loop take at most this many bytes, unless a single one
-/// takes more.
+/// The byte limit for queued peer messages. A single message may exceed it.
 const INBOX_BYTES: usize = 256 << 20;
 
 /// What a node reports about itself, as of its latest step.

@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 
 /// After this time without a leader, there is usually no quorum: an election takes a second.
 const ELECTION_TIME: Duration = Duration::from_secs(3);
-/// How long a leader that gave way to a higher ballot is not yet logged as lost. The owner of that
-/// ballot usually leads by then, and a single line tells both.
+/// The delay before a preempted leader is logged as lost. The owner of the higher ballot usually
+/// leads by then, so one line reports both events.
 const HANDOVER_TIME: Duration = Duration::from_secs(1);
 
 /// What a replica says about its leader.
@@ -102,8 +102,8 @@ impl Leadership {
         self.restarted = true;
     }
 
-    /// Whether every peer that runs is heard at this node. A leader hears its followers, and nodes
-    /// without a leader hear each other. A follower only hears its leader.
+    /// Whether this node expects messages from every live peer. That holds for a leader and for a
+    /// node without a leader. A follower hears only from its leader.
     pub(super) fn hears_all(&self) -> bool {
         self.following.is_none_or(|ballot| ballot.node == self.id)
     }

@@ -1,6 +1,7 @@
 //! Logs which peers are silent, and when they are back.
 //!
-//! Only a node that would hear every running peer can tell: a leader, or a node without a leader.
+//! Only a leader, or a node without a leader, can detect silence: a follower does not expect
+//! messages from every peer.
 
 use crate::log_throttle::ChangeLimit;
 use stateright::actor::Id;

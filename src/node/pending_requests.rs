@@ -20,13 +20,13 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
-/// How long after a request's deadline the replica's own answer is awaited, before this table
-/// answers.
+/// How long past a request's deadline this table waits for the replica before it answers the client
+/// itself.
 const GRACE: Duration = Duration::from_millis(100);
 /// Queued requests take at most this many bytes, unless a single one takes more.
 const QUEUED_BYTES: usize = 64 << 20;
-/// No further request is admitted while those that are admitted and not answered take this many
-/// bytes or more. Further requests stay in the queue.
+/// Admission pauses while admitted, unanswered requests take at least this many bytes. Further
+/// requests stay queued.
 const ADMITTED_BYTES: usize = 8 << 20;
 
 /// The answer that a waiting client gets.

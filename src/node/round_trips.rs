@@ -1,5 +1,5 @@
-//! Measures how long peers take to answer this node while it leads: from a proposal that it sends
-//! to the vote for it. Each of them is sent anyway, so this costs the nodes no further message.
+//! Measures the leader's round-trip time to each peer, from a proposal to its vote. This needs no
+//! extra messages.
 
 use super::timers::now;
 use crate::MessageOf;
@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// After this time without an answer, another proposal is measured. The first one was lost, or this
-/// node leads no longer.
+/// A measurement is abandoned after this time, and another proposal is timed. The first was lost,
+/// or this node no longer leads.
 const GIVE_UP: Duration = Duration::from_secs(10);
 
 /// One proposal at a time to each peer.

@@ -25,12 +25,12 @@ use std::sync::Arc;
 
 /// A snapshot that changes fewer bytes is written at once.
 const GRADUAL_BYTES_MIN: u64 = 16 << 20;
-/// The store writes a larger snapshot in this many transactions. There are more before the next
-/// snapshot, because the journal is much smaller than the log between both.
+/// The number of transactions over which a large snapshot is spread. More than this many occur
+/// between snapshots, because the journal is much smaller than that stretch of log.
 const PARTS: u64 = 8;
-/// A snapshot is written at once if the operations since the one before have fewer bytes than this
-/// part of [`GRADUAL_BYTES_MIN`] on average, which is 16 KiB. To apply so many a second time would
-/// take longer than it saves.
+/// If operations average less than [`GRADUAL_BYTES_MIN`] divided by this number (16 KiB), the
+/// snapshot is written at once. Reapplying many small operations would cost more time than it
+/// saves.
 const OPERATION_PART: u64 = 1024;
 
 /// How a store writes the snapshots of its replica.
@@ -40,8 +40,8 @@ pub(super) enum Pace {
     AtOnce,
     /// Those with many changes in parts.
     InParts,
-    /// None of them, because the disk is tight. Each transaction moves about this many bytes of the
-    /// log into the stored snapshot, and drops the log before it.
+    /// The replica's snapshots are skipped because disk space is low. Instead, each transaction
+    /// applies about this many bytes of log to the stored snapshot and truncates the log.
     Compacting(u64),
 }
 
@@ -73,16 +73,16 @@ impl<M: Hosted> Compaction<M> {
         self.saved = saved;
     }
 
-    /// What to store for `value`, which the replica saves, in a store that holds `stored`.
+    /// The value to write when the replica saves `value` and the store holds `stored`.
     ///
     /// This is `value` itself, unless the store has a snapshot of its own or begins one now. In
     /// that case the stored snapshot stays, and [`Self::advanced`] moves it on. Entries that were
     /// dropped are not written again.
     pub(super) fn continued(&mut self, stored: &StoredOf<M>, value: &StoredOf<M>, pace: Pace) -> StoredOf<M> {
         let Some(saved) = self.saved.clone() else { return value.clone() };
-        // What was decided when the replica saved its last value is in the stored log. If the log
-        // of `value` begins later, the replica has received a snapshot, and nobody has the slots
-        // between.
+        // The stored log covers every slot decided at the last save. If the log of `value` starts
+        // later, the replica has installed a peer's snapshot, and the slots in between are
+        // unavailable.
         if value.first() > saved.decided {
             return value.clone();
         }
@@ -101,8 +101,7 @@ impl<M: Hosted> Compaction<M> {
         if keeps_own {
             next.snapshot = stored.snapshot.clone();
         }
-        // Both logs keep most of their memory in common this way, so that later differences are
-        // found quickly.
+        // Cloning lets the two logs share structure, which keeps later diffs fast.
         next.log = stored.log.clone();
         for (slot, entry) in changes(&saved.log, &value.log) {
             if let Some(entry) = entry {
@@ -138,8 +137,8 @@ impl<M: Hosted> Compaction<M> {
         is_gradual
     }
 
-    /// What the next transaction stores in the place of `value`, which [`Self::continued`] has
-    /// returned: the same with a later snapshot. None if the snapshot need not move.
+    /// Advances the snapshot of `value`, a result of [`Self::continued`], for the next transaction.
+    /// None if the snapshot need not advance.
     pub(super) fn advanced(&self, value: &StoredOf<M>, pace: Pace) -> Option<StoredOf<M>> {
         match (pace, &self.gradual) {
             (Pace::Compacting(bytes), _) => self.compacted(value, bytes),

@@ -12,8 +12,7 @@ use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::Entry;
 use serde::{Deserialize, Serialize};
 
-/// The difference between two durable values with the same snapshot, and with the same part of an
-/// arriving one.
+/// The difference between two durable values whose current and incoming snapshots are the same.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(bound = "")]
 pub(super) struct Delta<M: Hosted> {

@@ -185,8 +185,8 @@ impl<M: Hosted> DiskStore<M> {
                 self.journal_usage = 0;
                 self.committed = Some(value.clone());
             }
-            // The meta page of this commit may be on the disk. If it is, the journal no longer
-            // counts.
+            // This commit's meta page may have reached the disk, which would make the journal
+            // obsolete.
             Err(CommitError::Full(_)) => self.is_unsettled = self.lmdb.is_unusable(),
             Err(CommitError::Failed(_)) => {}
         }
@@ -234,8 +234,8 @@ impl<M: Hosted> DiskStore<M> {
                 continue;
             }
             if self.may_go_on(&written) && !has_failed {
-                // LMDB uses the pages that a commit gave up only from the second commit after it
-                // on. This commit changes nothing, and lets it use them.
+                // LMDB reuses freed pages only two commits later. This empty commit makes them
+                // available.
                 written = self.write_to_lmdb(SpaceClass::Marks, &stored);
             }
             if written.is_err() {
@@ -246,9 +246,9 @@ impl<M: Hosted> DiskStore<M> {
         Ok(has_dropped)
     }
 
-    /// Tries to settle the store, and returns the error of a commit that finds it unsettled. Even
-    /// if the store is settled now, the value to commit may not continue the one that is stored.
-    /// The node goes on from that one, which it loads after this error.
+    /// Tries to settle the store, and returns the error for the current commit. The commit fails
+    /// even if settling succeeds, because its value may not follow from the stored one. The node
+    /// then reloads the stored value.
     fn settle(&mut self) -> CommitError {
         match self.read() {
             Ok(_) => CommitError::Full("it was not certain whether the disk has the last commit".into()),
@@ -287,7 +287,7 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
 
     fn load(&mut self) -> Result<Option<StoredOf<M>>, OpenError> {
         let loaded = match self.read() {
-            // The disk still takes nothing. The node goes on from the value before the failed
+            // The disk still rejects writes. The node resumes from the value before the failed
             // commit, and commits nothing until the store is settled.
             Err(error) if self.is_unsettled && is_temporary(&error) => self.committed.clone(),
             read => read?,
@@ -327,8 +327,8 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
     }
 }
 
-/// Whether an unsettled store may be settled later. Another process that reads the store can be in
-/// the way as well.
+/// Whether a later attempt to settle the store may succeed. Another process reading the store is
+/// one such temporary obstacle.
 fn is_temporary(error: &OpenError) -> bool {
     matches!(error, OpenError::NoRoom(..) | OpenError::InUse(_))
 }

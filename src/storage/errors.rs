@@ -69,8 +69,8 @@ impl OpenError {
     /// The meaning of an `error` that LMDB returned when it opened or read its file.
     pub(super) fn from_lmdb(path: &Path, error: heed::Error) -> OpenError {
         match error {
-            // LMDB locks one byte of its reader table for each process, at the process number. A
-            // process in another container may have the same number.
+            // LMDB locks the byte of its reader table at the offset of the PID. A process in
+            // another container may have the same PID.
             heed::Error::Io(error) if error.kind() == io::ErrorKind::WouldBlock => OpenError::InUse(path.into()),
             heed::Error::Mdb(MdbError::ReadersFull) => OpenError::InUse(path.into()),
             heed::Error::Io(error) if error.kind() == io::ErrorKind::OutOfMemory => {

@@ -1,4 +1,4 @@
-//! Tells on which kind of file system a store lies, as far as LMDB depends on it.
+//! Detects the kinds of file system that affect LMDB.
 //!
 //! LMDB does not work on *network* file systems: their locks and memory maps do not do what it
 //! relies on.

@@ -44,8 +44,8 @@ pub(super) fn probe(path: &Path, bytes: u64) -> io::Result<()> {
     file.sync_all()
 }
 
-/// How many bytes the file system of `path` has free for this process, as far as it knows: it does
-/// not know of thin volumes, and not always of quotas. The largest number if it does not tell.
+/// The free bytes that the file system of `path` reports for this process, or `u64::MAX` if
+/// unknown. This ignores thin provisioning and some quotas.
 pub(super) fn free_bytes(path: &Path) -> u64 {
     rustix::fs::statvfs(path).map_or(u64::MAX, |status| status.f_bavail.saturating_mul(status.f_frsize))
 }

@@ -43,8 +43,8 @@ pub(super) const FILE: &str = "journal";
 /// stop the journal later. On file systems that write changed blocks to a new place, a full disk
 /// stops it all the same.
 pub(super) const BYTES: usize = 1 << 20;
-/// Records with entries leave this much of the file to records without any, for which a full store
-/// may have no other room.
+/// Journal space reserved for records without log entries, which a full store may be unable to
+/// write anywhere else.
 pub(super) const BYTES_FOR_MARKS: usize = 64 << 10;
 pub(super) const SECTOR_BYTES: usize = 512;
 const HEADER_BYTES: usize = 28;
@@ -56,8 +56,8 @@ pub(super) fn create(directory: &Path) -> io::Result<()> {
     const PAGE: [u8; 4096] = [0; 4096];
     let mut options = File::options();
     let file = private_files::open(options.create(true).write(true).truncate(true), &directory.join(FILE))?;
-    // The kernel keeps the file in memory in pieces as large as these writes. Each later record
-    // makes it look through every piece that the record touches, so the pieces are small.
+    // Write page by page. The kernel caches the file in units as large as these writes, and scans a
+    // whole unit whenever a later record touches it.
     for at in (0..BYTES).step_by(PAGE.len()) {
         file.write_all_at(&PAGE, at as u64)?;
     }
@@ -129,8 +129,7 @@ pub(super) struct JournalContents {
     pub(super) records: Vec<Vec<u8>>,
     /// How many sectors they take.
     end: usize,
-    /// The end of a torn record that follows them, counted in sectors from the beginning of the
-    /// file.
+    /// The end of a torn record after the complete records, in sectors from the start of the file.
     torn_end: Option<usize>,
 }
 
@@ -219,8 +218,8 @@ pub(super) struct Journal {
     records: u32,
     /// How many sectors they take.
     end: usize,
-    /// Whether no record may follow on this base, because remains of a failed one may lie in its
-    /// place.
+    /// Whether appends are blocked until the next base, because a failed write may have left a
+    /// partial record.
     closed: bool,
     /// The sectors of the last record. The memory is used again for the next one.
     buffer: Vec<u8>,
@@ -307,8 +306,8 @@ impl Journal {
         self.closed = true;
     }
 
-    /// Continues `base` from now on. That transaction must contain everything that the records
-    /// said.
+    /// Restarts the journal on transaction `base`, which must include the changes of all current
+    /// records.
     pub(super) fn restart(&mut self, base: u64) {
         (self.base, self.records, self.end, self.closed) = (base, 0, 0, false);
     }

@@ -168,8 +168,8 @@ impl<M: Hosted> LmdbStore<M> {
 
     /// Makes all of `value` durable, or nothing of it.
     ///
-    /// `class` says what `value` brings that was not durable before, and so how full the store may
-    /// become. Entries that the journal holds were durable already.
+    /// `class` describes the newly durable data in `value`, and determines the space limit. Entries
+    /// in the journal are already durable and do not count.
     pub(super) fn commit_of_class(&mut self, class: SpaceClass, value: &StoredOf<M>) -> Result<(), CommitError> {
         self.measure_disk();
         let mut bytes = 0;
@@ -213,9 +213,9 @@ impl<M: Hosted> LmdbStore<M> {
 
     /// Closes the environment and opens it again, unless [`Self::reopen`] must do that.
     ///
-    /// If the disk ran out of room below the file system, it is a sync that fails. Each descriptor
-    /// of the file reports such an error once. LMDB writes its meta pages through a second
-    /// descriptor, so without this the next commit would fail as well, even if there is room.
+    /// When the volume under the file system is full, a sync fails, and each descriptor of the file
+    /// reports that error once. LMDB writes meta pages through a second descriptor, so without
+    /// reopening, the next commit would fail even if space were free.
     fn renew_descriptors(&mut self) {
         if !self.is_unusable() {
             self.environment = None;

@@ -1,7 +1,7 @@
 //! Creates a store.
 //!
-//! A new store is built in a directory of its own, and its data file is moved to its place when it
-//! is complete. So if there is a data file in its place, it once was a complete store.
+//! A new store is built in a temporary directory, and its data file is moved into place when
+//! complete. So an existing data file is never half initialized.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 

@@ -161,8 +161,7 @@ pub(super) struct Node<'p> {
 }
 
 impl Node<'_> {
-    /// The page to which a node of a branch page leads. The page number takes the place of length
-    /// and flags.
+    /// The child page of a branch node. Its number is stored in the length and flags fields.
     pub(super) fn child(&self) -> u64 {
         self.length as u64 | u64::from(self.flags) << 32
     }

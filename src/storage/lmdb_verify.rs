@@ -60,8 +60,8 @@ pub(super) fn verify(file: &File) -> Checked<[CommitSummary; 2]> {
 pub(super) struct UnnumberedCommit {
     /// This commit as it will be with its number, and the commit before it.
     pub(super) summaries: [CommitSummary; 2],
-    /// The place in the file for `bytes`: the number of the last page, then that of the
-    /// transaction.
+    /// The file offset at which to write `bytes`, which hold the last page number and then the
+    /// transaction number.
     pub(super) at: u64,
     pub(super) bytes: [u8; 16],
 }
@@ -73,9 +73,9 @@ pub(super) struct UnnumberedCommit {
 /// transaction number and the old last page. This keeps readers from using the commit, in case the
 /// first write reached the disk after all.
 ///
-/// The file now looks as if a commit had succeeded and its number had been damaged. So the commit
-/// must count, and not the older one in the other meta page. The file cannot stay as it is either,
-/// because the next commit would write over the unnumbered one.
+/// The result is indistinguishable from a successful commit with a corrupted number, so this commit
+/// must win over the one in the other meta page. The number must also be repaired, or the next
+/// commit would overwrite this one.
 ///
 /// The caller must compare the stamp of the commit, which shows that the trees are its own.
 pub(super) fn find_unnumbered(file: &File) -> Checked<UnnumberedCommit> {

@@ -75,11 +75,11 @@ pub(super) fn find_unnumbered(path: &Path) -> Option<(UnnumberedCommit, Identity
     Some((commit, owner))
 }
 
-/// Writes the number that a commit lacks.
+/// Completes a commit by writing its missing transaction number to the meta page.
 ///
-/// The process that made the commit saw it fail, and committed nothing after it. So nobody relies
-/// on the commit. To complete it does no harm either: it then counts as one that succeeded while
-/// its answer was lost.
+/// This is safe: the writer saw the commit fail and made no further commits, so nothing depends on
+/// its outcome. Once completed, it is equivalent to a successful commit whose acknowledgement was
+/// lost.
 pub(super) fn complete(path: &Path, commit: &UnnumberedCommit) -> std::io::Result<()> {
     let [after, _] = &commit.summaries;
     tracing::warn!(commit = after.transaction, "a commit whose meta page could not be written is completed");

@@ -12,16 +12,15 @@ pub struct SmallerStore {
     pub limit: &'static str,
 }
 
-/// The address space that a node needs beside the map of its store: for the stacks of its threads,
-/// the arenas of the allocator, and what is in memory. A process without it would end in the middle
-/// of its work, at some small allocation.
+/// The address space that a node needs besides the store's map: thread stacks, allocator arenas and
+/// the heap. With less, any allocation could abort the process.
 const REST_BYTES: u64 = 512 << 20;
 
 /// The largest size that each of `stores` stores in this process can have. None if nothing limits
 /// it.
 ///
-/// LMDB maps a store into the address space, with room to spare, and its file grows as far as the
-/// map. At most half of the address space is for maps, and `REST_BYTES` for each node are not.
+/// LMDB's map is larger than the store, and the file can grow to the size of the map. Maps may use
+/// at most half of the address space, and must leave `REST_BYTES` for each node.
 pub fn store_mib_max(stores: usize) -> Option<SmallerStore> {
     let limit_of = |resource: Resource| resource.get().map_or(rlimit::INFINITY, |(soft, _)| soft);
     largest(limit_of(Resource::AS), in_use(), limit_of(Resource::FSIZE), stores as u64)

@@ -19,12 +19,12 @@ use std::path::Path;
 pub(super) const FILE: &str = "reserve";
 /// A commit of a few pages takes no more room than this.
 pub(super) const SMALL_COMMIT_BYTES: usize = 256 << 10;
-/// Any commit to LMDB also carries the content of the journal, which may take twice as much room
-/// there. This part of the reserve is written, so that it occupies room below a thin-provisioned
-/// volume as well.
+/// The part of the reserve that is actually written, so that it takes space on thin-provisioned
+/// volumes too. It covers a small commit plus the journal's content, which may double in size in
+/// LMDB.
 const WRITTEN_BYTES: usize = 2 * journal::BYTES + SMALL_COMMIT_BYTES;
-/// The longest value takes 1 MiB in the snapshot, and again as the answer that its session keeps.
-/// LMDB uses the pages of the log for others only two commits later, so two entries have room.
+/// Room for two maximal entries, since LMDB reuses freed log pages only two commits later. Each
+/// takes 1 MiB in the snapshot and 1 MiB as the result cached in its session.
 const ENTRIES_BYTES: usize = 4 << 20;
 pub(super) const BYTES: usize = WRITTEN_BYTES + ENTRIES_BYTES;
 

@@ -9,12 +9,11 @@
 //! | a snapshot, or entries without values | twice its limit |
 //! | marks only | the map of LMDB, which is four times the limit |
 //!
-//! The capacity of a disk is what the data file takes, and what the file system has free. The
-//! margin is a tenth of the capacity, and at most 64 MiB. When only the margin is left, the node
-//! refuses the values of clients. Most of the margin is for values that are under way by then: a
-//! leader cannot take back what it has proposed, and nothing behind it is decided before it. The
-//! rest is for commits without values. The store measures the capacity before each transaction of
-//! LMDB. That is once in some hundred commits, and costs little beside the transaction.
+//! A disk's capacity is the size of the data file plus the free space. The margin is a tenth of
+//! that, up to 64 MiB. When only the margin is left, the node refuses new values. Most of the
+//! margin is for values in flight: a leader cannot withdraw a proposal, and later slots wait for
+//! it. The rest is for commits without values. The capacity is measured before each LMDB
+//! transaction, once in a few hundred commits, at little extra cost.
 //!
 //! Other programs may fill the disk all the same. When a commit then finds no room, the store
 //! deletes its reserve, so that smaller commits still succeed. The node asks
@@ -94,8 +93,8 @@ impl SpaceBudget {
         self.limit
     }
 
-    /// How full the store is. If the disk is smaller than the configured limit, the limit is such
-    /// that nine tenths of it leave the margin free.
+    /// How full the store is. On a disk smaller than the configured limit, the reported limit is
+    /// lowered so that the store is 90% full when only the margin is left.
     pub(super) fn usage(&self) -> Usage {
         let without_margin = self.capacity - self.margin();
         Usage { used: self.used, limit: self.limit.min((without_margin / 9).saturating_mul(10)) }
@@ -175,8 +174,8 @@ impl SpaceBudget {
         }
     }
 
-    /// Notes that a commit found no room. If the disk is full, deletes the reserve in favour of
-    /// smaller commits. Returns whether there was one.
+    /// Records that a commit found no room. If the disk is full, deletes the reserve to make room
+    /// for smaller commits. Returns whether a reserve was deleted.
     pub(super) fn ran_out(&mut self, shortage: Shortage) -> bool {
         let gives_up = matches!(shortage, Shortage::Disk { .. });
         self.shortage = Some(shortage);
@@ -197,8 +196,8 @@ impl SpaceBudget {
                 let little = (SMALL_COMMIT_BYTES as u64).min(self.limit / 40);
                 self.used + little <= self.limit.min(self.capacity - self.margin() / REQUESTS_PART)
             }
-            // The disk must have room for the reserve too: the room that its deletion left does not
-            // count. Or the data file has gained enough free pages.
+            // Either the disk has room even after the reserve is restored, or the data file has
+            // gained enough free pages.
             Some(Shortage::Disk { free_in_file: before, needed }) => {
                 free_in_file >= before + needed || probe(&self.path, reserve::BYTES as u64 + needed).is_ok()
             }

@@ -16,8 +16,8 @@ pub(crate) enum SpaceClass {
     Marks,
     /// The log gets entries without values: deletes, operations on sessions, or no-ops.
     Entries,
-    /// The snapshot changes, or more of another one has arrived. A later snapshot makes room,
-    /// because it replaces a part of the log.
+    /// The snapshot changes, or an incoming snapshot grows. A newer snapshot frees space by
+    /// replacing part of the log.
     Snapshot,
     /// The log gets entries with values.
     Values,

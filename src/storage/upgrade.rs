@@ -31,8 +31,8 @@ pub(super) fn upgrade<M: Hosted>(
     let damaged = |why| OpenError::Damaged(path.into(), why);
     let mut txn = env.write_txn().map_err(failed)?;
     if from >= journal::SINCE_FORMAT {
-        // The journal continues the transaction before this one, and no longer counts after it. So
-        // this transaction takes over the records of the journal.
+        // This transaction makes the journal's base obsolete, so it must include the journal's
+        // records.
         let tables = Tables::open(env, &txn, from).map_err(damaged)?;
         let (stored, in_second) = tables.read::<M>(&txn).map_err(damaged)?.unzip();
         let before = stored.map(Arc::new);

@@ -1,8 +1,8 @@
-//! Makes an authority and certificates for a cluster whose operators have none.
+//! Creates a certificate authority (CA) and certificates for a cluster that has none.
 //!
-//! All files lie in one directory. `ca.pem` has the authorities that are believed, the newest one
-//! first, and `ca.key` the key of that one. After a second authority was made, both are believed
-//! until the older one is forgotten, so each node can get its new certificate in its own time.
+//! All files are in one directory. `ca.pem` lists the trusted CAs, newest first, and `ca.key` is
+//! the newest one's key. During a rotation both CAs are trusted until the old one is dropped, so
+//! nodes can switch certificates one at a time.
 
 use super::names;
 use crate::private_files::{NewFile, create_directory};
@@ -23,8 +23,7 @@ use x509_cert::name::Name;
 
 /// How long an authority is valid, in days.
 const AUTHORITY_DAYS: u32 = 3650;
-/// Certificates are valid from this long before they were made, since the clocks of some hosts are
-/// wrong by days.
+/// Certificates are backdated by this much, since some hosts' clocks are off by days.
 const EARLIER: Duration = Duration::from_secs(30 * 24 * 3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// The file with the authorities.
@@ -109,8 +108,8 @@ impl Authority {
         Authority { directory: directory.into(), cluster: cluster.into(), believed, issuer }.with_list()
     }
 
-    /// Writes an empty list of revoked certificates if there is none, so that nodes can have its
-    /// file among their options before anything is revoked.
+    /// Creates an empty revocation list if there is none, so that nodes can be configured with it
+    /// before anything is revoked.
     fn with_list(self) -> Result<Authority, String> {
         if !self.directory.join(REVOKED).exists() {
             self.write_list(&[], "")?;
@@ -123,8 +122,8 @@ impl Authority {
         Authority::make(&self.directory, &self.cluster, &self.believed)
     }
 
-    /// Believes the newest authority alone. An error names the certificates that would not count
-    /// any more.
+    /// Stops trusting all but the newest CA. An error lists the certificates that this would
+    /// invalidate.
     pub fn forget_others(&mut self) -> Result<(), String> {
         let issuer = self.name()?;
         let old = self.present()?.into_iter().filter(|present| present.issuer != issuer);
@@ -191,8 +190,8 @@ impl Authority {
         Ok(self.present()?.into_iter().map(|present| present.wanted).collect())
     }
 
-    /// Makes a certificate that is valid for so many days, with its key. Leaves the present one
-    /// unless it `may_replace` it. Returns the file if it was written.
+    /// Issues a key and a certificate valid for `days` days. An existing certificate is kept unless
+    /// `may_replace` is set. Returns the path if one was written.
     pub fn certify(&self, wanted: &Wanted, days: u32, may_replace: bool) -> Result<Option<PathBuf>, String> {
         let name = wanted.file();
         if name.contains('/') {
@@ -231,8 +230,8 @@ impl Authority {
         self.sign(&name, params).map(Some)
     }
 
-    /// Keeps a certificate that is replaced, so that it can still be revoked. Its key is not kept,
-    /// nor are certificates that have ended.
+    /// Archives a replaced certificate, without its key, so that it can still be revoked. Expired
+    /// certificates are discarded.
     fn keep_replaced(&self, file: &Path) -> Result<(), String> {
         let replaced = self.replaced()? + &pem::read_pem(file)?;
         let mut kept = String::new();
@@ -268,9 +267,8 @@ impl Authority {
         Ok(self.directory.join(format!("{name}.pem")))
     }
 
-    /// Adds the certificate in `file` to the list of revoked ones, and all that it has replaced.
-    /// Only the authority that has signed a certificate can revoke it. The lists of other
-    /// authorities stay as they are.
+    /// Revokes the certificate in `file` and its predecessors. Only the issuing CA can revoke a
+    /// certificate. Other CAs' revocation lists are unchanged.
     pub fn revoke(&self, file: &Path) -> Result<PathBuf, String> {
         let wrong = |why: String| format!("{}: {why}", file.display());
         let certificate = parsed(&pem::read_pem(file)?).map_err(wrong)?;

@@ -1,5 +1,5 @@
-//! What a node needs to encrypt connections: its certificate and key, and whom it believes. All of
-//! it is made from one reading of the files, so that no part is newer than another.
+//! A node's TLS material: its certificate, its key and the CAs that it trusts. All parts come from
+//! one read of the files, so they are consistent.
 
 use super::error_text;
 use super::files::Texts;
@@ -70,8 +70,8 @@ fn store(certificates: &[CertificateDer<'static>], option: &str) -> Result<Arc<R
     Ok(store.into())
 }
 
-/// Checks what others show when they connect. `None` if there is no authority. If they need not
-/// show anything, they are let in without it.
+/// Builds the verifier for client certificates, or `None` if there is no CA. Unless `must_show` is
+/// set, it also accepts connections without a certificate.
 fn client_verifier(
     authorities: &Chain,
     revoked: &[CertificateRevocationListDer<'static>],
@@ -165,8 +165,7 @@ impl Material {
         self.check_peer(&self.chain).map_err(wrong)
     }
 
-    /// Checks the certificate of a node that this one has connected to, which must have one of
-    /// `names`.
+    /// Verifies a peer's server certificate, which must match one of `names`.
     pub(crate) fn check_server(&self, chain: &Chain, names: &[ServerName<'static>]) -> Result<(), String> {
         let Some((_, verifier)) = &self.to_peers else { return Err("there is no authority for nodes".into()) };
         let any = AnyName { verifier: verifier.clone(), names: names.to_vec() };
@@ -225,8 +224,8 @@ pub(super) fn has_name(certificate: &CertificateDer<'_>, names: &[ServerName<'st
     names.iter().any(|name| verify_server_name(&certificate, name).is_ok())
 }
 
-/// Each connection shows its certificates anew. A resumed one would not, and so could outlive their
-/// revocation.
+/// Disables session resumption. A resumed session skips certificate verification, and so could
+/// outlive a revocation.
 fn without_resumption(mut config: ServerConfig) -> ServerConfig {
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;

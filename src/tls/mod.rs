@@ -3,16 +3,17 @@
 //! | file | what it does |
 //! |---|---|
 //! | `files.rs` | reads certificates, keys and revocation lists |
-//! | `names.rs` | says whom a certificate belongs to |
-//! | `material.rs` | makes of the files what a connection needs, and checks certificates |
-//! | `secured.rs` | a connection that is encrypted or not |
-//! | `shown.rs` | the certificates that the other side has shown |
-//! | `error_text.rs` | says in words what went wrong |
-//! | `authority.rs` | makes certificates for those who have none |
-//! | `simulated.rs` | connections whose bytes a simulation carries |
+//! | `names.rs` | maps certificates to nodes and users |
+//! | `material.rs` | builds the TLS configurations, and verifies certificates |
+//! | `secured.rs` | a plain or encrypted connection |
+//! | `shown.rs` | re-verifies the certificates of open connections |
+//! | `error_text.rs` | explains TLS errors |
+//! | `authority.rs` | creates a CA and issues certificates |
+//! | `simulated.rs` | in-memory connections for simulations |
 //!
-//! This file makes and takes connections, and reads the files again when they change: all of them,
-//! or none. Connections that are open keep running if their certificates would still be taken.
+//! This file opens and accepts TLS connections. It also reloads certificates, keys and revocation
+//! lists when their files change; if any file is invalid, all the old ones stay in use. An open
+//! connection survives a reload if its certificates are still valid.
 
 pub mod authority;
 mod error_text;
@@ -64,8 +65,8 @@ const UNUSABLE: &str = "the new certificates cannot be used, and the old ones st
 /// Asks all nodes of this process to read their certificates at once.
 static ASKED: LazyLock<watch::Sender<()>> = LazyLock::new(watch::Sender::default);
 
-/// Makes the nodes of this process read their certificates again at once. Returns whether any node
-/// has some.
+/// Tells all nodes in this process to reload their certificates now. Returns whether any node uses
+/// TLS.
 pub fn read_again() -> bool {
     ASKED.send(()).is_ok()
 }
@@ -128,8 +129,8 @@ impl Tls {
         self.options.clients
     }
 
-    /// The names by which peer `number` is known. `host` is that of its address, if this node knows
-    /// it from the configuration or the log.
+    /// The certificate names accepted for peer `number`. `host` is the peer's host, if known from
+    /// the configuration or the log.
     pub(crate) fn names_of(&self, number: u64, host: Option<&str>) -> Vec<ServerName<'static>> {
         material::node_names(&self.node.cluster, number, host)
     }
@@ -174,8 +175,7 @@ impl Tls {
         stream.map(|stream| Secured::Encrypted(Box::new(stream.into()))).map_err(|error| of_io(&error))
     }
 
-    /// The agents with which this node asks others over HTTP, each with the scheme that it uses, in
-    /// the order in which they are tried.
+    /// The URL schemes and TLS configurations for HTTP requests to peers, in the order to try them.
     pub(crate) fn schemes(&self) -> Vec<(&'static str, Option<ureq::tls::TlsConfig>)> {
         let encrypted = ("https", Some(self.present().questions.clone()));
         match self.clients() {
@@ -185,8 +185,8 @@ impl Tls {
         }
     }
 
-    /// Reads the files if they have changed, and takes over what they have: all of it or nothing.
-    /// `tells` says whether the log is to tell how things stand even if nothing has changed.
+    /// Reloads the files atomically if they have changed. With `tells`, logs the status even if
+    /// nothing changed.
     fn look(&self, tells: bool) {
         let texts = match Texts::read(&self.options) {
             Ok(texts) => {
@@ -270,8 +270,8 @@ pub(crate) fn open(config: &Config, options: &TlsOptions, number: u64, address: 
     Tls::open(options, Node { cluster: config.cluster.clone(), number, host })
 }
 
-/// Takes a connection as `mode` says. The other side may be silent for as long as the caller waits,
-/// but must not let a handshake hang.
+/// Accepts a plain or TLS connection according to `mode`. The handshake has a timeout; the caller
+/// must bound the wait for the first bytes.
 async fn accept<S>(stream: S, mode: TlsMode, config: Option<Arc<ServerConfig>>) -> io::Result<Welcomed<S>>
 where
     S: AsyncRead + AsyncWrite + Unpin,
@@ -289,8 +289,7 @@ where
     Ok(Welcomed::Secured(Secured::Encrypted(Box::new(stream.into()))))
 }
 
-/// Reads the files of a node again when they change or when it is asked to, until the task is
-/// aborted.
+/// Reloads a node's TLS files when they change or on request, until the task is aborted.
 pub(crate) async fn follow_files(tls: Arc<Tls>) {
     let mut asked = ASKED.subscribe();
     let mut warned: Option<Instant> = None;

@@ -1,7 +1,7 @@
-//! What a certificate says of the node or the user that it belongs to.
+//! Maps certificates to node and user identities.
 //!
-//! A node is named by `node-NUMBER.CLUSTER.paxos.internal` among the DNS names of its certificate,
-//! or by the host of its address. A user is named by the common name of the subject.
+//! A node's certificate must list `node-NUMBER.CLUSTER.paxos.internal` as a DNS name, or the host
+//! of the node's address. A user is identified by the subject's common name.
 
 use sha2::{Digest, Sha256};
 use std::net::IpAddr;
@@ -14,8 +14,8 @@ use x509_cert::ext::pkix::name::GeneralName;
 
 /// The end of each node's name. Nobody can have it on the internet.
 const DOMAIN: &str = ".paxos.internal";
-/// The longest name of a cluster that stands in the names of its nodes as it is. A part of a DNS
-/// name has up to 63 bytes.
+/// The longest cluster name that is used verbatim in nodes' DNS names. A DNS label has at most 63
+/// bytes.
 const PLAIN_MAX: usize = 48;
 /// Begins the part that stands for any other name of a cluster.
 const HASHED: &str = "x--";

@@ -9,9 +9,8 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio_rustls::TlsStream;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
-/// The bytes with which a connection begins that is to be encrypted: a handshake, in any version. A
-/// request of HTTP begins with a letter. An introduction between nodes that began so would be
-/// longer than they are.
+/// Matches the first bytes of a TLS handshake of any version. Plain traffic never matches: HTTP
+/// starts with a letter, and in a peer's introduction these bytes would be an excessive length.
 const HANDSHAKE: [fn(u8) -> bool; 3] = [|byte| byte == 0x16, |byte| byte == 3, |byte| byte > 0];
 
 /// A stream whose first bytes may have been read already, to see what it is.
@@ -93,8 +92,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Secured<S> {
         Secured::Plain(Begun::new(stream))
     }
 
-    /// The certificates that the other side has shown: its own, and those that lead to an
-    /// authority.
+    /// The certificate chain that the other side presented.
     pub(crate) fn certificates(&self) -> Option<Vec<CertificateDer<'static>>> {
         match self {
             Secured::Plain(_) => None,
@@ -194,8 +192,8 @@ impl ReadingHalf {
 }
 
 impl WritingHalf {
-    /// Writes as much as is possible at once. Returns how many bytes that were, and whether all of
-    /// them have left this process. Where they have not, [`WritingHalf::write_all`] sends the rest.
+    /// Writes without blocking. Returns the number of bytes accepted, and whether all were flushed
+    /// to the socket. If not, [`WritingHalf::write_all`] sends the rest.
     pub(crate) fn try_write(&mut self, bytes: &[u8]) -> (usize, bool) {
         let stream = match self {
             WritingHalf::Plain(stream) => return (stream.try_write(bytes).unwrap_or(0), true),

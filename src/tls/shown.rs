@@ -9,8 +9,8 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 
 type Checked = (Arc<Material>, Result<(), String>);
 
-/// These certificates are checked again when one of them has ended, and when the files of this node
-/// have changed: an authority may be gone, or a certificate revoked.
+/// The certificates presented on a connection. They are verified again when one expires, and after
+/// a reload, which may remove a CA or revoke a certificate.
 pub(crate) struct Shown {
     tls: Arc<Tls>,
     chain: Vec<CertificateDer<'static>>,

@@ -66,8 +66,8 @@ impl Link {
         give(&mut self.sender)
     }
 
-    /// What the receiver reads. It must be given everything that has travelled, in order. After an
-    /// error the connection is of no use.
+    /// Decrypts bytes at the receiver. Pass all transmitted bytes, in order. An error makes the
+    /// connection unusable.
     pub fn receive(&mut self, travelled: &[u8]) -> Result<Vec<u8>, String> {
         take(&mut self.receiver, travelled)
     }

@@ -111,8 +111,8 @@ impl Files {
         }
     }
 
-    /// Sets how long the present file may grow. Its first line has `first` bytes. As many may
-    /// follow, or more if its share of the room is larger.
+    /// Sets the current file's size limit from `first`, the length of its first line. The rest may
+    /// be as long as that line or the file's share of the budget, whichever is larger.
     pub(super) fn set_first_line(&mut self, first: u64) {
         self.full_at = first + first.max(self.bytes_max / FILES).max(FILE_BYTES_MIN);
     }
@@ -149,8 +149,7 @@ fn cut_off(path: &Path) -> PathBuf {
     let name = path.file_name().and_then(|name| name.to_str()).and_then(FileName::parse);
     let Some(name) = name.filter(|name| !name.cut) else { return path.into() };
     let to = path.with_file_name(FileName { cut: true, ..name }.to_string());
-    // If the file cannot be renamed either, a replay finds that the next life does not follow on
-    // it.
+    // If the rename fails too, a replay still detects the gap before the replica's next start.
     if fs::rename(path, &to).is_ok() { to } else { path.into() }
 }
 

@@ -2,10 +2,9 @@
 //! commit, and every release of messages. The module [`paxos_model::trace::line`] describes the
 //! lines.
 //!
-//! The node hands a line to the operating system before anybody can see what the line tells. Steps
-//! are written before their save goes to the disk. Commits and releases are written before any
-//! message leaves. So if the node is killed, its trace lacks nothing that anybody saw. The trace is
-//! not synced: if the machine loses power, the trace may lack more.
+//! Each event is written before its effects become visible: a step before its save goes to disk,
+//! and commits and releases before any message leaves. So the trace of a killed node covers
+//! everything that others observed. The trace is not synced, so a power failure may lose more.
 //!
 //! The node waits until a line is written. If its trace cannot be written, the node goes on without
 //! one.
@@ -238,8 +237,7 @@ impl<M: Hosted> Writer<M> {
         self.stop_on_error(written);
     }
 
-    /// Ends the trace of this life after an error, and marks the last file: no file tells what
-    /// happened next.
+    /// Stops tracing this life after an error, and marks the last file as incomplete.
     fn stop_on_error(&mut self, result: io::Result<()>) {
         if let Err(error) = result
             && self.begin.take().is_some()

@@ -1,8 +1,7 @@
 //! Tells the task that connects to a peer when that peer has connected to this node.
 //!
-//! A peer that was down is tried again with growing pauses. When it starts, it connects by itself,
-//! and then hears this node only after the pause. A peer that is asked to lead just then would wait
-//! for the promises of the others.
+//! This cuts the reconnection backoff short. Otherwise a restarted peer would hear nothing from
+//! this node until the backoff ended, and if asked to lead, would have to wait for promises.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,8 +1,7 @@
 //! Checks that a message from another node holds only what a client could have written.
 //!
-//! A peer is not trusted to have checked the keys and values that it forwards. Suppose that an
-//! entry with a key that the store cannot hold were voted for. The entry would stay in the log, and
-//! each node would stop when it applies the entry, and stop again after each restart.
+//! Keys and values forwarded by a peer are untrusted. If an entry with an unstorable key entered
+//! the log, every node would stop when applying it, and again after each restart.
 //!
 //! Each `match` is complete: a new message or operation does not compile before somebody decides
 //! here what must be checked in it. For commands the state machine decides: [`Hosted::is_allowed`].

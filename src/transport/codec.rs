@@ -17,12 +17,11 @@ pub const PROTOCOL: u16 = 3;
 /// The largest message, in bytes. The largest possible promise fits: one that reports a vote for
 /// the largest entry in each slot up to the horizon.
 pub const MESSAGE_MAX: usize = 72 << 20;
-/// The most elements that a message may have in all its sequences together. A message of
-/// [`MESSAGE_MAX`] bytes cannot have more, since each write takes more than 16 bytes of what an
-/// entry may hold.
+/// The limit on elements across all sequences of a message. A valid message of [`MESSAGE_MAX`]
+/// bytes stays within it, since each write counts more than 16 bytes towards its entry's size.
 pub const ELEMENTS_MAX: usize = MESSAGE_MAX / 16;
-/// The most bytes that an element takes in memory, beside what the message has of it. So a message
-/// takes a few hundred MiB at most.
+/// The largest memory overhead of a decoded element, in bytes. It bounds a decoded message to a few
+/// hundred MiB.
 const ELEMENT_MAX: usize = 80;
 const _: () = assert!(elements_max::<Machine>() == ELEMENTS_MAX);
 

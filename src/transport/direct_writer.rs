@@ -20,8 +20,8 @@ pub(super) enum StreamOwner {
     Task,
     /// The senders: any of them may write while it holds the lock.
     Senders(WritingHalf, Seal),
-    /// The queue task again, but it has not taken the connection back yet. It must first write
-    /// these bytes, which a sender could not write.
+    /// A sender has returned the connection, and the queue task has yet to pick it up. The task
+    /// must first write these leftover bytes.
     Returned(WritingHalf, Vec<u8>),
 }
 

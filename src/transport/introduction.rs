@@ -38,8 +38,8 @@ pub enum Rejection {
     Sender(u64),
     /// The sender, which has this number, has another store than at first contact.
     Store(u64),
-    /// The sender and the receiver have no version of the protocol in common. The text is the
-    /// version of the receiver's program, and the flag says whether the sender's one is older.
+    /// The two nodes share no protocol version. Holds whether the sender is the older one, and the
+    /// receiver's program version.
     Versions(bool, String),
     /// The sender does not support this feature level, which the cluster has. The text is the
     /// version of the receiver's program.
@@ -180,8 +180,7 @@ impl AddressBook {
         Ok(Id::from(hello.from as usize))
     }
 
-    /// Says why this node has rejected an introduction, and for a refused store also what to do
-    /// here.
+    /// Explains why this node rejected an introduction. For a refused store, includes the remedy.
     pub(super) fn explain(&self, rejection: &Rejection, pins: &Pins) -> String {
         let refused = match rejection {
             Rejection::Store(peer) => pins.refused.of_peers(self.me.from).into_iter().find(|(node, _)| node == peer),

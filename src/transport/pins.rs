@@ -5,8 +5,8 @@
 //! first contact, and rejects the peer if it comes with another one, until an operator says that
 //! the node was replaced.
 //!
-//! The next store is pinned when nothing can be lost by it, see [`crate::replacement`]. Nodes also
-//! register their stores in the log, and this file follows it.
+//! The new store is pinned once no chosen value can be lost, see [`crate::replacement`]. Nodes also
+//! register their stores in the log, and the pins follow those registrations.
 //!
 //! The number of nodes is kept because it decides what a majority is: data that was written with
 //! one number must not be used with another.
@@ -39,8 +39,8 @@ const REMEDY: &str = "It says how many nodes the cluster has, and which store ea
     one that lost its disk. If no peer has ever lost or changed its disk, you may instead write the file anew, where N is the number of \
     nodes in the cluster: {\"nodes\": N, \"stores\": {}}";
 
-/// Stands in the file for the store of a peer that was replaced, until its next store is admitted.
-/// No store has this number. Versions that do not know it refuse the peer.
+/// The placeholder pin of a replaced peer, until its new store is admitted. No real store has this
+/// ID, so older versions simply refuse the peer.
 const EXPECTED: StoreId = StoreId(0);
 
 /// The content of the file.
@@ -105,8 +105,8 @@ impl Pins {
         Pins::read(directory, nodes, used, false)
     }
 
-    /// The same for a node whose log names the members. Then the number of nodes in the file does
-    /// not matter.
+    /// Like [`Pins::open`], for a node whose membership is in the log. Ignores the node count in
+    /// the file.
     pub fn open_in_log(directory: &Path, used: bool) -> Result<Pins, String> {
         Pins::read(Some(directory), 0, used, true)
     }
@@ -156,8 +156,8 @@ impl Pins {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether `store` is the pinned store of `node`. If none is pinned yet, this pins `store`, and
-    /// saves the file first. A store that is expected waits until [`Pins::clear`] is called for it.
+    /// Whether `store` is the pinned store of `node`. On first contact, pins it durably before
+    /// returning. A replaced peer is refused until [`Pins::clear`] is called.
     pub fn admit(&self, node: u64, store: StoreId) -> bool {
         let mut known = self.lock();
         let reason = match known.stores.get(&node).copied() {
@@ -212,11 +212,11 @@ impl Pins {
         self.lock().stores.get(&node).copied().filter(|store| *store != EXPECTED)
     }
 
-    /// Pins the store that the log names for `node`. If the log named another one before, as far as
-    /// this node has seen, that `is_changed`, and replaces what was pinned.
+    /// Pins the store registered for `node` in the log. An existing pin is replaced only if
+    /// `is_changed`, which means that this node saw the registration change.
     ///
-    /// Nothing can be lost by that. A leader proposes the entry that names the new store after
-    /// every value that was chosen before that store existed. So this node has applied them all.
+    /// This is safe: the registration follows, in the log, every value chosen before the new store
+    /// existed, so this node has applied them all.
     pub(super) fn follow_log(&self, node: u64, store: StoreId, is_changed: bool) {
         let mut known = self.lock();
         let pinned = known.stores.get(&node).copied();

@@ -15,8 +15,7 @@ use tokio::net::TcpStream;
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 
-/// The longest time to connect to one of several addresses. It suffices if the first packet is
-/// lost.
+/// The connect timeout for each of several addresses. It allows for one lost SYN.
 const CONNECT_TIME: Duration = Duration::from_millis(1500);
 /// A connection is given up if the peer acknowledges nothing, or accepts nothing, for this long.
 /// TCP by itself would go on for a quarter of an hour, with longer and longer pauses, and so notice
@@ -39,8 +38,8 @@ pub(super) struct NotReached {
     pub(super) late: bool,
 }
 
-/// Tries the addresses of a peer one after the other, beginning with the one that worked last. Each
-/// has its own time, since the first may be silent.
+/// Tries a peer's addresses in turn, starting with the last that worked. Each has its own timeout,
+/// so a silent address cannot block the rest.
 pub(super) async fn reach(
     node: u64,
     name: &mut Name,

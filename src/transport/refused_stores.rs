@@ -1,12 +1,11 @@
-//! Remembers which stores are refused: those of peers by this node, and that of this node by its
-//! peers.
+//! Tracks the peers whose stores this node refuses, and the peers that refuse this node's store.
 //!
 //! A node with a new store may reach a majority through those nodes that admit it. It then seems to
 //! work, but a node that refuses it takes none of its votes, and the cluster may not survive the
 //! next failure. So `/readyz`, `/status` and the metrics tell who refuses whom.
 //!
-//! A node that is refused tries again every second. A refusal that is not repeated is forgotten,
-//! because one of the two nodes was stopped.
+//! A refused node retries every second. If the refusals cease, one of the two nodes has stopped,
+//! and the record expires.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

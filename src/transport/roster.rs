@@ -1,10 +1,9 @@
-//! Who the peers of this node are, and where they are reached.
+//! Tracks this node's peers and their addresses.
 //!
-//! The configuration file says it until the feature level is raised, and the log afterwards. What
-//! this node has applied of the log may be old: a node that joins knows nobody, and one that was
-//! cut off lacks the members that were added since, and the addresses that changed. So each peer
-//! tells its address when it introduces itself. What it tells counts until the log of this node is
-//! as new. If a peer does not answer there, its other known addresses are tried, too.
+//! These come from the configuration file until the feature level is raised, and from the log
+//! afterwards. The local log may be stale: a joining node knows no members, and a partitioned node
+//! misses changes. So each peer announces its address in its introduction, and that address is
+//! preferred until the local log catches up. The peer's other known addresses are fallbacks.
 
 use super::introduction::AddressBook;
 use super::peer_queue::PeerQueues;
@@ -138,8 +137,8 @@ impl Roster {
         }
     }
 
-    /// Whether the latest change has removed a member. Until it is complete, the others may need
-    /// what the node has stored.
+    /// Whether `node` is absent from the latest configuration. Until its removal completes, the
+    /// others may still need its data.
     pub(super) fn is_leaving(&self, node: u64) -> bool {
         let known = self.known.borrow();
         known.log.settings.as_ref().is_some_and(|settings| !settings.latest().members.contains_key(&id(node)))
@@ -228,8 +227,8 @@ impl Changes for watch::Receiver<Known> {
     }
 }
 
-/// The members, and those that were removed by the latest change. The latter may still have to hear
-/// of that.
+/// The members, plus the nodes removed by the latest change, which may not know of their removal
+/// yet.
 fn peers(settings: &Settings) -> impl Iterator<Item = u64> {
     let members = settings.configurations.iter().flat_map(|(_, configuration)| configuration.members.keys());
     members.map(|node| usize::from(*node) as u64)
@@ -247,8 +246,8 @@ impl Known {
         Some(rpc).filter(|address| !address.is_empty())
     }
 
-    /// What a peer told of itself, if the log of this node is older than that. A new address also
-    /// counts until the log has another one than it had then.
+    /// The address that a peer announced, if the peer's settings are newer than the local ones. An
+    /// address announced as new is also used until the peer's registered address changes.
     fn told_lately(&self, node: u64) -> Option<String> {
         let told = self.told.get(&node)?;
         let is_older = self.since() < told.since;
@@ -290,8 +289,8 @@ fn new_stores(before: Option<&Settings>, now: &Settings) -> Vec<(u64, StoreId)> 
     new.filter_map(|(node, registration)| Some((usize::from(*node) as u64, registration.store.parse().ok()?))).collect()
 }
 
-/// Keeps the connections, and what is known of the peers' stores and versions, as the log says,
-/// until the task is aborted. `log` has what this node has applied.
+/// Keeps peer connections, pinned stores and versions in line with `log`, this node's applied
+/// settings. Runs until the task is aborted.
 pub(crate) async fn follow(
     book: Arc<AddressBook>,
     pins: Arc<Pins>,

@@ -33,9 +33,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// The longest time in which a connection must be made and introduced.
 const HELLO_TIME: Duration = Duration::from_secs(5);
-/// How long a node first waits until a connection is made, and until its introduction is answered.
-/// The answer may be lost, so the node tries again soon. The peer may also be slow, so the time
-/// doubles after each failure, up to [`HELLO_TIME`].
+/// The initial timeout for connecting and for the reply to the introduction. It is short in case
+/// the reply is lost, and doubles after each failure, up to [`HELLO_TIME`], in case the peer is
+/// slow.
 const ANSWER_TIME: Duration = Duration::from_millis(500);
 /// The first and the longest pause between two attempts to connect.
 const BACK_OFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
@@ -90,9 +90,8 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
                 match ended {
                     Ok(()) => return,
                     Err(error) => {
-                        // The pause only starts anew after a connection that lasted. Otherwise a
-                        // peer that accepts each connection and closes it at once would be tried
-                        // without a pause.
+                        // Reset the backoff only after a lasting connection. Otherwise a peer that
+                        // accepts and immediately closes would cause a busy loop.
                         if begun.elapsed() > BACK_OFF.1 {
                             reasons.lasted();
                             pause = BACK_OFF.0;
@@ -116,8 +115,8 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
         if queue.receiver.is_closed() {
             return;
         }
-        // A peer that starts connects to this node, and can be reached then. Even if it does so
-        // again and again, it is not tried without a pause.
+        // An incoming connection from the peer ends the backoff early. Always wait the minimum, in
+        // case the peer keeps reconnecting.
         sleep(BACK_OFF.0).await;
         let _ = timeout(pause - BACK_OFF.0, arrived.notified()).await;
         queue.discard();
@@ -192,9 +191,8 @@ impl Connections {
         Some(oldest)
     }
 
-    /// Records that connection `number` has introduced itself as `peer`. A peer has one connection:
-    /// an older one of the same peer is closed, or this one if a newer one was introduced first.
-    /// Returns whether a connection was closed.
+    /// Records that connection `number` belongs to `peer`. If the peer now has two connections,
+    /// closes the older one, which may be this one. Returns whether one was closed.
     fn introduced(&mut self, number: u64, peer: Id) -> bool {
         let Some(task) = self.strangers.remove(&number) else { return false };
         let given_up = match self.peers.entry(peer) {

@@ -77,8 +77,7 @@ pub fn connect(book: &Arc<AddressBook>, sockets: impl Into<UdpSockets>) -> PeerQ
 async fn send_to(address: String, mut queue: PeerQueueEnd, hello: Hello, sockets: UdpSockets) {
     let hello = postcard::to_stdvec(&hello).expect("a hello has a form in bytes");
     let mut name = Name::new(address.clone());
-    // The first address of the name counts until the peer is reached over TCP, which tells the
-    // address that works.
+    // Use the first resolved address until a TCP connection shows which one works.
     let mut first: Option<SocketAddr> = None;
     let mut looked_up: Option<Instant> = None;
     while let Some(message) = queue.receiver.recv().await {

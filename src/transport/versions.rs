@@ -1,10 +1,10 @@
 //! Which versions of the protocol two nodes speak with each other, and which feature levels a peer
 //! supports.
 //!
-//! Every introduction names [`PROTOCOL`], since nodes of the first release refuse any other. What a
-//! later node adds, [`Versions`], follows the introduction, where those nodes do not look. Two
-//! nodes use the highest version that both speak. Each version has the messages of the one before,
-//! and further ones, which are only sent to peers that know them.
+//! Every introduction states [`PROTOCOL`], the only version that the first release accepts. Later
+//! releases append [`Versions`], which the first release ignores. Two nodes use their highest
+//! common version. New versions only add messages, and these are sent only to peers that support
+//! them.
 //!
 //! Once the cluster has a feature level, peers that do not support it are refused.
 
@@ -44,8 +44,8 @@ impl Versions {
     /// What the programs of the first release support. They say nothing about it.
     pub const RELEASED: Versions = Versions { oldest: PROTOCOL, newest: PROTOCOL, level: 0 };
 
-    /// Reads what follows an introduction: the versions of a peer, and what else it tells of
-    /// itself. Later versions may add to it.
+    /// Parses the bytes after an introduction: the peer's versions and its [`Told`]. Trailing bytes
+    /// are ignored, so that later versions can add fields.
     pub(super) fn read(rest: &[u8]) -> Option<(Versions, Told)> {
         if rest.is_empty() {
             return Some((Versions::RELEASED, Told::default()));
@@ -55,8 +55,7 @@ impl Versions {
         Some((versions, told.filter(|told| told.address.len() <= TEXT_MAX).unwrap_or_default()))
     }
 
-    /// Appends the versions of this program to an introduction, and what else this node tells of
-    /// itself.
+    /// Appends this program's versions and `own` to an introduction.
     pub(super) fn append_own(mut introduction: Vec<u8>, own: &Told) -> Vec<u8> {
         introduction.extend(postcard::to_stdvec(&(Versions::OWN, own)).expect("it has a form in bytes"));
         introduction
@@ -115,8 +114,8 @@ impl PeerVersions {
         Ok(())
     }
 
-    /// The same for a datagram, which does not tell versions: those count that the peer told when
-    /// it was connected.
+    /// Like [`Self::admit`], for a datagram. Datagrams carry no versions, so this uses those from
+    /// the peer's last TCP introduction.
     pub(super) fn admit_datagram(&self, peer: u64) -> Result<(), Rejection> {
         let versions = self.told().get(&peer).copied();
         self.admit(peer, versions.unwrap_or(Versions::RELEASED))
@@ -138,8 +137,8 @@ impl PeerVersions {
         self.snapshot_every_max.lock().unwrap_or_else(PoisonError::into_inner).insert(node, slots);
     }
 
-    /// For how many slots between snapshots the smallest store among `nodes` has room, as far as
-    /// they have said so.
+    /// The largest snapshot interval, in slots, that fits the stores of all `nodes`. Nodes that
+    /// have reported no limit are ignored.
     pub(crate) fn snapshot_every_max(&self, mut nodes: impl Iterator<Item = u64>) -> u64 {
         let told = self.snapshot_every_max.lock().unwrap_or_else(PoisonError::into_inner);
         nodes.by_ref().filter_map(|node| told.get(&node).copied()).min().unwrap_or(u64::MAX)

@@ -1,4 +1,4 @@
-//! What an answer means: done, refused, or nobody knows.
+//! Classifies a response: done, refused, or outcome unknown.
 //!
 //! A status alone proves nothing. A proxy, a balancer or a login page between a client and the node
 //! also answers 200, 409, 503 or 413, even after the node has carried out the request. So an answer

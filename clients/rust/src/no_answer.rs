@@ -1,5 +1,5 @@
-//! Says in words why a node did not answer a request over HTTP. The HTTP library describes its own
-//! steps, as in `timeout: global`.
+//! Explains why a node did not answer an HTTP request. The HTTP library's own errors, such as
+//! `timeout: global`, mean little to users.
 
 use std::io::{self, ErrorKind, Read};
 use std::time::Duration;

@@ -23,8 +23,8 @@ const RESPONSE_MAX: u64 = 1 << 30;
 const STREAM_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// How long one endpoint has for a read before the next one is asked, too.
 const READ_PATIENCE: Duration = Duration::from_millis(250);
-/// The same for a write. It is longer, since a write that is sent to two nodes is also decided
-/// twice. Which node answers is known by then.
+/// How long a write waits before the next node is also asked. This is longer than for a read: a
+/// write sent to two nodes is decided twice, and a responsive node is already known by then.
 const WRITE_PATIENCE: Duration = Duration::from_secs(1);
 /// The time for ending a session, in milliseconds. Nodes end unused sessions by themselves.
 const END_SESSION_MS: u32 = 1000;
@@ -65,8 +65,8 @@ pub struct Request {
 }
 
 impl Request {
-    /// The time after which there is no answer. The node answers by `timeout_ms`; the rest is for
-    /// the way there and back.
+    /// The client-side timeout: `timeout_ms`, by which the node answers, plus a margin for the
+    /// round trip.
     fn time(&self) -> Duration {
         Duration::from_millis(u64::from(self.timeout_ms) + 500)
     }
@@ -118,8 +118,8 @@ impl Endpoint {
     }
 }
 
-/// Whether a node answered so because it is of the first release, which takes keys in the path
-/// only.
+/// Whether this response comes from a node of the first release, which accepts keys only in the
+/// path.
 fn is_released(status: u16, body: &Value) -> bool {
     let why = answer::own_error(body);
     status == 405 && why.is_some() || status == 400 && why.is_some_and(|why| why.contains("no parameter \"key\""))
@@ -218,9 +218,9 @@ impl Client {
         request
     }
 
-    /// Calls `attempt` for the endpoints, beginning with the one that answered last, until one
-    /// succeeds or fails in a way in which all others would, too. The next endpoint has its turn
-    /// when one has failed, or has not answered within `patience`.
+    /// Calls `attempt` for each endpoint, starting with the one that answered last. Moves on when
+    /// an endpoint fails or is silent for `patience`. Stops at the first success, or at an error
+    /// that every endpoint would return.
     fn try_each<T: Send + 'static>(
         &self,
         patience: Duration,
@@ -237,9 +237,8 @@ impl Client {
             match (order.next(), &sender) {
                 (Some(index), Some(sender)) => {
                     let (endpoint, attempt, sender) = (self.endpoints[index].clone(), attempt.clone(), sender.clone());
-                    // The thread ends with the time of its request. Nobody waits for it if another
-                    // endpoint answers first. If the system has no thread left, the endpoint is
-                    // passed over.
+                    // The thread is detached, and ends by the request's timeout. If it cannot be
+                    // spawned, the endpoint is skipped.
                     let _ = thread::Builder::new().spawn(move || sender.send((index, attempt(&endpoint))));
                 }
                 // When the last attempt ends, so does the channel.
@@ -273,14 +272,12 @@ impl Client {
         self.try_each(READ_PATIENCE, move |endpoint| endpoint.ask(&request)).map_err(Failure::without_effect)
     }
 
-    /// The same for a read that waits for something to happen: the next node is asked only once one
-    /// has failed.
+    /// Sends a long-polling read. The next node is asked only after the current one has failed.
     pub fn poll(&self, request: Request) -> Result<Value, Failure> {
         self.try_each(Duration::MAX, move |endpoint| endpoint.ask(&request)).map_err(Failure::without_effect)
     }
 
-    /// Returns the body of a response while it is still arriving, from the first node that begins
-    /// one.
+    /// Streams the response body from the first node that starts to respond.
     pub fn stream(&self, path: &str) -> Result<impl Read + use<>, Failure> {
         let request = self.request("GET", path, |_| false);
         let begun = self.try_each(WRITE_PATIENCE, move |endpoint| {
@@ -294,15 +291,16 @@ impl Client {
         begun.map_err(Failure::without_effect)
     }
 
-    /// Sends a request that has the same effect if it is carried out twice, until a node has done
-    /// it. The next node is asked only once one has failed: a late copy could undo what somebody
-    /// else has changed meanwhile.
+    /// Retries an idempotent request until a node has carried it out. The next node is asked only
+    /// after the current one has failed, because a late duplicate could undo another client's
+    /// change.
     pub fn repeat(&self, request: Request) -> Result<Value, Failure> {
         self.try_each(Duration::MAX, move |endpoint| endpoint.ask(&request))
     }
 
-    /// Sends a request that must not be carried out later, after this has failed: to one node
-    /// alone, which has just answered. One that hangs would find the request when it goes on.
+    /// Sends a request to a single node, after checking that the node responds. This is for
+    /// requests that must not take effect late: a hung node would carry out its copy when it
+    /// resumes.
     pub fn once(&self, request: Request) -> Result<Value, Failure> {
         self.read(self.request("GET", "/status", answer::is_status))?;
         self.endpoints[self.last_answered.load(Ordering::Relaxed)].ask(&request)

@@ -24,8 +24,8 @@ fn is_loopback(host: &str) -> bool {
         || address.is_ok_and(|address| address.is_loopback() || address.is_unspecified())
 }
 
-/// Whether `list`, the value of `no_proxy`, names the host: as `*`, by its name or the end of it,
-/// by its address, or by a network such as `10.0.0.0/8`.
+/// Whether `list`, the value of `no_proxy`, matches the host: by `*`, name, domain suffix, address,
+/// or a network such as `10.0.0.0/8`.
 fn is_listed(host: &str, list: &str) -> bool {
     let host = plain(host);
     list.split(',').map(str::trim).filter(|entry| !entry.is_empty()).any(|entry| {

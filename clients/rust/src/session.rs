@@ -11,12 +11,11 @@ use std::time::{Duration, Instant};
 /// The pause before a write is sent again.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Writes that are each done once. A write whose answer is lost is sent again, to any node, until
-/// its time is up.
+/// A session deduplicates writes. A write whose response is lost is retried at any node until it
+/// times out, and is applied at most once.
 ///
-/// Nodes end a session that made no write for an hour. The next write then opens another one by
-/// itself. Every write names the version that it gives the key, so it cannot be done twice even
-/// then.
+/// A session expires after an hour without writes, and the next write opens a new one. Every write
+/// specifies the key's new version, so it cannot be applied twice even across sessions.
 pub struct Session {
     store: Store,
     /// The name of the session; `None` before the first write, and once it has ended.
@@ -74,8 +73,10 @@ impl Session {
                 Some(name) => name.clone(),
                 None => {
                     let opened = client.open_session().map_err(|failure| after(&lost, failure.into()))?;
-                    // Now that somebody answers. What is still under way of its last write then
-                    // changes nothing any more.
+                    // A node is reachable again, so try to end the abandoned session, which stops
+                    // its last write from being applied late. A failure is ignored: that write may
+                    // then still be applied, but only while the key's version is below the one in
+                    // the write.
                     if let Some(left) = self.left.take() {
                         client.end_session(&left);
                     }

@@ -152,15 +152,14 @@ impl Store {
         Session::new(self.clone())
     }
 
-    /// The entry of a key now, and after each change. Of several quick changes only the last may be
-    /// seen.
+    /// Yields the key's current entry, and then the entry after each change. Rapid changes may be
+    /// coalesced into the last one.
     pub fn watch(&self, key: &str) -> Watch {
         Watch { store: self.clone(), key: key.into(), seen: None }
     }
 }
 
-/// Waits for the changes of a key. It goes on while nodes are restarted, and ends after an error
-/// that would come again.
+/// Watches a key for changes. It survives node restarts, and ends after a permanent error.
 pub struct Watch {
     store: Store,
     key: String,

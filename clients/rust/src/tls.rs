@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
 
-/// The implementation of the algorithms. The other one also has some against quantum computers, and
+/// The crypto provider, `ring`. The alternative, `aws-lc-rs`, adds post-quantum algorithms but
 /// takes minutes to build.
 #[allow(deprecated, reason = "see above")]
 pub fn provider() -> Arc<CryptoProvider> {
@@ -40,8 +40,8 @@ pub fn of_node(
     config(if roots.is_empty() { &of_system } else { roots }, Some((chain, key)))
 }
 
-/// For a program that believes `roots`, and shows certificates if it has them and the text of their
-/// key.
+/// A client configuration that trusts `roots`, and presents a certificate chain if one is given
+/// with its private key.
 fn config(
     roots: &[CertificateDer<'static>],
     own: Option<(&[CertificateDer<'static>], &str)>,
@@ -56,8 +56,8 @@ fn config(
     Ok(config.unversioned_rustls_crypto_provider(provider()).build())
 }
 
-/// For a program that believes the authorities in the file `ca`, or those of the system, and shows
-/// a certificate if it has the files of one and its key.
+/// A client configuration that trusts the CAs in the file `ca`, or else the system's. `own` names
+/// the files of an optional client certificate and its key.
 pub fn of_files(ca: Option<&Path>, own: Option<(&Path, &Path)>) -> Result<TlsConfig, String> {
     let roots = ca.map_or_else(of_system, read)?;
     let Some((certificate, key)) = own else { return config(&roots, None) };

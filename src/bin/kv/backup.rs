@@ -37,8 +37,8 @@ fn failed(what: &str, file: &Path, error: &io::Error) -> Failure {
     Failure::Refused(format!("{what} {}: {error}", file.display()))
 }
 
-/// Whether `file` is something that takes bytes, and not a regular file that could be replaced: a
-/// pipe, a device, or the open file behind a name such as `/dev/fd/63`.
+/// Whether `file` is a stream rather than a replaceable regular file: a pipe, a device, or a
+/// descriptor such as `/dev/fd/63`.
 fn is_stream(file: &Path) -> bool {
     let is_special = file.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir());
     is_special || ["/dev/fd", "/proc/self/fd"].iter().any(|directory| file.parent() == Some(Path::new(directory)))
@@ -64,8 +64,8 @@ impl<R: Read, W: Write> Read for Copying<R, W> {
     }
 }
 
-/// Writes a backup to `output` while it arrives. It is checked on the way. If it is not whole, the
-/// output is not either, and the command fails.
+/// Streams a backup to `output`, verifying it on the way. If the backup is incomplete, the command
+/// fails and leaves partial output.
 fn to_stream(client: &Client, output: impl Write) -> Result<Value, Failure> {
     let mut copying = Copying { input: client.stream("/backup")?, output, failed: None };
     let read = summary(&mut copying);

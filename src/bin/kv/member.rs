@@ -1,6 +1,6 @@
 //! `kv member`: who the members are, and how they change.
 //!
-//! Each command says what shall be, so it can be given again after any interruption.
+//! Each command specifies a target state, so it is safe to repeat after an interruption.
 
 use crate::cli::{How, MemberTask};
 use crate::output;

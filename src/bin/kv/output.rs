@@ -1,8 +1,7 @@
 //! Prints results.
 //!
-//! Keys and values are the text of users. On a terminal, control characters in them would move the
-//! cursor or change what stands elsewhere, so they are shown as escapes there. A pipe or a file
-//! gets every character as it is.
+//! Keys and values may contain control characters. These are escaped on a terminal, where they
+//! could move the cursor or overwrite text. Output to a pipe or a file is unchanged.
 
 use paxos_client::answer::Failure;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};

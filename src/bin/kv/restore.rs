@@ -24,10 +24,9 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// Writes all entries of the backup in `path` with their versions, and then the floor. Returns a
 /// summary.
 ///
-/// Entries with a value are written before deleted ones. While the restore is running, the cluster
-/// may already forget deleted keys, which raises the floor. An entry with a lower version could
-/// then no longer be written. For a value this would be a loss. A deleted key may just as well show
-/// the floor, as it would if it were forgotten after the restore.
+/// Values are written before tombstones. The cluster may collect tombstones during the restore,
+/// which raises the version floor and blocks entries below it. A blocked value would be lost. A
+/// blocked tombstone is harmless: its key reports the floor, as it would after collection.
 pub(crate) fn restore(client: &Client, path: &Path, resume: bool) -> Result<Value, Failure> {
     let bad_file = |why: String| Failure::Refused(format!("nothing was written, since {} {why}", path.display()));
     let mut input = saved::open(path).map_err(|error| bad_file(format!("cannot be read: {error}")))?;

@@ -7,8 +7,8 @@ use std::fs::File;
 use std::io::{self, BufReader, Read, Seek};
 use std::path::Path;
 
-/// Opens a backup, which is read more than once. `-` is the standard input. What comes from there
-/// or from a pipe is kept in a temporary file without a name.
+/// Opens a backup so that it can be read repeatedly. Standard input (`-`) and pipes are first
+/// copied to an anonymous temporary file.
 pub(crate) fn open(path: &Path) -> io::Result<File> {
     if path == Path::new("-") {
         return keep(io::stdin());

@@ -25,8 +25,7 @@ fn ask(client: &Client, endpoint: &Endpoint, path: &str, expected: fn(&Value) ->
     })
 }
 
-/// Calls `question` for all of `asked` at the same time, so that the slowest decides how long it
-/// takes.
+/// Calls `question` for all of `asked` in parallel.
 fn ask_all<A: Sync, T: Send>(asked: &[A], question: impl Fn(&A) -> T + Sync) -> Vec<T> {
     let question = &question;
     thread::scope(|scope| {

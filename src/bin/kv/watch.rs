@@ -7,11 +7,10 @@ use serde_json::Value;
 use std::thread;
 use std::time::Duration;
 
-/// How long a node waits for a change before it answers, in milliseconds. A node that hangs is left
-/// after this time.
+/// The long-poll timeout, in milliseconds. It also bounds the wait for a hung node.
 const POLL_MS: u32 = 2000;
-/// The pause after an answer without a change. It only matters if something between here and the
-/// node answers at once.
+/// The pause after a response without a change. It prevents a busy loop if a proxy answers
+/// immediately.
 const PAUSE: Duration = Duration::from_millis(20);
 /// The longest pause while no node answers.
 const PAUSE_MAX: Duration = Duration::from_secs(1);

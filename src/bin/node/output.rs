@@ -15,9 +15,8 @@ use std::sync::OnceLock;
 use std::thread;
 use std::time::Duration;
 
-/// How long the process waits at its end until its log is written, and then until the printed lines
-/// are. The second time is short, because those lines are written while the process waits for the
-/// log.
+/// How long the process waits at exit to flush the log, and then the standard output. The second
+/// wait is short because both drain concurrently.
 const FINISH_TIMES: [Duration; 2] = [Duration::from_secs(1), Duration::from_millis(100)];
 
 struct Outputs {
@@ -81,8 +80,8 @@ fn log_panic(panic: &PanicHookInfo<'_>) {
     }
 }
 
-/// A second descriptor of an output. A thread that waits for the reader of this one holds no lock
-/// of the standard library.
+/// A duplicate of an output's file descriptor. A thread that blocks on it does not hold the
+/// standard library's stdout or stderr lock.
 struct Descriptor(File);
 
 impl Descriptor {

@@ -24,8 +24,8 @@ pub(crate) fn replace(file: &Path, index: usize, peer: usize, accept_lost_writes
     if !data.is_dir() {
         return Err(format!("{}: there is no directory {}", config.field(index, "data"), data.display()));
     }
-    // A running node would not notice the change. To open its store fails, and while the store is
-    // open here, the node cannot start.
+    // A running node would not notice the change. Opening the store fails if the node is running,
+    // and keeps it from starting meanwhile.
     let (mut store, pins) = open_store(&config, Seat::InFile(index), true)?;
     if let Some(known) = pins.known(peer as u64)
         && !accept_lost_writes

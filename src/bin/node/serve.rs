@@ -45,8 +45,8 @@ pub(crate) fn block_on(work: impl Future<Output = Result<(), String>>) -> Result
 pub(crate) enum Seat {
     /// The one with this index in the configuration file.
     InFile(usize),
-    /// One that joins with this number a cluster with that number. The configuration has this node
-    /// alone.
+    /// A joining node, with its node number and the cluster's ID. The configuration lists only this
+    /// node.
     Joins(u64, u64),
 }
 
@@ -171,8 +171,8 @@ fn secure(config: &mut Config, root: &Path) -> Result<String, String> {
     first_token::make(first, "admin")
 }
 
-/// Refuses to serve other hosts without TLS, unless that is wanted or always was so. A
-/// configuration that allows both is that of a cluster on its way to encryption, or back.
+/// Refuses to serve other hosts without TLS. Only warns if `--insecure` was given, if the
+/// configuration is one of the first release, or if TLS is partly enabled, as during a migration.
 fn refuse_insecure(config: &Config, seat: Seat, is_wanted: bool) -> Result<(), String> {
     let is_encrypted = |tls: &TlsOptions| tls.peers == TlsMode::Required && tls.clients == TlsMode::Required;
     if config.tls.as_ref().is_some_and(is_encrypted) {
