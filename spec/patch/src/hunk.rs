@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, ops::Range};
 
 /// Where a hunk fits.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct HunkMatch {
     /// For each old line, the numbers of the lines that are its partner, counted from 0.
     partners: Vec<Option<Range<usize>>>,
     /// How many lines below the line number in its header the hunk fits.
@@ -21,7 +21,7 @@ impl Hunk {
     /// The place in `text` that is nearest to the expected one: the line number in the hunk's
     /// header plus `shift`. Places where all comments are unchanged come first. `None` if the hunk
     /// fits nowhere. It is an error if two places are equally near.
-    pub(super) fn nearest_place(&self, text: &str, rust: bool, shift: isize) -> Result<Option<Place>, String> {
+    pub(super) fn nearest_place(&self, text: &str, rust: bool, shift: isize) -> Result<Option<HunkMatch>, String> {
         let mut places = self.places_of(text, 0, |_| true);
         if places.is_empty() && rust {
             places = self.places(text, 0);
@@ -37,12 +37,12 @@ impl Hunk {
 
     /// All places in the Rust source `text` where the hunk fits if its comments are ignored, and so
     /// are up to `dropped` kept lines at its beginning and at its end.
-    pub(super) fn places(&self, text: &str, dropped: usize) -> Vec<Place> {
+    pub(super) fn places(&self, text: &str, dropped: usize) -> Vec<HunkMatch> {
         self.places_of(text, dropped, is_code)
     }
 
     /// All places where the old lines for which `counts` holds have partners.
-    fn places_of(&self, text: &str, dropped: usize, counts: fn(&str) -> bool) -> Vec<Place> {
+    fn places_of(&self, text: &str, dropped: usize, counts: fn(&str) -> bool) -> Vec<HunkMatch> {
         let lines: Vec<&str> = text.lines().collect();
         let old: Vec<&str> = self.old().map(|(_, line)| line).collect();
         let wanted = self.wanted(dropped, counts);
@@ -61,7 +61,7 @@ impl Hunk {
                 partners[*wanted] = Some(partner);
             }
             find_comments(&old, &lines, &mut partners);
-            Some(Place { partners, shift: begin.cast_signed() - said })
+            Some(HunkMatch { partners, shift: begin.cast_signed() - said })
         };
         begins.filter_map(place).collect()
     }
@@ -83,7 +83,7 @@ impl Hunk {
     }
 
     /// `text` with the hunk applied at `place`.
-    pub(super) fn applied(&self, text: &str, place: &Place) -> String {
+    pub(super) fn applied(&self, text: &str, place: &HunkMatch) -> String {
         let lines: Vec<&str> = text.lines().collect();
         let mut removed = vec![false; lines.len()];
         for (index, (kind, line)) in self.old().enumerate() {
@@ -127,7 +127,7 @@ impl Hunk {
     }
 }
 
-impl Place {
+impl HunkMatch {
     /// The number of the first partner's first line, counted from 1.
     pub(super) fn line(&self) -> usize {
         self.partners.iter().flatten().next().map_or(0, |partner| partner.start + 1)

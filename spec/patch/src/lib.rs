@@ -23,7 +23,7 @@ mod imports;
 mod names;
 
 use diff::{FileDiff, Hunk};
-use hunk::Place;
+use hunk::HunkMatch;
 use std::{
     collections::BTreeMap,
     fs,
@@ -125,7 +125,7 @@ impl Sources<'_> {
     fn find(&self, hunk: &Hunk, file: &Path, shift: isize) -> Result<Found, String> {
         let text = self.text(file)?;
         if text.is_none() && hunk.is_whole_file() {
-            return Ok((file.to_path_buf(), String::new(), Place::default()));
+            return Ok((file.to_path_buf(), String::new(), HunkMatch::default()));
         }
         if let Some(text) = &text
             && let Some(place) = hunk.nearest_place(text, is_rust(file), shift)?
@@ -164,7 +164,7 @@ impl Sources<'_> {
 }
 
 /// A file, its text, and the place of a hunk there.
-type Found = (PathBuf, String, Place);
+type Found = (PathBuf, String, HunkMatch);
 
 /// The only place in `files`, which are Rust, where `hunk` fits if up to `dropped` kept lines are
 /// ignored at its beginning and at its end. It is an error if there are several places.
