@@ -14,6 +14,7 @@ use paxos_model::replica::message::Message;
 use paxos_model::replica::{Replica, State, Timer};
 use paxos_model::trace::{Input, step};
 use stateright::actor::Command;
+use std::ops::Range;
 use std::time::Duration;
 
 /// What is wrong with the timers that are set, if anything is.
@@ -56,7 +57,19 @@ pub fn otherwise_long<S: Judged>(replica: &Replica<S>, seen: &Seen<'_, S>) -> Op
                 timeout..timeout
             }
         };
-        (*range != should)
-            .then(|| format!("sets the timer for the {} to {range:?} instead of {should:?}", display::timer(timer)))
+        (*range != should).then(|| {
+            format!(
+                "sets the timer for the {} to {} instead of {}",
+                display::timer(timer),
+                in_words(range),
+                in_words(&should)
+            )
+        })
     })
+}
+
+/// The duration of a timer: `100 ms`, or `between 300 and 600 ms`.
+fn in_words(range: &Range<Duration>) -> String {
+    let [start, end] = [range.start, range.end].map(|time| time.div_duration_f64(Duration::from_millis(1)));
+    if range.start == range.end { format!("{start} ms") } else { format!("between {start} and {end} ms") }
 }

@@ -93,7 +93,12 @@ impl Now {
             step(replica, node.into(), None, &stored, &Input::Start).state.expect("a replica that started has a state")
         };
         let states = held.iter().enumerate().map(start).collect();
-        let mut now = Now { states, network: Vec::new(), path: vec![format!("the replicas hold {held:?}")] };
+        let holdings = display::listed(held.iter().enumerate(), |(node, held)| match held {
+            Held::One => format!("node {node} holds k=a"),
+            Held::Another => format!("node {node} holds k=b"),
+            Held::Nothing => format!("node {node} has no snapshot"),
+        });
+        let mut now = Now { states, network: Vec::new(), path: vec![holdings] };
         now.take(replica, 0, Input::Timeout(Timer::Election), elects);
         while let Some((src, dst, msg)) = now.network.pop() {
             now.take(replica, dst.into(), Input::Deliver { src, msg }, elects);

@@ -55,6 +55,14 @@ pub fn replica<'a, S: Words>(
     fields
 }
 
+/// A replica's state in one line: `in memory (promised: 1.0; …) and on disk (…)`.
+pub(super) fn memory_and_disk<S: Words>(state: &State<S>, stored: &Durable<S>) -> String {
+    let line =
+        |fields: Fields| fields.iter().map(|(name, value)| format!("{name}: {value}")).collect::<Vec<_>>().join("; ");
+    let memory = [durable(&state.durable), volatile(state)].concat();
+    format!("in memory ({}) and on disk ({})", line(memory), line(durable(stored)))
+}
+
 /// The names of the fields that differ.
 fn different(before: &[(String, String)], after: &[(String, String)]) -> Vec<String> {
     changes(before, after).into_iter().map(|(name, _, _)| name).collect()

@@ -6,8 +6,9 @@
 //! missing and given versions up to the highest, deletes, and the collection of tombstones.
 
 use super::standalone::scope::{Alone, Found};
+use crate::display::{self, Words, listed};
 use crate::properties::sequential::{Op, Ret, Store};
-use paxos_model::kv::{Command, FLOOR_MAX, Kv, Put, Query, StoreKey, VERSION_MAX};
+use paxos_model::kv::{Command, FLOOR_MAX, Kv, Put, Query, StoreKey, VERSION_MAX, Versioned};
 use paxos_model::machine::StateMachine;
 use stateright::semantics::SequentialSpec;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -75,11 +76,14 @@ fn queries() -> Vec<Query> {
 fn carry_out(machine: &mut Kv, store: &mut Store, command: &Command) -> Option<String> {
     let (reply, wanted) = (Ret::Reply(machine.apply(command)), store.invoke(&Op::Command(command.clone())));
     if reply != wanted {
-        return Some(format!("the machine replies {reply:?}, and should {wanted:?}"));
+        return Some(format!("the machine replies `{}` instead of `{}`", reply.in_words(), wanted.in_words()));
     }
     queries().into_iter().find_map(|query| {
         let (answer, wanted) = (Ret::Answer(machine.query(&query)), store.invoke(&Op::Query(query.clone())));
-        (answer != wanted).then(|| format!("{query:?} is answered {answer:?}, and should be {wanted:?}"))
+        (answer != wanted).then(|| {
+            let (query, answer, wanted) = (display::query(&query), answer.in_words(), wanted.in_words());
+            format!("the machine answers a read of {query} with `{answer}` instead of `{wanted}`")
+        })
     })
 }
 
@@ -90,11 +94,29 @@ fn falls_apart(machine: &Kv) -> Option<String> {
     let mut whole = Kv::default();
     for (index, (place, item)) in items.iter().enumerate() {
         if !machine.items(Some(place)).eq(items[index + 1..].iter().cloned()) {
-            return Some(format!("after {place:?} other items follow than those that do"));
+            return Some(format!("a snapshot that resumes after {} has the wrong items", Kv::place(place)));
         }
         whole.put(place.clone(), item.clone());
     }
-    (whole != *machine).then(|| format!("put together from its items it is {whole:?}, and was {machine:?}"))
+    (whole != *machine).then(|| {
+        let show = |machine: &Kv| listed(machine.items(None), |(key, item)| item_in_words(&key, Some(&item)));
+        format!(
+            "the machine with `{}` differs from the one restored from its snapshot, with `{}`",
+            show(machine),
+            show(&whole)
+        )
+    })
+}
+
+/// A snapshot item, or its removal: `key a=x v1`.
+fn item_in_words(key: &StoreKey, item: Option<&Versioned>) -> String {
+    let name = Kv::place(key);
+    match (key, item) {
+        (_, None) => format!("{name} removed"),
+        (StoreKey::Floor, Some(item)) => format!("{name} at {}", item.ver),
+        (StoreKey::Key(_), Some(item)) if item.val.is_empty() => format!("tombstone of {name} v{}", item.ver),
+        (StoreKey::Key(_), Some(item)) => format!("{name}={} v{}", item.val, item.ver),
+    }
 }
 
 /// Says so if the machine reports other changes from `before` to `after` than the items that
@@ -105,7 +127,11 @@ fn changes_otherwise(before: &Kv, after: &Kv) -> Option<String> {
     let differ = places.into_iter().filter(|place| old.get(place) != new.get(place));
     let wanted: Vec<_> = differ.map(|place| (place.clone(), new.get(place).cloned())).collect();
     let changes: Vec<_> = after.changes(before).collect();
-    (changes != wanted).then(|| format!("its changes are told as {changes:?}, and are {wanted:?}"))
+    (changes != wanted).then(|| {
+        let [changes, wanted] =
+            [changes, wanted].map(|all| listed(all, |(key, item)| item_in_words(&key, item.as_ref())));
+        format!("the machine reports the changes `{changes}` instead of `{wanted}`")
+    })
 }
 
 /// Whether a state lies within the bounds.
@@ -134,7 +160,7 @@ fn explore() -> Found {
             let is_new = within(&machine) && !known.contains_key(&key);
             let told = || falls_apart(&machine).or_else(|| changes_otherwise(&states[here].0, &machine));
             if let Some(why) = differs.or_else(|| if is_new { told() } else { None }) {
-                let tell = |command: &Command| format!("the machine carries out {command:?}");
+                let tell = |command: &Command| format!("the machine carries out {}", display::command(command));
                 let mut path = vec![tell(command)];
                 let mut at = states[here].2;
                 while let Some((before, number)) = at {

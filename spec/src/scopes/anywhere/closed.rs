@@ -11,6 +11,7 @@ use crate::properties::audit::{Audit, Tagged};
 use crate::properties::effect::digest;
 use crate::properties::participants::Msg;
 use crate::properties::refines::end_of_message;
+use crate::scopes::display;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::leader::{Leader, Proposal};
@@ -47,14 +48,17 @@ impl<'a> Closed<'a> {
     /// Says so if a state after a step is neither listed nor beyond the bounds.
     pub(super) fn leaves_out(&self, state: &State<Audit>, stored: &Durable<Audit>) -> Option<String> {
         let is_there = self.is_beyond(state, stored) || self.states.contains(&self.state(state, stored));
-        (!is_there).then(|| format!("{state:?}, with {stored:?} stored, is within the bounds, and not enumerated"))
+        (!is_there).then(|| {
+            format!("the state {} is within the bounds, but not enumerated", display::memory_and_disk(state, stored))
+        })
     }
 
     /// Says so if a message that was sent is neither listed nor beyond the bounds.
     pub(super) fn leaves_out_sent(&self, sends: &[(Id, Msg)]) -> Option<String> {
         let is_there = |message: &Msg| self.is_told_beyond(message) || self.messages.contains(&digest(&plain(message)));
         let (_, message) = sends.iter().find(|(_, message)| !is_there(message))?;
-        Some(format!("{message:?} is within the bounds, and not among the messages that may come"))
+        let message = display::message::<Audit>(message);
+        Some(format!("{message} is within the bounds, but not among the messages that may come"))
     }
 
     /// The fingerprint of the parts of a state that occur in the clauses of the invariant. These

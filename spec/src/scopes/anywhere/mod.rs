@@ -24,6 +24,7 @@ mod messages;
 mod states;
 mod work;
 
+use super::display;
 use super::standalone::scope::{Alone, Found};
 use crate::properties::audit::Audit;
 use crate::properties::effect::digest;
@@ -235,7 +236,8 @@ impl Part<'_> {
                 match take(&replica, &closed, *node, (&state, &stored), input) {
                     Ok(is_step) => found.generated += usize::from(is_step),
                     Err(why) => {
-                        let step = format!("{node:?} is {state:?}, has stored {stored:?}, and takes {input:?}");
+                        let before = display::memory_and_disk(&state, &stored_or_empty(&stored));
+                        let step = format!("{} has {before}; {}", display::node(*node), input_in_words(input));
                         found.broken = Some((vec![step], why));
                         return (found, states);
                     }
@@ -243,6 +245,18 @@ impl Part<'_> {
             }
         }
         (found, states)
+    }
+}
+
+/// The input of a step: `its election timer runs out`.
+fn input_in_words(input: &Input<Msg, Timer>) -> String {
+    match input {
+        Input::Start => "it crashes and starts again".into(),
+        Input::Timeout(timer) => format!("its {} timer runs out", display::timer(timer)),
+        Input::Deliver { src, msg } => {
+            let sender = if *src == Id::from(CLIENT) { "a client".into() } else { display::node(*src) };
+            format!("it receives {} from {sender}", display::message::<Audit>(msg))
+        }
     }
 }
 
