@@ -60,6 +60,6 @@ pub mod trace;
 #[allow(deprecated, reason = "programs of the first release use it")]
 pub use released_names::mark;
 
-/// Whether the arithmetic of this crate panics at an overflow, as it does when it is checked. That
-/// is up to the profile of whoever builds it. `None` if it can't be known.
+/// Whether the arithmetic of this crate panics at an overflow, as it does when it is checked. The
+/// build profile decides that. `None` if it can't be known.
 pub const OVERFLOW_CHECKS: Option<bool> = compiler_flags::overflow_checks!();

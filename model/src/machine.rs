@@ -46,12 +46,12 @@ pub trait StateMachine: Clone + Debug + Default + Eq + Hash + Send + Sync + 'sta
     fn query(&self, query: &Self::Query) -> Self::Answer;
 
     /// The items that make up the state, in the order of their keys, beginning with the first key
-    /// above `after`. Finding that first item should take no longer when many items lie below it: a
-    /// snapshot is sent in chunks, and each chunk calls this once.
+    /// above `after`. Seek to that key instead of scanning up to it: a snapshot is sent in chunks,
+    /// and each chunk calls this once.
     fn items(&self, after: Option<&Self::Place>) -> impl Iterator<Item = (Self::Place, Self::Item)>;
 
-    /// Inserts one of the [`StateMachine::items`]. A default machine into which all items of
-    /// another one were put equals that other machine.
+    /// Inserts one of the [`StateMachine::items`]. Putting all items of a machine into a default
+    /// machine must produce an equal copy.
     fn put(&mut self, place: Self::Place, item: Self::Item);
 
     /// The approximate size of a reply in a message, in bytes.

@@ -1,8 +1,8 @@
 //! Tells a crate whether its arithmetic panics at an overflow.
 //!
-//! The check relies on those panics, and the profile of whoever builds a program decides about
-//! them. `cfg(overflow_checks)` would say it, but only a nightly compiler has that. A macro runs
-//! inside the compiler, so it can read the flags that the crate is being compiled with.
+//! The check relies on those panics, and the build profile turns them on or off.
+//! `cfg(overflow_checks)` would report the setting, but only a nightly compiler has that. A macro
+//! runs inside the compiler, so it can read the flags that the crate is being compiled with.
 
 use proc_macro::TokenStream;
 
@@ -15,7 +15,7 @@ pub fn overflow_checks(_: TokenStream) -> TokenStream {
     expression(&flags).parse().expect("it is an expression")
 }
 
-/// What the macro stands for, in a compiler that was started with `flags`.
+/// The macro's expansion when the compiler was started with `flags`.
 fn expression(flags: &[String]) -> &'static str {
     // A compiler that reads its flags from a file has `@FILE` here.
     if flags.len() < 2 || flags.iter().any(|flag| flag.starts_with('@')) {
@@ -30,8 +30,8 @@ fn expression(flags: &[String]) -> &'static str {
     }
 }
 
-/// The value of `-C overflow-checks`, if `flag` is that one. Its name stands in an argument of its
-/// own after `-C`, or in the same.
+/// The value that `flag` gives to `-C overflow-checks`, if it sets that option. Both
+/// `-C name=value` and `-Cname=value` are recognised.
 fn value(flag: &str) -> Option<&str> {
     let flag = flag.strip_prefix("--codegen=").or(flag.strip_prefix("-C")).unwrap_or(flag).trim_start();
     let rest = flag.strip_prefix("overflow-checks").or(flag.strip_prefix("overflow_checks"))?;

@@ -4,8 +4,9 @@
 //! A write is an act that is performed in a session, under a number. A client may open a session
 //! and number its acts itself, and can then safely repeat them. The acts of all other clients run
 //! in the session of the origin, which opens it through the log when it is first needed.
-//! [`super::forwarding`] brings writes to the leader, and asks it from which slot on reads may be
-//! served. The origin applies the log itself and answers from there.
+//! [`super::forwarding`] brings writes to the leader, and asks it for the read index: the slot up
+//! to which the log must be applied before a read is served. The origin applies the log itself and
+//! answers from there.
 //!
 //! A write is *handed on* when this node forwards it to the leader, or queues it as the leader
 //! itself. Before that, the node can refuse the write: it was not carried out and never will be.
@@ -55,8 +56,8 @@ pub struct PendingWrite<S: StateMachine> {
     pub client: Client,
     /// The act to perform.
     pub act: Act<S::Command>,
-    /// The name of the operation, and the number below which its session is acknowledged. `None`
-    /// until this node has named it.
+    /// The operation's id, and the sequence number below which all results of its session are
+    /// acknowledged. `None` until this node has assigned the id.
     pub id: Option<(OperationId, u64)>,
     /// Whether the act is performed in this node's session.
     pub by_node: bool,
@@ -93,19 +94,20 @@ pub struct PendingRead<S: StateMachine> {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(bound = "S: StateMachine")]
 pub struct ClientRequests<S: StateMachine> {
-    /// The incarnation of the node that its session and its reads carry; see
+    /// The incarnation number that tags this node's session and reads; see
     /// [`super::durable::Durable::incarnation`]. `None` until a request needs one: after a start,
     /// and after the session was lost.
     pub incarnation: Option<u64>,
     /// The node's session.
     pub session: NodeSession,
-    /// How many waiting requests this node has taken since its start. The count gives each request
-    /// its number at this node, which its deadline timer carries.
+    /// Counts the requests that have had to wait at this node since it started. The count gives
+    /// each its local request number, which also identifies its deadline timer.
     pub requests: u64,
     /// The writes that are not answered yet, by their number at this node.
     pub writes: BTreeMap<u64, PendingWrite<S>>,
-    /// The numbers of the named writes, by the name of the operation and [`PendingWrite::by_node`].
-    /// That flag keeps a client that names the node's session apart from the node itself.
+    /// The request numbers of the writes that have an operation id, keyed by that id and
+    /// [`PendingWrite::by_node`]. The flag tells the node's own writes from those of a client that
+    /// uses the id of the node's session.
     #[serde(with = "pairs")]
     pub named: BTreeMap<(OperationId, bool), u64>,
     /// The reads that are not answered yet, by their number at this node.
@@ -220,8 +222,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.state.to_mut().gateway.reads.insert(number, read);
     }
 
-    /// Takes a new incarnation and saves it, unless the node has one. No other life of this node,
-    /// and no other session of it, ever has the same number.
+    /// Takes a new incarnation number and saves it, unless the node already has one. The number is
+    /// never reused, neither after a restart nor for another session.
     pub(super) fn claim_incarnation(&mut self) {
         if self.state.gateway.incarnation.is_none() {
             let counted = self.counted_further().map_or(0, |life| life.saturating_add(LIVES_MAX));
@@ -232,8 +234,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// The incarnation of this node's session, if it is above the present one. Then an earlier
-    /// store of the node counted further, and no session is opened for the present incarnation.
+    /// The incarnation that owns this node's session, if it is higher than the current one. This
+    /// happens when the node's previous store had reached a higher number. No session can then be
+    /// opened for the current incarnation.
     pub(super) fn counted_further(&self) -> Option<u64> {
         let (_, life) = self.state.executor.session_of(self.id)?;
         (life > self.state.durable.incarnation).then_some(life)

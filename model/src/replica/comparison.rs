@@ -1,9 +1,10 @@
-//! Finds a replica whose applied state is not that of the others, as after a fault of its memory.
+//! Finds a replica whose applied state has diverged from the others', for example through memory
+//! corruption.
 //!
 //! All replicas take snapshots at the same slots, so they can compare them. Once for each snapshot,
 //! the leader asks all members for a digest of some of its items, and goes on with the next items
-//! at the next snapshot. If a quorum gives one digest, a replica with another one stops: it ignores
-//! every input from then on, and its node says why. Its votes are not in doubt.
+//! at the next snapshot. If a quorum agrees on a digest, any replica with a different digest stops:
+//! it ignores every input from then on, and its node says why. Its votes are not in doubt.
 //!
 //! A replica that no longer has, or does not yet have, a snapshot of that slot gives no answer.
 
@@ -74,7 +75,8 @@ impl Write for Fnv {
 
 impl<S: StateMachine> Handler<'_, '_, S> {
     /// Begins a comparison, if this replica leads and has taken a snapshot since the last one. At
-    /// feature level 0 the nodes may differ, because their files may.
+    /// feature level 0 nothing is compared: different configuration files can legitimately lead to
+    /// different states.
     pub(super) fn compare_states(&mut self) {
         let snapshot = &self.state.durable.snapshot;
         let before = self.state.comparison.as_ref();
@@ -92,8 +94,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// Gives the leader a digest of this replica's snapshot. If a quorum has `agreed` on another
-    /// one, this replica stops.
+    /// Gives the leader a digest of this replica's snapshot. If a quorum has `agreed` on a
+    /// different digest, this replica stops.
     pub(super) fn on_compare(&mut self, src: Id, slot: Slot, after: Option<SnapshotKeyOf<S>>, agreed: Option<u64>) {
         let snapshot = &self.state.durable.snapshot;
         if snapshot.applied != slot {
@@ -108,8 +110,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// Notes the digest of a member. Once a quorum gives the same one, whoever gave another is
-    /// told, and this leader stops if it is among them.
+    /// Records a member's digest. Once a quorum agrees on a digest, the leader notifies the members
+    /// that sent a different one. It stops if its own digest differs.
     pub(super) fn on_compared(&mut self, src: Id, slot: Slot, after: Option<SnapshotKeyOf<S>>, digest: u64) {
         let is_asked = |comparison: &Comparison<S>| comparison.slot == slot && comparison.after == after;
         if !matches!(self.state.role, Role::Leading(_)) || !self.state.comparison.as_ref().is_some_and(is_asked) {

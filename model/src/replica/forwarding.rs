@@ -115,8 +115,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         operations.into_iter().map(|(_, operation)| operation).collect()
     }
 
-    /// Names the acts that wait for this node's session, as many as the session can keep results
-    /// for. If the session is not open, opens it first.
+    /// Assigns operation ids to the acts that wait for this node's session, up to the number of
+    /// results that the session can keep. Opens the session first if necessary.
     fn number_acts(&mut self) {
         let gateway = &self.state.gateway;
         let unnamed: Vec<u64> =

@@ -14,8 +14,8 @@ use stateright::actor::Id;
 use std::cmp::Reverse;
 
 impl<S: StateMachine> Handler<'_, '_, S> {
-    /// Asks `to` to lead in the place of this leader, or the voter that follows best if no node is
-    /// named. At feature level 0 there may be members that do not know the message.
+    /// Asks `to` to take over the leadership or, if `to` is `None`, the most up-to-date voter. Does
+    /// nothing at feature level 0, where some members may not know the message.
     pub(super) fn on_hand_over(&mut self, to: Option<Id>) {
         let Role::Leading(leader) = &self.state.role else { return };
         if self.state.executor.level() == 0 {
@@ -39,8 +39,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// The leader that this replica follows asks it to lead. It begins a ballot without asking for
     /// pre-votes, since no voter grants one while it follows a leader.
     ///
-    /// A follower that lacks much would lead only after it has fetched that, so it stays where it
-    /// is.
+    /// A follower that is far behind ignores the request: it would have to catch up before it could
+    /// lead.
     pub(super) fn on_take_over(&mut self, ballot: Ballot, decided: Slot) {
         let lacks_much = !self.is_near(decided);
         if lacks_much || self.state.following != Some(ballot) || !self.is_voter() {

@@ -1,13 +1,12 @@
 //! How the feature level is raised. [`super::settings`] says what a level is.
 //!
 //! A client asks for it with [`Act::RaiseLevel`]. The leader proposes that operation only once
-//! every member has said lately that it supports the level. It drops the operation
-//! before, and asks the members that have said nothing yet. The node of the client forwards the
+//! every member has recently confirmed that it supports the level. Until then it drops the
+//! operation and asks the members that have not confirmed. The node of the client forwards the
 //! operation again when its resend timer fires.
 //!
-//! A member may be started with an earlier version after it has said so. It then ignores every
-//! entry and every snapshot that it cannot apply, and catches up once it runs the later version
-//! again.
+//! A member may be downgraded after it has confirmed. It then ignores every entry and every
+//! snapshot that it cannot apply, and catches up once it runs the later version again.
 
 use super::ballot::{Ballot, Slot};
 use super::message::{Message, MessageOf};

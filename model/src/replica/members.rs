@@ -1,23 +1,23 @@
 //! How the members change while the cluster serves (L. Lamport and others, *Reconfiguring a State
 //! Machine*).
 //!
-//! The members of a slot are a function of the log. An entry in slot s names them, and they rule
-//! from slot s + `horizon` + 1 on. No acceptor votes further than `horizon` slots beyond what it
-//! has decided. So whoever has decided all that its acceptors have decided knows the members of
-//! every slot in which they voted, and of the one after them.
+//! The members of a slot are a function of the log. An entry in slot s names the new members, and
+//! takes effect at slot s + `horizon` + 1. No acceptor votes further than `horizon` slots beyond
+//! what it has decided. So a candidate that has caught up with its acceptors knows the members of
+//! every slot in which they voted, and of the next slot.
 //!
-//! - A leader that learns of other members begins a new ballot, and a candidate needs a quorum of
-//!   the present members and one of the coming members. So whoever leads has promises from the
-//!   members of every slot in which it may propose.
-//! - A change is *complete* once another `horizon` slots are decided by the new members. Whoever
-//!   votes in the last of them has stored everything before the first slot in which they rule. So
-//!   no old member is needed any more, and a node that was removed may be switched off.
-//! - An idle cluster gets there by no-ops.
+//! - A leader that learns of a membership change begins a new ballot, and a candidate needs a
+//!   quorum of both the old and the new members. So a leader has promises from the members of every
+//!   slot in which it may propose.
+//! - A change is *complete* once another `horizon` slots are decided by the new members. An
+//!   acceptor that votes in the last of these slots has stored every slot of the old configuration.
+//!   So no old member is needed any more, and a node that was removed may be switched off.
+//! - An idle cluster completes the change with no-ops.
 //! - The next change is refused until the one before is complete.
-//! - A voter was a learner first, and has caught up.
+//! - A node joins as a learner, and must catch up before it becomes a voter.
 //! - A node number is never used again. So a replica knows which nodes were removed.
-//! - Whoever does not vote and hears no leader tells the voters how far it is, and asks them for
-//!   the rest. Either may lack the entry that made the other what it is.
+//! - A non-voter that hears no leader tells the voters how far it has decided, and fetches the rest
+//!   from them. Either side may lack the entry that gave the other its current role.
 
 use super::ballot::Slot;
 use super::configuration::{Configuration, Role as MemberRole};
@@ -33,8 +33,7 @@ use stateright::actor::Id;
 const NODE_MAX: usize = 1 << 16;
 
 impl Settings {
-    /// The slot before which everything must be decided for the latest change of the members to be
-    /// complete.
+    /// The latest membership change is complete once all slots below this one are decided.
     pub fn complete_at(&self) -> Slot {
         let (ruling, _) = self.configurations.latest();
         if ruling == 0 { 0 } else { ruling + self.horizon }
@@ -45,9 +44,9 @@ impl Settings {
         usize::from(node) < self.next_number
     }
 
-    /// The settings after an entry in `slot` has named `members`. `None` if it may not do so: the
-    /// settings are not those on which the change is based, the change before is not complete, the
-    /// number of a removed node is used again, or a voter was no learner before.
+    /// The settings after an entry in `slot` changes the membership to `members`. `None` if the
+    /// change is refused: it is based on outdated settings, the previous change is not complete, it
+    /// reuses the number of a removed node, or a new voter was not a learner first.
     pub(super) fn with_members(&self, slot: Slot, based_on: Slot, members: &[(Id, MemberRole)]) -> Option<Settings> {
         let latest = self.latest();
         let is_new = |node: &Id| !latest.members.contains_key(node);
@@ -95,9 +94,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.all_configurations().over(slots).any(|configuration| configuration.is_voter(self.id))
     }
 
-    /// Whether `node` is a member, as far as this replica can know. From level 1 on, it may lack
-    /// the entry that added the node; and one that was removed must hear of it. A node that joins
-    /// knows nobody.
+    /// Whether `node` could be a member. From level 1 on, any node could: this replica may lack the
+    /// entry that added it, and a removed node must be able to learn of its removal. A joining
+    /// replica knows no members yet, so it accepts any node, too.
     pub(super) fn may_be_member(&self, node: Id) -> bool {
         let file = &self.replica.configurations.at(0).members;
         self.state.executor.level() > 0 || file.is_empty() || file.contains_key(&node)
@@ -116,8 +115,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         settings.has_had(node) && !latest.members.contains_key(&node) && ruling <= self.state.durable.decided
     }
 
-    /// Whether the learners among `members` that are to vote have caught up with this leader. Asks
-    /// those that have not said so.
+    /// Whether the learners that `members` promotes to voters have caught up with this leader. Asks
+    /// those that have not confirmed it.
     pub(super) fn have_caught_up(&mut self, members: &[(Id, MemberRole)]) -> bool {
         let Role::Leading(leader) = &self.state.role else { return false };
         let present = self.all_configurations().latest().1.clone();
@@ -180,8 +179,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// On a resend tick: a replica that does not vote, and hears no leader, tells the voters how
-    /// far it is and asks them for the rest.
+    /// On a resend tick, a non-voter that hears no leader tells the voters how far it has decided,
+    /// and fetches the rest from them.
     pub(super) fn ask_voters(&mut self) {
         let hears_leader = self.state.following.is_some() || matches!(self.state.role, Role::Leading(_));
         if hears_leader || self.state.executor.level() == 0 || self.state.has_left(self.id) || self.is_voter() {

@@ -1,4 +1,4 @@
-//! What the log carries: each slot holds an [`Entry`], an entry holds [`Operation`]s, and an
+//! The contents of the log: each slot holds an [`Entry`], an entry holds [`Operation`]s, and an
 //! operation has a name by which a duplicate of it is recognised.
 //!
 //! Limits in bytes are computed from the approximate sizes of entries and operations, which are
@@ -191,34 +191,34 @@ pub enum Act<C: Value> {
     ExpireUnused(Slot),
     /// Applies a command to the state machine.
     Apply(C),
-    /// Raises the feature level by one, and sets what the log decides from then on; see
+    /// Raises the feature level by one, and installs the replicated settings; see
     /// [`super::settings`].
     RaiseLevel(Arc<Settings>),
     /// Changes these settings, from the next slot on: all of them, or none.
     ChangeSettings(Vec<Change>),
     /// Names the members that rule from a later slot on; see [`super::members`].
     ChangeMembers {
-        /// The slot since which the settings hold that the change is based on. If they have changed
-        /// since, nothing happens.
+        /// The version of the settings that this change is based on: the slot at which they took
+        /// effect. If they have changed since, nothing happens.
         based_on: Slot,
         /// Every member with its role.
         members: Vec<(Id, Role)>,
     },
     /// Notes where a member is reached, and what becomes of it; see [`super::registration`].
     Register {
-        /// The slot since which the settings hold that the registration is based on. If they have
-        /// changed since, nothing happens.
+        /// The version of the settings that this registration is based on: the slot at which they
+        /// took effect. If they have changed since, nothing happens.
         based_on: Slot,
         /// The member.
         node: Id,
-        /// What it registers. An operation stays small, since a batch holds many.
+        /// The registration, behind a pointer to keep operations small: a batch holds many.
         registration: Arc<Registration>,
     },
 }
 
 impl<C: Value> Act<C> {
-    /// The feature level that brought this act. Versions that do not support the level do not know
-    /// the act, neither in messages nor on disk.
+    /// The feature level that introduced this act. Versions that do not support the level do not
+    /// know the act, neither in messages nor on disk.
     pub fn level(&self) -> u32 {
         match self {
             Act::OpenSession | Act::ExpireSession(_) | Act::ExpireUnused(_) | Act::Apply(_) => 0,

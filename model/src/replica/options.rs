@@ -61,13 +61,13 @@ pub struct Options {
     /// limit grows by the bytes of the snapshot that the member has received, so that a large
     /// transfer can end although writes go on.
     pub kept_bytes: usize,
-    /// A member that is being sent a snapshot or the log after it is given up when it makes no
-    /// progress for more than this many resend ticks; at least 1. Nothing is kept for it any
-    /// longer.
+    /// A transfer of a snapshot, or of the log after it, is abandoned when the receiver makes no
+    /// progress for more than this many resend ticks; at least 1. The sender then keeps nothing for
+    /// that member.
     pub patience: u32,
-    /// A replica that is receiving a snapshot accepts another node's later snapshot in its place
-    /// only after this many resend ticks without a chunk; at least 1. The replica is too far behind
-    /// to vote, so a system that needs its vote may stand still for this long.
+    /// A replica abandons an incoming snapshot for another node's later one only after this many
+    /// resend ticks without a chunk; at least 1. The replica is too far behind to vote, so a system
+    /// that needs its vote may stand still for this long.
     pub source_patience: u32,
 }
 

@@ -1,11 +1,13 @@
-//! A new cluster from what one node has stored, after a majority of the old one was lost for good.
+//! Disaster recovery: builds a new cluster from one node's store after a majority of the old
+//! cluster is permanently lost.
 //!
-//! The node becomes the only member. It keeps what it knows to be decided, and its votes. In the
-//! new cluster it has a quorum by itself, so it leads and proposes what it voted for. That may or
-//! may not have been chosen before: whoever asked for it was told that the outcome is unknown, or
-//! that it is done.
+//! The node becomes the only member. It keeps its decided entries and its votes. As a quorum by
+//! itself, it leads and proposes the entries that it voted for. These may or may not have been
+//! chosen in the old cluster: their clients were told either that the write is done or that its
+//! outcome is unknown.
 //!
-//! What only the lost nodes had is lost. Nothing of the old cluster may come near the new one.
+//! Data that only the lost nodes held is gone. The old cluster's nodes and messages must never
+//! reach the new cluster.
 
 use super::configuration::{Configuration, Configurations, Role};
 use super::durable::Durable;
@@ -18,7 +20,7 @@ use stateright::actor::{Actor, Id, Out};
 use std::sync::Arc;
 
 impl<S: StateMachine> Replica<S> {
-    /// What node `id` begins the new cluster with, if it has `stored` this in the old one.
+    /// The initial state of node `id` in the new cluster, given its `stored` state in the old one.
     pub fn recover(&self, id: Id, stored: Durable<S>) -> Durable<S> {
         let State { durable, executor, .. } = self.on_start(id, &Some(Arc::new(stored)), &mut Out::new());
         let file = || Arc::new(Settings::of_file(self.configurations.at(0), &self.options));

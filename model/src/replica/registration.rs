@@ -1,7 +1,8 @@
-//! What the log says of a member beside its role: where it is reached, which store it has, and what
-//! becomes of it once it has caught up.
+//! A member's registration in the log: its address, the identity of its store, and whether it is
+//! promoted once it has caught up.
 //!
-//! No rule of the protocol depends on this. The runtime goes by it, on all nodes alike.
+//! No rule of the protocol depends on registrations. They are replicated so that the runtime sees
+//! the same ones on all nodes.
 
 use super::ballot::Slot;
 use super::settings::Settings;
@@ -9,11 +10,11 @@ use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
 use std::sync::Arc;
 
-/// The longest text in a registration, in bytes. An address consists of a host name, which has at
-/// most 253, and a port.
+/// The longest text in a registration, in bytes. An address consists of a host name, of at most 253
+/// bytes, and a port.
 pub const TEXT_MAX: usize = 260;
 
-/// What the log says of one member.
+/// The data that one member has registered in the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Registration {
     /// The address at which other nodes reach it: `host:port`.
@@ -22,11 +23,11 @@ pub struct Registration {
     pub http: Arc<str>,
     /// The number of its store, in hexadecimal. Empty until the node has told it.
     pub store: Arc<str>,
-    /// What becomes of a learner.
+    /// Whether and how a learner is promoted.
     pub promotion: Promotion,
 }
 
-/// What the leader does once a learner has caught up.
+/// The leader's action once a learner has caught up.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Promotion {
     /// Nothing: it stays a learner.
@@ -51,14 +52,13 @@ impl Registration {
 }
 
 impl Settings {
-    /// What the log says of `node`, if that has registered.
+    /// The registration of `node`, if it has one.
     pub fn registration(&self, node: Id) -> Option<&Registration> {
         self.registered.iter().find(|(of, _)| *of == node).map(|(_, registration)| registration)
     }
 
-    /// The settings after an entry in `slot` has registered `node`. `None` if it may not do so: the
-    /// settings are not those on which the entry is based, the node is no member, or a text is too
-    /// long.
+    /// The settings after an entry in `slot` has registered `node`. `None` if the entry is refused:
+    /// it is based on outdated settings, the node is not a member, or a text is too long.
     pub(super) fn with_registration(
         &self,
         slot: Slot,

@@ -1,10 +1,10 @@
-//! The settings that lie in the log, and the feature level that they belong to.
+//! The settings that are replicated through the log, and the feature level that they belong to.
 //!
-//! - *Level 0* is the behaviour of the first release. Every node goes by its own configuration
-//!   file, so the files must agree.
+//! - *Level 0* is the behaviour of the first release. Every node uses its own configuration file,
+//!   so the files must agree.
 //! - *Level 1*: the settings that decide how entries are applied are part of the applied state. An
-//!   operation raises the level and brings them, and further operations change them. So nodes with
-//!   different files still have one state. The settings travel in snapshots.
+//!   operation raises the level and sets their initial values, and further operations change them.
+//!   So nodes with different files still have one state. The settings travel in snapshots.
 //!
 //! A level is never lowered. A leader proposes to raise it only once every member has said that it
 //! supports the next one ([`super::level`]). Until then, each node can go back to the version
@@ -31,7 +31,7 @@ pub const WINDOW_MAX: u64 = 32;
 /// The furthest horizon.
 const HORIZON_MAX: u64 = 1 << 16;
 
-/// What decides how entries are applied, from level 1 on.
+/// The replicated settings, which determine how entries are applied from level 1 on.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Settings {
     /// The feature level.
@@ -45,12 +45,12 @@ pub struct Settings {
     pub configurations: Configurations,
     /// The lowest node number that no member has ever had, nor any after it.
     pub next_number: usize,
-    /// What the members have registered, in the order of their numbers.
+    /// The members' registrations, sorted by node number.
     pub registered: Vec<(Id, Registration)>,
     /// How many slots a leader may have proposed and undecided at a time.
     pub window: u64,
-    /// How far beyond its first undecided slot an acceptor votes. It never changes, since the slot
-    /// from which on new members rule depends on it.
+    /// How far beyond its first undecided slot an acceptor votes. It never changes, since it
+    /// determines the slot at which a membership change takes effect.
     pub horizon: u64,
     /// The number of slots from one snapshot to the next; 0 means that none is taken.
     pub snapshot_every: u64,

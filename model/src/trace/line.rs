@@ -78,8 +78,8 @@ pub enum Line<S: StateMachine> {
     },
     /// Messages are about to leave the node.
     Released {
-        /// How many of the messages of this life may leave from now on, counted from the first one
-        /// that the replica sent.
+        /// The total number of messages that have been cleared for sending since this life of the
+        /// node began.
         messages: u64,
         /// The time, in microseconds since the node began its trace.
         us: u64,
@@ -224,8 +224,8 @@ where
 }
 
 /// A digest of the difference between two saved states. It takes little time when little has
-/// changed. Of a snapshot it covers only the slot, and of an arriving snapshot also the last key.
-/// The contents of snapshots are compared where a file begins.
+/// changed. It covers only the slot of a snapshot, and the slot and last key of an incoming
+/// snapshot. The contents of snapshots are compared where a file begins.
 fn change<S: StateMachine>(before: Option<&Durable<S>>, after: &Durable<S>) -> Digest {
     let empty = Durable::default();
     let before = before.unwrap_or(&empty);

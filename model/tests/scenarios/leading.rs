@@ -167,8 +167,8 @@ fn a_voter_that_has_voted_is_not_asked_again() {
     assert_eq!(proposed(&cluster).len(), 1);
 }
 
-/// The followers of a leader take every slot below its decided mark as decided with the entry that
-/// it proposed.
+/// Followers assume that each slot which a leader announces as decided holds that leader's own
+/// proposal.
 #[test]
 fn a_deposed_leader_does_not_announce_its_own_proposal_as_decided() {
     let (l, f, m, c) = (0, 1, 2, 3);
