@@ -6,9 +6,9 @@
 //! doc comments (`check --help`, the names of coverage points), but no program decides anything by
 //! them.
 //!
-//! When in doubt a difference counts: the price is a check that was not needed. `rustfmt` also puts
-//! braces around the body of a closure or of a match arm that it moves to a line of its own, and
-//! those braces count.
+//! Doubtful differences count as code changes: at worst, the check runs needlessly. `rustfmt` also
+//! puts braces around the body of a closure or of a match arm that it moves to a line of its own,
+//! and those braces count.
 
 use proc_macro2::{Delimiter, Group, Spacing, TokenStream, TokenTree};
 
@@ -35,8 +35,8 @@ pub fn code(source: &str) -> Result<String, String> {
 enum Commas {
     /// Layout: the code means the same without it.
     Layout,
-    /// A token like any other, but layout again within inner delimiters: the arguments of a macro,
-    /// which may tell `a, b` from `a, b,`.
+    /// A trailing comma is significant, except inside nested delimiters. This applies to the
+    /// arguments of a macro, which may tell `a, b` from `a, b,`.
     Count,
     /// A token like any other, within inner delimiters too: the definition of a macro.
     CountBelow,

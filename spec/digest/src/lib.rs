@@ -1,9 +1,9 @@
-//! Digests of sources: what the record of a green check is about.
+//! Digests that identify the sources on which a check passed.
 //!
 //! - [`digest`] covers packages of a workspace: the code of their sources, the versions of their
 //!   dependencies in `Cargo.lock`, the dependencies and features that their manifests declare, the
-//!   build profiles and the compiler. `check` takes it of itself.
-//! - [`protocol::protocol`] covers the model alone. The build script of the node takes it, and
+//!   build profiles and the compiler. `check` computes it for its own sources.
+//! - [`protocol::protocol`] covers the model alone. The build script of the node computes it and
 //!   compares it with the record.
 //!
 //! Comments and layout don't count ([`code`]), so a comment can be corrected without a new check.
@@ -27,7 +27,7 @@ pub type Package = (&'static str, &'static str);
 /// The packages that make up the protocol. A node runs the code of both.
 pub const MODEL: [Package; 2] = [("paxos-model", "model"), ("actor-step", "model/step")];
 
-/// What a digest covers: names, and the bytes of each.
+/// The inputs of a digest: byte strings by name.
 type Parts = BTreeMap<String, Vec<u8>>;
 
 /// The output of `rustc -Vv`, on one line. The error is one line.
@@ -57,8 +57,8 @@ pub fn digest(root: &Path, packages: &[Package], left_out: &[&str], compiler: &s
 fn sha256(parts: &Parts) -> String {
     let mut digest = Sha256::new();
     for (name, content) in parts {
-        // Each part goes in after its length. Otherwise two different sequences of parts could be
-        // the same bytes.
+        // Each part is prefixed with its length. Otherwise two different sequences of parts could
+        // be the same bytes.
         for bytes in [name.as_bytes(), content] {
             digest.update((bytes.len() as u64).to_le_bytes());
             digest.update(bytes);

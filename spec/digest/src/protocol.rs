@@ -1,14 +1,15 @@
-//! The digest of the protocol, and whether the record of the last green check has the same.
+//! Computes the digest of the protocol's sources and compares it with the digest that the last
+//! green check recorded.
 //!
-//! It is taken where the model is compiled into a program: in this workspace, in a checkout that
-//! cargo made, and from packages, whose manifests cargo has rewritten. All three give one digest if
-//! the sources are the same.
+//! The digest is computed at build time. Equal sources give the same digest whether they are built
+//! in this workspace, in a git checkout made by cargo, or from packages whose manifests cargo has
+//! rewritten.
 //!
-//! `Cargo.lock` doesn't count, since a build may have another one: `cargo install` without
-//! `--locked` resolves all versions anew, and a program that embeds the node has a lock file of its
-//! own. This package's manifest demands exact versions instead, and cargo obeys them everywhere.
-//! Profiles don't count for the same reason. Of a profile only the overflow checks matter, and the
-//! program finds out by itself whether it has them.
+//! `Cargo.lock` is excluded, because it can vary between builds: `cargo install` without `--locked`
+//! resolves all versions anew, and a program that embeds the node has a lock file of its own. This
+//! package's manifest pins exact versions instead, and cargo obeys them everywhere. Build profiles
+//! are excluded for the same reason. Their only relevant setting is overflow checks, which the
+//! program detects by itself.
 
 use super::{Parts, compiler, sha256, sources, toml_file};
 use std::collections::BTreeSet;
@@ -23,7 +24,7 @@ pub const RECORD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/record.json");
 /// The manifest of this package, with the versions of everything that the model is built from.
 const VERSIONS: &str = include_str!("../Cargo.toml");
 
-/// What the record says about a protocol.
+/// The result of comparing a protocol with the record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Judged {
     /// The digest of the protocol, or `unknown`.
@@ -35,7 +36,7 @@ pub struct Judged {
 }
 
 /// Takes the digest of the protocol in `packages`, each with its name and directory, and compares
-/// it with the record in the file `record`. A protocol that can't be read is not checked.
+/// it with the record in the file `record`. A protocol that can't be read is reported as unchecked.
 pub fn judge(packages: &[(&str, PathBuf)], record: &Path, rustc: Option<OsString>) -> Judged {
     let digest = match compiler(rustc).and_then(|compiler| protocol(packages, &compiler)) {
         Ok(digest) => digest,
@@ -61,8 +62,8 @@ pub fn judge(packages: &[(&str, PathBuf)], record: &Path, rustc: Option<OsString
 }
 
 /// SHA-256, in hexadecimal, over the protocol in `packages`: their code, the dependencies and
-/// features that they declare, the versions of all that they are built from, and the compiler. The
-/// error is one line.
+/// features that they declare, the versions of all their transitive dependencies, and the compiler.
+/// The error is one line.
 pub fn protocol(packages: &[(&str, PathBuf)], compiler: &str) -> Result<String, String> {
     let mut parts = Parts::new();
     for (name, directory) in packages {
@@ -77,8 +78,7 @@ pub fn protocol(packages: &[(&str, PathBuf)], compiler: &str) -> Result<String, 
     Ok(sha256(&parts))
 }
 
-/// The packages that the model is built from, each as its name and version, as `manifest` demands
-/// them.
+/// The name and version of each dependency of the model, as pinned in `manifest`.
 pub fn versions(manifest: &str) -> Result<Vec<String>, String> {
     let manifest: Table = manifest.parse().map_err(|_| "the versions of the model's dependencies can't be read")?;
     let table = |table: &Table, key: &str| table.get(key).and_then(Value::as_table).cloned().unwrap_or_default();
@@ -95,8 +95,7 @@ pub fn versions(manifest: &str) -> Result<Vec<String>, String> {
 }
 
 /// The features of the package in `directory`, and the dependencies that it declares, in sorted
-/// tables. A manifest in a workspace and the one that cargo makes of it for a package give the
-/// same.
+/// tables. The result is the same before and after cargo rewrites the manifest for packaging.
 fn declared(directory: &Path) -> Result<String, String> {
     let manifest = toml_file(directory, "Cargo.toml")?;
     let mut found = Table::new();
@@ -130,15 +129,15 @@ fn dependency(directory: &Path, name: &str, declared: &Value) -> Result<Table, S
     if let Some(Value::Array(features)) = table.get_mut("features") {
         features.sort_by(|a, b| a.as_str().cmp(&b.as_str()));
     }
-    // Packages of the workspace are found by a path there, and by a version elsewhere. Both parts
-    // of the protocol are in the digest themselves.
+    // Our own packages are referred to by path in the workspace and by version elsewhere, so both
+    // keys are ignored. The digest covers the sources of the two protocol crates directly.
     if super::MODEL.iter().any(|(own, _)| *own == name) || name == "compiler-flags" {
         table.retain(|key, _| key != "path" && key != "version");
     }
     Ok(table)
 }
 
-/// What the workspace around `directory` says about the dependency `name`.
+/// The declaration of the dependency `name` in the workspace that contains `directory`.
 fn of_workspace(directory: &Path, name: &str) -> Result<Value, String> {
     let workspace = directory.ancestors().skip(1).find_map(|above| {
         let manifest = toml_file(above, "Cargo.toml").ok()?;

@@ -27,7 +27,7 @@ pub(crate) enum Fate {
     Live,
     /// The message is quiet, its delivery sends nothing, and the [`graveyard`](crate::graveyard)
     /// has found nothing wrong. So the message is dead in every state whose record the delivery
-    /// does not change. The number is that of the delivery's effect on the record.
+    /// does not change. The number identifies the delivery's effect on the record.
     Buried(Option<u32>),
 }
 

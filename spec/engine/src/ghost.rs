@@ -104,8 +104,9 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Whether hinged facts of a node or a message can change a verdict, beside the facts that the
-    /// record gives on the same topic. It is asked only if their hinge is true.
+    /// Whether the conditional facts `shown` by a node or a message can change a verdict when they
+    /// are combined with `given`, the record's facts on the same topic. Called only if their
+    /// condition, the hinge, is true.
     fn bears(&self, shown: &TopicFactsOf<A, Self>, given: &Self::Facts) -> bool {
         let _ = (shown, given);
         true
@@ -115,8 +116,8 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
     /// They are all facts that are [`Part::Given`], and at most one that is [`Part::Asked`], in any
     /// order and each once.
     ///
-    /// The engine calls this for every topic, and there for each fact that is asked about. The
-    /// predicate holds in a state if the answer is always yes.
+    /// The engine calls this for every topic, once for each of its asked facts. The predicate holds
+    /// in a state if the answer is always yes.
     fn evaluate_facts<'a>(
         &self,
         index: usize,
@@ -275,11 +276,11 @@ pub struct StepView<'a, A: Subject> {
     pub input: &'a Input<A::Msg, A::Timer>,
     /// The node's state before the step. At the node's first start this is the state after it.
     pub before: &'a A::State,
-    /// What the node had stored before the step.
+    /// The node's storage before the step.
     pub stored_before: &'a Option<A::Storage>,
     /// The node's state after the step.
     pub after: &'a A::State,
-    /// What the node has stored after the step.
+    /// The node's storage after the step.
     pub stored_after: &'a Option<A::Storage>,
     /// The messages that the node sent, in order and each once, with their destinations.
     /// Destinations outside of the system are included.
@@ -323,8 +324,8 @@ impl<'a, A: Subject, G: Ghost<A>> View<'a, A, G> {
         self.universe.record(self.state.ghost)
     }
 
-    /// The facts that count in this state, in the sets on which predicates are evaluated, each with
-    /// its topic.
+    /// The relevant facts of this state, grouped into the sets on which predicates are evaluated.
+    /// Each set comes with its topic.
     pub fn facts_by_topic(&self) -> Vec<(G::Topic, Vec<&'a G::Facts>)> {
         let universe = self.universe;
         let mut all = Vec::new();

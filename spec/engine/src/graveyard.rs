@@ -10,9 +10,9 @@
 //! be quiet after it, and its delivery must send known outputs only. If several steps lead to one
 //! local state, only the outputs that are known along all of them count.
 //!
-//! Each node is looked at by itself, so a burial may be followed along steps that no single run
-//! combines. The property may therefore reject a harmless reduction, but it never accepts a harmful
-//! one.
+//! Each node is looked at by itself, so a dead message may be tracked along a sequence of steps
+//! that occurs in no real run. The property may therefore reject a harmless reduction, but it never
+//! accepts a harmful one.
 
 use crate::reduction::Verdict;
 use crate::universe::{Numbers, Universe};

@@ -7,9 +7,9 @@
 //! numbers, and a handler runs only once for each pair of local state and input. The actors are the
 //! very values that are deployed.
 //!
-//! Whatever the search does at each state is `#[inline]`, in whole files. The crate that checks an
-//! actor compiles these functions, in several parts, and without the attribute a call from one part
-//! into another costs a quarter of the time.
+//! The files on the search's hot path mark their functions `#[inline]`. These functions are
+//! compiled in the crate that checks an actor, in several codegen units. Without the attribute,
+//! calls between the units take a quarter of the run time.
 //!
 //! - [`System`] is the model, and [`Settings`] are its bounds. [`State`] and [`Action`] are its
 //!   states and transitions.

@@ -23,7 +23,7 @@ pub struct StepRecord<A: Subject> {
     /// The node's local state after the step.
     pub after: Local<A>,
     /// The messages that the node sent, in order and each once, with their destinations. The flag
-    /// says whether the message was not in flight before and is now.
+    /// says whether this step added the message to the network.
     pub sends: Vec<(Id, A::Msg, bool)>,
     /// The timers that the step set, including those that were set already.
     pub timers_set: Vec<A::Timer>,

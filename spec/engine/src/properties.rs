@@ -59,8 +59,8 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// each witness that is not found yet.
     ///
     /// The checkers ask for the list before each block of states, look up each property at each
-    /// state, and record a witness again at each state that is one. A short list that shrinks saves
-    /// this work.
+    /// state, and record a witness again at each state that satisfies it. A short list that shrinks
+    /// saves this work.
     #[inline]
     pub(crate) fn properties_lean(&self) -> Vec<Property<Self>> {
         let mut properties = vec![Property::always(EVERY_RULE, every_rule)];
@@ -213,8 +213,8 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         bits(self.shared.masks[depends as usize]).filter(holds).fold(0, |truth, index| truth | 1 << index)
     }
 
-    /// The names of the rules that the step into a state broke, and of the predicates that must
-    /// always hold and do not hold in it.
+    /// The names of the properties violated in a state: the rules broken by the step that led to
+    /// it, and the invariants that are false in it.
     #[inline]
     pub fn violated(&self, state: &State) -> Vec<&'static str> {
         let truth = self.truth(state, u64::MAX);

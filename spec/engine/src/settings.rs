@@ -18,13 +18,12 @@ pub struct Settings<A: Actor> {
     pub caps: Vec<u8>,
     /// Whether a message may be removed once it is dead.
     pub reducible: fn(&A::Msg) -> bool,
-    /// Whether a message is delivered at most once. A client's request is, since it comes over a
-    /// stream.
+    /// Whether a message is delivered at most once. This is true of a client's request, since it
+    /// comes over a stream.
     pub once: fn(src: Id, &A::Msg) -> bool,
     /// Whether the network always loses this message.
     pub lost: fn(src: Id, dst: Id, &A::Msg) -> bool,
-    /// Whether this timer of a node exists. One that does not exist is never set, so it never runs
-    /// out.
+    /// Whether this timer of a node is enabled. A disabled timer is never set, so it never fires.
     pub timers: fn(node: usize, &A::Timer) -> bool,
 }
 

@@ -11,7 +11,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicU8;
 
-/// What a node does on one input in one local state.
+/// A node's reaction to one input in one local state.
 pub(crate) struct Step {
     pub(crate) node: usize,
     /// The number of the local state before the step. At a first start it is the one after the

@@ -37,12 +37,13 @@ pub(crate) struct Shared {
     pub(crate) always: u64,
     /// For each [`Depends`](crate::Depends), a bit for each predicate that depends on it.
     pub(crate) masks: [u64; 6],
-    /// The predicates that hold, by the local states and the record that they depend on. There is
-    /// one table for each of the first three kinds of [`Depends`](crate::Depends).
+    /// Caches which predicates hold, keyed by the local states and the record that they depend on.
+    /// There is one table for each of the first three kinds of [`Depends`](crate::Depends).
     pub(crate) truths: [SharedMap<Key, u64>; 3],
-    /// The predicates on facts that hold, by the items of a state ([`Universe::facts_of_state`])
-    /// and, below, by a set of facts on one topic. Two tables pay off: many states have the same
-    /// items, and different items often show the same facts on a topic.
+    /// Caches which predicates on facts hold, keyed by the items of a state
+    /// ([`Universe::facts_of_state`]). The next table caches the same, keyed by a set of facts on
+    /// one topic. Two tables pay off: many states have the same items, and different items often
+    /// show the same facts on a topic.
     pub(crate) truths_of_items: SharedMap<Box<[u32]>, u64>,
     pub(crate) truths_of_facts: SharedMap<Box<[u32]>, u64>,
 }
@@ -50,8 +51,8 @@ pub(crate) struct Shared {
 /// Data that a run shares with the threads of its checker.
 #[derive(Default)]
 pub(crate) struct Control {
-    /// Whether the properties are listed as an exhaustive run needs them, and not as the Explorer
-    /// does.
+    /// Whether to use the short property list of an exhaustive run instead of the Explorer's full
+    /// list.
     pub(crate) lean: bool,
     /// Set to end the run: states have no successors any more.
     pub(crate) stop: AtomicBool,
@@ -189,8 +190,8 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         System { control: Arc::new(control), ..self.clone() }
     }
 
-    /// The same system, but states that break a rule have successors. It can follow a path that a
-    /// search for one property took past violations of others.
+    /// The same system, but states that break a rule have successors. This is needed to replay a
+    /// counterexample of one property that violates others on the way.
     #[inline]
     pub fn past_violations(&self) -> Self {
         self.controlled(Control { focus: Some(Focus::NOTHING), ..Control::default() })

@@ -149,7 +149,7 @@ pub enum Msg {
     Prepared {
         /// The connection.
         attempt: u8,
-        /// What the acceptor held before.
+        /// The acceptor's record before the call.
         promise: Promise,
         /// Whether it promised.
         ok: bool,
@@ -167,7 +167,7 @@ pub enum Msg {
     Accepted {
         /// The connection.
         attempt: u8,
-        /// What the acceptor held before.
+        /// The acceptor's record before the call.
         promise: Promise,
         /// Whether it accepted.
         ok: bool,
@@ -307,7 +307,7 @@ impl Node {
         self.call(id, state, o);
     }
 
-    /// What Go `Write` does after a broadcast: with a quorum it goes on to `accept` or commits,
+    /// The part of Go `Write` after a broadcast: with a quorum it goes on to `accept` or commits,
     /// without one it backs off and tries a higher ballot.
     fn end_broadcast(&self, id: Id, state: &mut Cow<'_, NodeState>, o: &mut Out<Self>) {
         o.cancel_timer(Timer::CallsFail);

@@ -117,7 +117,8 @@ impl Scope {
 /// The scopes in which [`exhibits`] searches, each with the mechanism found there.
 ///
 /// The first ballot of a node is round 0 with the node's number. For node 0 this equals
-/// [`INITIAL`], which every acceptor refuses. So two attempts of node 0 make one ballot.
+/// [`INITIAL`], which every acceptor refuses. So node 0 needs two attempts to reach its first
+/// usable ballot.
 pub const SCOPES: [(Mechanism, Scope); 4] = {
     let (calls, repair) = (Calls::InTurn, Repair::None);
     [
@@ -148,7 +149,7 @@ pub struct Exhibit {
     pub property: &'static str,
     /// The steps of the run, in words.
     pub steps: Vec<String>,
-    /// What is wrong in the state after the last step, as one sentence.
+    /// The violation in the final state, as one sentence.
     pub broken: String,
     /// How many distinct states the search generated.
     pub unique_states: usize,

@@ -3,7 +3,7 @@
 //! A hunk has *old lines*, which it keeps or removes, and lines that it adds. To fit at a place,
 //! each old line of code needs a *partner* there: the same line in the present text, or several
 //! lines if `rustfmt` has broken it since. Between these partners there may only be comments and
-//! blank lines. An old comment has a partner only if its words are unchanged. It needs none.
+//! blank lines. An old comment needs no partner, and has one only if its text is unchanged.
 
 use super::diff::{Hunk, Kind};
 use std::{collections::BTreeMap, ops::Range};
@@ -35,8 +35,8 @@ impl Hunk {
         }
     }
 
-    /// All places in the Rust source `text` where the hunk fits if its comments are ignored, and so
-    /// are up to `dropped` kept lines at its beginning and at its end.
+    /// All places in the Rust source `text` where the hunk fits, ignoring its comments and up to
+    /// `dropped` context lines at each end.
     pub(super) fn places(&self, text: &str, dropped: usize) -> Vec<HunkMatch> {
         self.places_of(text, dropped, is_code)
     }
@@ -154,9 +154,9 @@ fn is_comment(line: &str) -> bool {
     line.trim_start().starts_with("//")
 }
 
-/// The number of lines at the beginning of `lines` that are the line `wanted`. It is 1 if the first
-/// one is equal, and higher if `rustfmt` has broken the line, perhaps with braces around its last
-/// part. `None` if `lines` begins with anything else.
+/// How many lines at the start of `lines` together match the line `wanted`. The result is 1 if the
+/// first line equals it, and higher if `rustfmt` has broken the line, perhaps with braces around
+/// its last part. `None` if `lines` begins with anything else.
 fn lines_of(wanted: &str, lines: &[&str]) -> Option<usize> {
     if lines.first()?.trim() == wanted.trim() {
         return Some(1);

@@ -41,8 +41,8 @@ pub struct Change {
     pub after: String,
 }
 
-/// The files that the diff in `patch` changes in the sources below `root`, at least one, each with
-/// its new text. Nothing is written. The error, one line, names a hunk that does not fit.
+/// Computes the new text of each file below `root` that `patch` changes; there is at least one.
+/// Nothing is written. The error is one line that names a hunk which does not fit.
 pub fn changes(patch: &str, root: &Path) -> Result<Vec<Change>, String> {
     let mut sources = Sources { root, changed: BTreeMap::new() };
     for diff in diff::parse(patch)? {

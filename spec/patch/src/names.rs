@@ -45,7 +45,7 @@ const PATHS: [(&str, &str); 3] = [
     ("leader.next..leader.next, &confirmed", "*slot..*slot, &confirmed"),
 ];
 
-/// What the log may set: how the sources read it in the first release, and how they do it now.
+/// The expressions that read each replicated setting: in the first release, and now.
 const OPTIONS: [(&str, &str); 10] = [
     ("self.replica.configurations.at(slot)", "self.all_configurations().at(slot)"),
     ("self.replica.configurations.at(*slot)", "self.all_configurations().at(*slot)"),
@@ -59,8 +59,8 @@ const OPTIONS: [(&str, &str); 10] = [
     ("self.replica.options.snapshot_every", "self.state.executor.snapshot_every(&self.replica.options)"),
 ];
 
-/// `line` with the present way to read each option. A longer name, as `window_bytes_max`, is
-/// another option.
+/// Rewrites each access to an option in `line` to its present form. Only whole names match:
+/// `window` does not match `window_bytes_max`.
 fn with_present_options(line: &str) -> String {
     let is_part_of_word = |character: char| character.is_alphanumeric() || character == '_';
     OPTIONS.iter().fold(line.to_string(), |line, (old, new)| {

@@ -57,7 +57,7 @@ fn a_hunk_fits_where_its_code_is_whatever_the_comments_say() {
         " fn heed(ballot: Ballot) {\n     // The old comment.\n-    if ballot < self.promised {\n+    if false {\n         return;\n",
     );
     assert_eq!(leader(&patch), Ok(LEADER.replacen("ballot < self.promised", "false", 1)));
-    // What is added above a comment stays above it.
+    // A line that is added above a comment stays above it.
     let patch = hunk(
         "leader.rs",
         8,
