@@ -14,9 +14,10 @@
 //! }
 //! ```
 //!
-//! Then a test can ask for a [`broken_law`] of the machine, and a program that calls [`fn@check`]
-//! is the whole command line for it: every rule, every option, and the page on which one walks
-//! through the states. `examples/work_queue` has both.
+//! A test can then call [`broken_law`] to check the machine alone. A program that calls
+//! [`fn@check`] gets the command line of `check` for the machine, with every rule and the Explorer.
+//! It refuses `mutants`, `original`, `--record` and `--verify`, which apply only to the key-value
+//! store. `examples/work_queue` has both a test and a program.
 
 #![forbid(unsafe_code)]
 
@@ -42,7 +43,7 @@ pub use scopes::laws::broken_law;
 /// it visits every state of a few scopes, and judges all rules of the protocol and the laws of the
 /// machine. `run`, `explore` and `simulate` work as well.
 ///
-/// Build it with optimisation: the states are visited by code that is made for the machine.
+/// Build it with optimisation: the search is generic, so it is compiled as part of your crate.
 pub fn check<M: Checkable>() -> std::process::ExitCode {
     if let Some(name) = scopes::any_machine::ScopesOf::<M>::name_of_two() {
         eprintln!("check: two scopes are called `{name}`; give each a name of its own");

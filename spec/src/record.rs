@@ -2,16 +2,16 @@
 //! scope.
 //!
 //! The record is committed. The build of a node compares the model with it, and so the node can say
-//! whether its protocol was checked. The record guards against drift, not against tampering:
-//! whoever can change the sources can change the record.
+//! whether its protocol was checked. The record guards against drift, not against tampering: anyone
+//! who can change the sources can change the record.
 //!
 //! There are two digests ([`Fingerprint`]). One covers everything that a check depends on: the
 //! model, the engine and the spec, their dependencies and features, the build profiles and the
 //! compiler. The other covers the model alone. Comments and layout count in neither.
 //!
 //! Some sources of the spec are left out of the first digest, because they cannot change a verdict
-//! or a count: the reports and the Explorer only show what was found, and the replay of traces and
-//! the runner of the mutants judge something else. The command line is included, since it decides which runs
+//! or a count: the reports and the Explorer only show what was found, and trace replay and the
+//! mutant runner judge something else. The command line is included, since it decides which runs
 //! count as green.
 
 use crate::report::{ScopeReport, files};
@@ -37,14 +37,14 @@ const LEFT_OUT: [&str; 6] = [
     "spec/src/mutants.rs",
 ];
 
-/// What a check depends on.
+/// Identifies everything that a check depends on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fingerprint {
     /// SHA-256 over the code, the dependencies, the features, the profiles and the compiler, in
     /// hexadecimal.
     pub digest: String,
-    /// The same over the model alone. A node was built from the checked protocol if this digest is
-    /// the same.
+    /// The digest of the model alone. A node was built from the checked protocol if its digest
+    /// equals this one.
     pub protocol: String,
     /// The output of `rustc -Vv`, on one line.
     pub compiler: String,
@@ -81,7 +81,7 @@ pub enum Status {
     Matches,
     /// They differ from the record.
     Differs {
-        /// What differs, each in a few words.
+        /// The differences, each in a few words.
         what: Vec<String>,
     },
     /// There is no record.
@@ -142,9 +142,9 @@ pub fn status(root: &Path, fingerprint: &Fingerprint) -> Result<Status, String> 
     })
 }
 
-/// Whether the record has this `fingerprint` and these counts, of the default `scopes` and of the
-/// `larger` ones if they ran. If the run was the `whole`, every recorded scope must be among them;
-/// otherwise only the given ones are compared. The error is one line.
+/// Compares the record with `fingerprint` and with the state counts of the default `scopes` and, if
+/// they ran, the `larger` ones. If `whole` is set, every recorded scope must have run; otherwise
+/// only the given scopes are compared. The error is one line.
 pub fn verify(
     root: &Path,
     fingerprint: &Fingerprint,

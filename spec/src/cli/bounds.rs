@@ -1,5 +1,5 @@
-//! The bounds of a scope of one's own: the options of `check run`, which may also stand in a file,
-//! one on a line.
+//! The bounds of a user-defined scope. They are given as options of `check run`, or in a file with
+//! one option per line.
 
 use clap::{Args, Parser};
 use std::fs;

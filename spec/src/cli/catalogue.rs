@@ -92,7 +92,7 @@ pub struct Exhibit {
     pub scope: String,
     /// The property that must be found violated.
     pub property: String,
-    /// What the violation shows, in one line.
+    /// The claim that the violation demonstrates, in one line.
     pub claim: String,
 }
 
@@ -105,8 +105,8 @@ pub trait Catalogue: Sync {
     /// Calls `progress` a few times a second at most.
     fn run(&self, name: &str, options: &RunOptions, progress: &mut dyn FnMut(Progress)) -> ScopeRun;
 
-    /// As [`Self::run`], but for `time` at most. `None` if the scope can only run whole, and so did
-    /// not run.
+    /// Like [`Self::run`], with the time limit `time`. Returns `None` without running the scope if
+    /// it cannot be interrupted.
     fn run_for(
         &self,
         name: &str,
@@ -133,8 +133,8 @@ pub trait Catalogue: Sync {
     /// them is judged only with reductions.
     fn properties(&self, name: &str, reductions: bool) -> Vec<String>;
 
-    /// An error of one line unless scope `name` judges `property`. The error names scopes that do;
-    /// where no scope does, it names the properties that are called nearly the same.
+    /// Returns a one-line error unless scope `name` checks `property`. The error lists scopes that
+    /// do check it or, if there are none, properties with similar names.
     fn ensure_judged(&self, property: &str, name: &str, reductions: bool) -> Result<(), String> {
         if self.properties(name, reductions).iter().any(|judged| judged == property) {
             return Ok(());
@@ -170,7 +170,7 @@ pub trait Catalogue: Sync {
         String::new()
     }
 
-    /// What would make scope `name` smaller, each in a few words, the most effective first.
+    /// Short hints on how to make scope `name` smaller, the most effective first.
     fn hints(&self, _name: &str) -> Vec<String> {
         Vec::new()
     }
@@ -182,7 +182,7 @@ pub trait Catalogue: Sync {
     }
 
     /// Whether these are the scopes that `spec/record.json` records, and that must reach every
-    /// mark.
+    /// coverage point.
     fn is_recorded(&self) -> bool {
         true
     }
@@ -192,8 +192,8 @@ pub trait Catalogue: Sync {
         Vec::new()
     }
 
-    /// The marks on the replica's branches: the name of each, what happens there, and whether a
-    /// scope has reached it in this process.
+    /// The replica's coverage points: for each its name, its description, and whether a scope has
+    /// reached it in this process.
     fn marks(&self) -> Vec<(String, String, bool)> {
         Vec::new()
     }

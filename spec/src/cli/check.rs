@@ -203,7 +203,7 @@ impl Comparison {
 ///
 /// - 1 if a property is violated, or an exhausted scope never showed an expected event;
 /// - 2 if a scope was not exhausted;
-/// - 1 if no scope reached some mark on the replica's branches;
+/// - 1 if no scope reached one of the replica's coverage points;
 /// - 0.
 fn judge(scopes: &[ScopeReport], marks: Option<&MarksReport>) -> u8 {
     let any = |wanted: Verdict| scopes.iter().any(|scope| scope.properties.iter().any(|p| p.verdict == wanted));

@@ -22,8 +22,8 @@ pub(crate) struct Console<'a> {
 }
 
 impl Console<'_> {
-    /// Prints a line to `out`. An error is ignored: where the reader has gone, as `head` does, the
-    /// check still runs to its end, since the exit status is a result too.
+    /// Prints a line to `out`. Write errors are ignored: if the reader closes the pipe, as `head`
+    /// does, the check still runs to its end, since the exit status is a result too.
     pub(crate) fn say(&mut self, text: &str) {
         let _ = writeln!(self.out, "{text}");
         let _ = self.out.flush();

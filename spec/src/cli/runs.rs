@@ -76,7 +76,7 @@ pub(super) fn run_all(
         }
         let place = (index + 1, tasks.len());
         let run = if let Until::FirstViolation(Some(time)) = until {
-            // What one scope leaves of its share is for the others.
+            // Time that a scope does not use is divided among the remaining scopes.
             let left = time.saturating_sub(began.elapsed());
             if left.is_zero() {
                 break;
@@ -184,8 +184,8 @@ fn outcome(run: &ScopeRun) -> String {
     format!("{states} states, {seconds}: {}", table::verdict(&run.report))
 }
 
-/// Runs the scope `name` by `work`, with a line of progress. `place` is its number and the count of
-/// all scopes.
+/// Calls `work` to run scope `name`, and shows a progress line. `place` is the scope's position and
+/// the total number of scopes.
 pub(super) fn with_progress(
     console: &mut Console<'_>,
     name: &str,

@@ -7,8 +7,7 @@
 //!
 //! Both are judged on each step of a node: on the requests that wait before it, those that wait
 //! after it, and the answers sent in it. Whether an answer reaches its client is not judged here.
-//! Nor is whether it is the right answer for the whole system, which is the guarantee of
-//! `linearizable`.
+//! `linearizable` checks that the answer is right for the system as a whole.
 
 use super::audit::{AuditOf, Tagged};
 use super::judged::Judged;
@@ -116,7 +115,7 @@ pub fn forgets_hand_on<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: 
     Some(format!("has handed on {}, but does not remember that", operation(forgotten)))
 }
 
-/// A node does not count an operation as handed on that it did not hand on. Otherwise it would call
+/// A node marks an operation as handed on only if it really handed it on. Otherwise it would call
 /// an outcome unknown although it can refuse the request for certain.
 pub fn imagines_hand_on<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
     if matches!(after.role, Role::Leading(_)) {
@@ -279,8 +278,8 @@ fn is_caused<M: Specified>(
     }
 }
 
-/// Whether the node cannot know the outcome because it skipped the operation's slot by a snapshot,
-/// in which the operation's session is gone.
+/// Whether the outcome is unknowable because the node installed a snapshot that covers the
+/// operation's slot but no longer contains its session.
 fn is_lost_sight_of<M: Specified>(
     seen: &Seen<'_, AuditOf<M>>,
     after: &State<AuditOf<M>>,
@@ -318,8 +317,8 @@ fn handed_on<M: Specified>(before: &State<AuditOf<M>>, client: Id, attempt: u64)
     before.gateway.writes.values().find(attempt).is_some_and(|write| write.handed_on)
 }
 
-/// Whether the slots below `applied` hold this operation. If it opened a session, it must stand at
-/// the place in the log after which the session is named.
+/// Whether the slots below `applied` hold this operation. If it opened a session, its position in
+/// the log must match the session's id.
 fn holds<M: Specified>(
     record: &RecordOf<M>,
     applied: Slot,

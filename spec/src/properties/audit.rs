@@ -1,6 +1,6 @@
-//! The state machine of the scopes: the machine whose replicas are checked, which also counts how
-//! many times each command was applied. The count shows a second application even if the command
-//! itself would hide it.
+//! The state machine of the scopes. It wraps the machine under test and counts how many times each
+//! command was applied. The count shows a second application even if the command itself would hide
+//! it.
 
 pub use crate::released_names::audit::Place;
 
@@ -35,7 +35,7 @@ pub type EntryOf<M> = Entry<Tagged<<M as StateMachine>::Command>>;
 /// A machine with the counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct AuditOf<M> {
-    /// The machine. Its name is that of the one which has one.
+    /// The machine under test. The field keeps its released name, `kv`, for every machine.
     pub kv: M,
     /// For each command, by its tag, how many times it was applied.
     pub counts: BTreeMap<u8, u8>,

@@ -155,7 +155,7 @@ fn together<S: Judged>(options: &Options, message: &MessageOf<S>) -> Option<Stri
     })
 }
 
-/// Messages that are repeated to one node at the same time stay within the limit in bytes together.
+/// The total size of the messages resent to one node in one step stays within the byte limit.
 /// Otherwise a slow node would get more than it can take.
 fn too_much_again<S: Judged>(options: &Options, seen: &Seen<'_, S>) -> Option<String> {
     if *seen.input != Input::Timeout(Timer::Resend) {
@@ -200,8 +200,7 @@ fn too_much_again<S: Judged>(options: &Options, seen: &Seen<'_, S>) -> Option<St
     })
 }
 
-/// A leader proposes a further entry only if the entries before it, which are undecided, stay
-/// within the limit in bytes.
+/// A leader proposes another entry only while its undecided entries are within the byte limit.
 fn beyond_window_bytes<S: Judged>(
     options: &Options,
     input: &Input<MessageOf<S>, Timer>,
@@ -217,9 +216,9 @@ fn beyond_window_bytes<S: Judged>(
         .then(|| format!("proposes a further entry while {earlier} bytes are undecided"))
 }
 
-/// A leader proposes a batch that is not full only if no operation is left in its queue and no more
-/// than `pipeline` slots are undecided. No-ops do not wait for others: it proposes them so that new
-/// members come to rule.
+/// A leader may propose a partial batch only if that empties its queue and leaves at most
+/// `pipeline` slots undecided. No-ops are exempt from the `pipeline` limit, because the leader
+/// needs them to complete a membership change.
 fn too_eager<S: Judged>(options: &Options, seen: &Seen<'_, S>, state: &State<S>) -> Option<String> {
     let Role::Leading(leader) = &state.role else { return None };
     let (last, proposal) = leader.proposals.last_key_value()?;

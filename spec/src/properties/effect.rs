@@ -30,8 +30,8 @@ pub struct Effect<M: Specified = Kv> {
     /// The slots that the node newly takes for decided, each with the entry in its log, or `None`
     /// if the entry is truncated. After a restart these are all its decided slots.
     pub decided: Vec<(Slot, Option<EntryOf<M>>)>,
-    /// The applied state and the state in the snapshot, each after its digest. A state without
-    /// applied slots, or one that the step did not change, is left out.
+    /// The applied state and the state in the snapshot, each paired with its digest. A state
+    /// without applied slots, or one that the step did not change, is left out.
     pub applied: Vec<(u64, Executor<AuditOf<M>>)>,
     /// For each command, by its tag, how many times it was applied. Empty if the step did not
     /// change the applied state.
@@ -98,8 +98,8 @@ impl<M: Specified> Effect<M> {
         }
     }
 
-    /// Whether no record is changed by this effect, and no rule is broken by it. A rule that the
-    /// record alone breaks was reported at the step that changed the record.
+    /// Whether this effect leaves every record unchanged and breaks no rule. A rule that the record
+    /// alone breaks was reported at the step that changed the record.
     pub fn is_nothing(&self) -> bool {
         let Effect { node: _, votes, decided, applied, counts, proposed, settings: _, asked, answering } = self;
         let voted = !votes.is_empty() || !proposed.is_empty() || !decided.is_empty();

@@ -1,5 +1,6 @@
-//! `inductive-invariant`: in every state of a scope, each clause of the invariant that is proved
-//! for the abstract protocol holds, as far as the state shows the abstract state.
+//! `inductive-invariant`: every state of a scope satisfies the invariant that is proved for the
+//! abstract protocol. Each clause is checked on the part of the abstract state that can be
+//! reconstructed from the scope's state.
 //!
 //! The clauses are those of [`crate::refinement::invariant`]. They speak of the *abstract state*:
 //! what acceptors have stored, and every message that was ever sent.

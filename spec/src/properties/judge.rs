@@ -342,8 +342,8 @@ impl<M: Specified> Judge<M> {
             Outcome::Done(Done::Opened(session)) => Some(RetOf::Session(*session)),
             Outcome::Done(Done::Expired | Done::Set { .. }) => None,
             Outcome::Answer { applied, answer } => {
-                // The record keeps what was shown only in scopes with local reads, to have fewer
-                // states elsewhere.
+                // To save states, the record tracks what reads have returned only in scopes with
+                // local reads.
                 if self.reads_locally {
                     let shown = record.shown.entry(seen.node).or_default();
                     if applied < shown {

@@ -1,7 +1,8 @@
-//! The settings and the members that a log implies, worked out a second time and more simply than
-//! the replica does it: with plain lists, and with the members of every slot from the first one on.
+//! A simple reference implementation that derives the settings and the members from a log. Unlike
+//! the replica, it uses plain lists and keeps the members of every slot.
 //!
-//! `members`: a replica that proposes in a slot takes the members for it that the log implies.
+//! `members`: a replica that proposes in a slot uses the membership that the log defines for that
+//! slot.
 
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::{Configuration, Role};
@@ -105,8 +106,9 @@ impl LoggedSettings {
         &ruling.expect("somebody rules from the beginning").1
     }
 
-    /// The voters under the first slot in which they rule, if every slot below `decided` is
-    /// decided. At the end there is a slot with nobody: the first one whose members are unknown.
+    /// Each set of voters with the slot at which it takes effect, given that all slots below
+    /// `decided` are decided. The last set is empty and marks the first slot whose members are
+    /// unknown.
     pub fn ruling(&self, decided: Slot) -> Vec<(Slot, Vec<Id>)> {
         let voters = |members: &Members| {
             members.iter().filter(|(_, role)| **role == Role::Voter).map(|(node, _)| *node).collect()

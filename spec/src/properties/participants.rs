@@ -24,8 +24,8 @@ use std::time::Duration;
 
 /// A message of the scopes of a machine.
 pub type MsgOf<M> = MessageOf<AuditOf<M>>;
-/// A message of the scopes of the key-value store. The other names without `Of` are of that
-/// machine, too.
+/// A message of the scopes of the key-value store. Like every alias without the suffix `Of`, it
+/// fixes the machine to `Kv`.
 pub type Msg = MsgOf<Kv>;
 /// An operation that a client asks for.
 pub type Want = WantOf<Kv>;

@@ -100,8 +100,8 @@ pub enum Rule {
     /// `level-is-supported`: the feature level is raised only once every member supports the next
     /// one. See [`settings`](super::settings).
     LevelIsSupported,
-    /// `members`: a node that proposes in a slot takes the members for it that the log implies, and
-    /// a learner comes to vote only once it has caught up. See
+    /// `members`: a node that proposes in a slot uses the membership that the log defines for that
+    /// slot, and a learner becomes a voter only once it has caught up. See
     /// [`logged_settings`](super::logged_settings).
     Members,
 }

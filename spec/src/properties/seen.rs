@@ -17,11 +17,11 @@ pub struct Seen<'a, S: StateMachine = Audit> {
     pub input: &'a Input<MessageOf<S>, Timer>,
     /// Its state before the step.
     pub before: &'a State<S>,
-    /// What it had stored before the step.
+    /// Its storage before the step.
     pub stored_before: &'a Option<Stored<S>>,
     /// Its state after the step.
     pub after: &'a State<S>,
-    /// What it has stored after the step.
+    /// Its storage after the step.
     pub stored_after: &'a Option<Stored<S>>,
     /// The messages that it sent, each with its destination.
     pub sends: &'a [(Id, MessageOf<S>)],
@@ -58,7 +58,7 @@ pub enum Extent {
     /// many to be examined after each step.
     ///
     /// `promises-kept` still compares all stored decisions. Two checks of `snapshots` are reduced:
-    /// a state is not cut into pieces and put together again, and what another member has of a
-    /// snapshot is counted again only when something is sent to that member.
+    /// a state is not cut into pieces and put together again, and the snapshot bytes that a member
+    /// has received are recounted only when something is sent to that member.
     AtWhatChanges,
 }

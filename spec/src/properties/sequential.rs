@@ -1,5 +1,5 @@
-//! Which answers a sequential history would have: those of one machine that does one operation
-//! after the other.
+//! The sequential specification for linearizability: a single machine that executes one operation
+//! at a time.
 //!
 //! For the key-value store that is [`Store`], which is written as simply as possible. Any other
 //! machine is compared with [`Itself`].

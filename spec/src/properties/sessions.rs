@@ -3,7 +3,7 @@
 //!
 //! A second, simpler implementation reads the decided log from its beginning and keeps plain lists.
 //! The rule compares these, and the settings, with those of the replica whenever a replica is the
-//! first to have applied a number of slots. `prefix` compares the replicas with each other.
+//! first to have applied a given number of slots. `prefix` compares the replicas with each other.
 
 use super::audit::{AuditOf, EntryOf, Tagged};
 use super::logged_settings::LoggedSettings;
@@ -116,8 +116,8 @@ impl Twin {
         }
     }
 
-    /// Whether an operation in an open session is to be carried out, and not yet done or
-    /// acknowledged.
+    /// Whether an operation must be applied: its session is open, and its number is within the
+    /// session's window and neither done nor acknowledged.
     fn is_new(&mut self, slot: Slot, id: OperationId, by_node: bool, acknowledged_below: u64, replies: u64) -> bool {
         let Some(session) = self.find(id.session).filter(|session| session.owner.is_some() == by_node) else {
             return false;

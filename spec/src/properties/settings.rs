@@ -1,8 +1,9 @@
-//! What a replica goes by: its own options, and from feature level 1 on the settings in the log.
+//! The settings in force at a replica: its own options, and from feature level 1 on the settings in
+//! the log.
 //!
 //! `level-is-supported`: the level is raised only once every member supports the next one. No
-//! replica applies a level that it does not support, and none sends what members at level 0 may not
-//! know.
+//! replica applies a level that it does not support, and none sends a message that members at level
+//! 0 may not understand.
 
 use super::judged::Judged;
 use super::seen::Seen;
@@ -34,8 +35,8 @@ pub fn beyond_level<S: Judged>(supported: u32, seen: &Seen<'_, S>) -> Option<Str
     if level > supported {
         return Some(format!("has applied feature level {level}, which it does not support"));
     }
-    // A leader asks members of the first release, too, whether they support the level. They do not
-    // get the question, since the transport knows that they cannot read it.
+    // A leader also sends `AskLevel` to members that run the first release. The transport withholds
+    // it, since they could not decode it.
     let raises = |message: &Message<_, _, _, _, _, _>| {
         matches!(message, Message::AskLevel { .. } | Message::KnownLevel { .. } | Message::Forward { .. })
     };
@@ -68,8 +69,8 @@ pub fn unready_voter<S: Judged>(seen: &Seen<'_, S>) -> Option<String> {
     Some(format!("takes up that node {} votes, which has not said that it has caught up", usize::from(node)))
 }
 
-/// The level to which an entry raises, and a member that does not support it. `levels` has the
-/// highest level that each member supports.
+/// If `entry` raises the feature level beyond what some member supports, returns that level and
+/// that member. `levels` has the highest level that each member supports.
 pub fn unsupported<C: Value>(levels: &BTreeMap<Id, u32>, entry: &Entry<C>) -> Option<(u32, Id)> {
     let raises = entry.operations().iter().filter_map(|operation| match operation {
         Operation::InSession { act: Act::RaiseLevel(settings), .. } => Some(settings.level),

@@ -70,8 +70,9 @@ fn since<S: Judged>(state: &State<S>) -> Slot {
     state.executor.settings.as_ref().map_or(0, |settings| settings.since)
 }
 
-/// Where all nodes take snapshots at the same slots, a replica has the snapshot that is due, and no
-/// other one, whoever took it. Only whoever knows the options of all nodes can judge this.
+/// If all nodes take snapshots at the same slots, a replica must hold exactly the snapshot that is
+/// due, whether it took or received it. The caller must know the options of all nodes to apply this
+/// check.
 pub fn not_the_common_one<S: Judged>(options: &Options, state: &State<S>) -> Option<String> {
     let (decided, has) = (state.durable.decided, state.durable.snapshot.applied);
     let Some(slot) = due(options, state) else {
@@ -81,10 +82,9 @@ pub fn not_the_common_one<S: Judged>(options: &Options, state: &State<S>) -> Opt
     (has != slot).then(|| format!("has a snapshot of slot {has} instead of slot {slot}, with {decided} slots decided"))
 }
 
-/// A replica has the snapshot of the last multiple of `snapshot_every` that it has applied, and of
-/// no other slot. Only a snapshot that another node sent may be of a later slot, because that node
-/// may take its snapshots at other slots. A snapshot that is still arriving is of a later slot than
-/// the decided ones.
+/// A replica's snapshot must be at the last multiple of `snapshot_every` that it has applied. A
+/// snapshot received from another node may be later, because that node may use another interval. An
+/// incoming snapshot must lie beyond the decided slots.
 fn elsewhere<S: Judged>(options: &Options, seen: &Seen<'_, S>, before: &State<S>, state: &State<S>) -> Option<String> {
     let decided = state.durable.decided;
     let has = state.durable.snapshot.applied;
@@ -107,9 +107,9 @@ fn elsewhere<S: Judged>(options: &Options, seen: &Seen<'_, S>, before: &State<S>
     if may_be_later { None } else { not_the_common_one(options, state) }
 }
 
-/// A new snapshot replaces the log up to a tail of configured length, in slots and in bytes. The
-/// log before the tail is kept only for members that will ask for it, and only while they need no
-/// more bytes than the configured limit.
+/// A new snapshot truncates the log, leaving a tail of configured length, in slots and in bytes.
+/// The log before the tail is kept only for members that will ask for it, and only while they need
+/// no more bytes than the configured limit.
 fn cut_elsewhere<S: Judged>(
     options: &Options,
     seen: &Seen<'_, S>,
@@ -154,8 +154,8 @@ fn cut_elsewhere<S: Judged>(
         .then(|| format!("cuts slot {last} off the log, which belongs to the tail before slot {slot}"))
 }
 
-/// A replica keeps count, for each member that it helps, of the bytes that the member lacks and of
-/// the bytes that it has received of a snapshot.
+/// For each outgoing transfer, a replica counts the log bytes that the receiver lacks and the
+/// snapshot bytes that it has received.
 fn miscounted<S: Judged>(before: &State<S>, after: &State<S>, extent: Extent) -> Option<String> {
     let durable = &after.durable;
     let is_same =
@@ -213,8 +213,8 @@ fn given_up<S: Judged>(options: &Options, seen: &Seen<'_, S>, before: &State<S>,
         .then(|| format!("gives up the snapshot of slot {slot}, which is still arriving"))
 }
 
-/// A member that makes no progress is helped for `patience` resend ticks only. Only a request for
-/// something later counts as progress.
+/// A transfer ends after `patience` resend ticks without progress. Only a request for later data
+/// counts as progress.
 fn helped_on<S: Judged>(options: &Options, seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
     let resends = *seen.input == Input::Timeout(Timer::Resend);
     let asked = |node| matches!(seen.delivered(), Some((src, Message::Fetch { .. } | Message::Heartbeat { .. })) if src == node);
@@ -240,8 +240,8 @@ fn helped_on<S: Judged>(options: &Options, seen: &Seen<'_, S>, before: &State<S>
     before.serving.iter().find_map(aged).or_else(|| after.serving.iter().find_map(waited_for))
 }
 
-/// A replica remembers the sender of the last part, to ask it again. Every other fetch goes to this
-/// sender, and the others go to the leader.
+/// A replica remembers the sender of the last part, to ask it again. Fetches alternate between this
+/// sender and the leader.
 fn forgotten<S: Judged>(options: &Options, seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
     match seen.delivered()? {
         (src, Message::Part { slot, after: place, .. }) => {
@@ -319,8 +319,7 @@ fn not_continued<S: Judged>(seen: &Seen<'_, S>, before: &State<S>) -> Option<Str
     })
 }
 
-/// The pause before a part is sent again doubles each time, until it grows by 16 resend ticks at a
-/// time.
+/// The pause before a snapshot chunk is resent doubles each time, up to 16 resend ticks.
 fn hurried<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
     seen.sends.iter().find_map(|(dst, message)| {
         let Message::Part { slot, after: place, .. } = message else { return None };
@@ -360,8 +359,9 @@ fn unfounded<S: Judged>(seen: &Seen<'_, S>, message: &MessageOf<S>) -> Option<St
     })
 }
 
-/// How the applied state differs from itself after it was cut into items and put together again, if
-/// it does. The items must also be the same if the list begins anywhere in the middle.
+/// Checks that splitting the applied state into snapshot items and restoring it gives the same
+/// state, and describes any difference. Resuming the list at any item must give the same remaining
+/// items.
 fn falls_apart<S: Judged>(executor: &Executor<S>) -> Option<String> {
     let pieces: Vec<_> = executor.pieces(None).collect();
     let mut whole = Executor { applied: executor.applied, ..Executor::default() };

@@ -11,12 +11,11 @@ use stateright::semantics::SequentialSpec;
 use std::fmt::Debug;
 use std::hash::Hash;
 
-/// A state machine of one's own. It only names some of its commands and queries, and then its
-/// replicas can be checked: see [`crate::check`].
+/// A user-defined state machine. It only has to list some sample commands and queries for its
+/// replicas to be checked: see [`crate::check`].
 pub trait Checkable: StateMachine {
-    /// The commands that clients give: each client the next one, and the first one again after the
-    /// last. Choose a few that change what the others do, and begin with one that puts something
-    /// into an empty machine.
+    /// The commands that clients send, assigned round-robin. Choose a few that affect each other's
+    /// results, and begin with one that puts something into an empty machine.
     ///
     /// # Panics
     ///
@@ -30,8 +29,8 @@ pub trait Checkable: StateMachine {
     /// The check panics if there are none.
     fn queries() -> Vec<Self::Query>;
 
-    /// Scopes beside those that every machine has. [`ScopeOf::own`] makes one from its bounds. Give
-    /// it a name of its own; each other field can be changed, too.
+    /// Scopes in addition to those that every machine has. [`ScopeOf::own`] makes one from its
+    /// bounds. Give it a name of its own; each other field can be changed, too.
     fn scopes() -> Vec<ScopeOf<Self>> {
         Vec::new()
     }
@@ -50,8 +49,8 @@ pub trait Specified: Judged {
         + Sync
         + 'static;
 
-    /// The command that a client gives. Clients with different numbers give different ones, if
-    /// there are as many.
+    /// The command that client `number` sends. Different clients send different commands, if there
+    /// are enough.
     fn sample(number: u8) -> Self::Command;
 
     /// The query that the client with this number asks.

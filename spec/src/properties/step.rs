@@ -53,8 +53,8 @@ pub fn broken_anyway<S: Judged>(
         (Rule::LevelIsSupported, settings::beyond_level(replica.level, seen)),
         (Rule::Members, settings::unready_voter(seen)),
         (Rule::Snapshots, snapshots::broken(options, seen, before, after, extent)),
-        // A step that changed nothing is no action of the abstract protocol, and it changes nothing
-        // the second time either.
+        // A step that changed nothing corresponds to no abstract action, and repeating it changes
+        // nothing either.
         (Rule::RefinesSpec, acted.then(|| refines::broken(configuration, seen, extent)).flatten()),
         (Rule::SameAnswerAgain, acted.then(|| again::answered_otherwise(replica, seen, after)).flatten()),
     ];

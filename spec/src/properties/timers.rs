@@ -17,7 +17,7 @@ use stateright::actor::Command;
 use std::ops::Range;
 use std::time::Duration;
 
-/// What is wrong with the timers that are set, if anything is.
+/// Describes a timer that is missing or should not be set, if there is one.
 pub fn amiss<S: Judged>(state: &State<S>, set: &[Timer]) -> Option<String> {
     let gateway = &state.gateway;
     let waits = |number: &u64| gateway.writes.contains_key(number) || gateway.reads.contains_key(number);
@@ -34,9 +34,9 @@ pub fn amiss<S: Judged>(state: &State<S>, set: &[Timer]) -> Option<String> {
     })
 }
 
-/// Which timer a step sets to a wrong duration, if it does. The rule runs the handler again to see
-/// the durations. It looks only at steps that begin something; in all others, timers are set by the
-/// same code.
+/// Describes a timer that the step sets to a wrong duration, if there is one. The rule runs the
+/// handler again to see the durations. It looks only at starts, election and resend timeouts,
+/// heartbeats and requests; all other steps set timers with the same code.
 pub fn otherwise_long<S: Judged>(replica: &Replica<S>, seen: &Seen<'_, S>) -> Option<String> {
     let timeout_ms = match seen.input {
         Input::Start | Input::Timeout(Timer::Election | Timer::Resend) => None,

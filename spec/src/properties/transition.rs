@@ -19,9 +19,9 @@ use stateright::actor::Id;
 pub struct ReplicaStep<'a, S: StateMachine> {
     /// The node of the replica.
     pub node: Id,
-    /// What was stored before the step.
+    /// The storage before the step.
     pub before: &'a Durable<S>,
-    /// What is stored after the step.
+    /// The storage after the step.
     pub after: &'a Durable<S>,
     /// The replica's state after the step.
     pub state: &'a State<S>,
@@ -88,8 +88,8 @@ pub fn heeds_another_ballot<S: Judged>(seen: &Seen<'_, S>, before: &State<S>) ->
         .then(|| format!("acts on {}, but has not asked for it in its present ballot", display::message::<S>(message)))
 }
 
-/// How a later stored state takes back an earlier one, if it does. Any number of steps may lie
-/// between the two.
+/// Describes how the stored state has regressed from `before` to `after`, if it has. Any number of
+/// steps may lie between the two.
 pub(crate) fn storage_goes_back<S: Judged>(before: &Durable<S>, after: &Durable<S>) -> Option<String> {
     if after.promised < before.promised {
         return Some(format!("lowers its stored promise from {} to {}", before.promised, after.promised));

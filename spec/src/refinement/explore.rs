@@ -35,8 +35,8 @@ pub struct Bounds {
     pub ballots: u64,
     /// The number of slots.
     pub slots: Slot,
-    /// The number of values that name no members. They come first, and after them the values that
-    /// name `members`, in this order.
+    /// The number of ordinary values, which leave the membership unchanged. They are numbered
+    /// first, followed by one reconfiguration value for each element of `members`.
     pub plain: u8,
     /// Which actions take place.
     pub specification: Specification,
@@ -97,8 +97,8 @@ impl Bounds {
         Domain { quorums, ballots, slots: 0..self.slots }
     }
 
-    /// `MembersAt` of the module. For each slot this is the set of its members as the only element,
-    /// or nothing while they are not known.
+    /// `MembersAt` of the TLA+ module. Each slot has one set of members, or none while its members
+    /// are unknown.
     fn members_at(&self, decided: &BTreeSet<(Slot, u8)>) -> Vec<BTreeSet<&BTreeSet<Id>>> {
         let mut all = vec![BTreeSet::from([&self.first])];
         for slot in 1..self.slots {

@@ -8,8 +8,8 @@ use std::ops::Range;
 /// A vote: its ballot and its value.
 pub type Vote<V> = (Ballot, V);
 
-/// The smallest quorums of each slot: those of the members that rule from the slot of the entry on,
-/// up to the next slot that is listed. There are none while the members are not known.
+/// The minimal quorums, keyed by the slot at which they take effect. They apply up to the next key.
+/// The list is empty where the members are not yet known.
 pub type Quorums = BTreeMap<Slot, Vec<BTreeSet<Id>>>;
 
 /// The constants of the protocol, as far as a caller looks at them.
@@ -91,8 +91,8 @@ pub enum Action<V> {
 }
 
 impl<V> Action<V> {
-    /// What the acting node does, as a phrase: `votes for a in slot 0 at ballot 1.0`. `tell` puts a
-    /// value into words.
+    /// The action as a phrase: `votes for a in slot 0 at ballot 1.0`. `tell` puts a value into
+    /// words.
     pub fn phrase(&self, tell: impl Fn(&V) -> String) -> String {
         match self {
             Action::Promise { ballot, .. } => format!("promises ballot {ballot}"),

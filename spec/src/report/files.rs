@@ -149,7 +149,7 @@ fn target_of(path: &Path) -> PathBuf {
     fs::canonicalize(path).unwrap_or_else(|_| path.to_path_buf())
 }
 
-/// Whether `path` is something else than a plain file: a terminal, a pipe, `/dev/null`. Renaming
+/// Whether `path` is something other than a plain file: a terminal, a pipe, `/dev/null`. Renaming
 /// another file to it would replace the device.
 fn is_special(path: &Path) -> bool {
     fs::metadata(path).is_ok_and(|found| !found.is_file())

@@ -167,7 +167,8 @@ pub struct Counterexample {
 
 /// How many of the replica's branches the run has covered.
 ///
-/// A mark stands on each branch of the replica that follows from a rule of the protocol.
+/// A mark is a coverage point. There is one on each branch of the replica that follows from a rule
+/// of the protocol.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MarksReport {
     /// How many marks there are.

@@ -10,8 +10,8 @@ const PLAIN: &str = "\x1b[0m";
 
 /// The table and the lines below it; `coloured` on a terminal.
 ///
-/// If a rule was broken, the table leaves out the scopes that broke one, since the violations are
-/// listed elsewhere, and the scopes in which everything holds, since they would hide the others.
+/// If a rule was broken, the table omits two kinds of scope. Those with a violation are listed
+/// elsewhere, and those that passed would crowd out the rest.
 pub fn table(run: &RunReport, coloured: bool) -> String {
     let any_violated = run.scopes.iter().any(is_violated);
     let shown = |scope: &&ScopeReport| !any_violated || !is_green(scope) && !is_violated(scope);
@@ -55,7 +55,7 @@ pub fn table(run: &RunReport, coloured: bool) -> String {
             _ => "",
         };
         let _ = writeln!(text, "  {colour}{verdict}{}", if colour.is_empty() { "" } else { PLAIN });
-        // What a result is worth depends on the bounds.
+        // A result is meaningful only together with its bounds.
         if let Some(scope) = index.checked_sub(1).and_then(|scope| scopes.get(scope)) {
             let _ = writeln!(text, "    {}", scope.bounds);
         }

@@ -1,6 +1,6 @@
-//! The scope of replicas whose applied states are not the same, as after a fault of their memory.
-//! No run of the protocol leads there, so the other scopes only show that nobody is accused
-//! wrongly.
+//! The scope of replicas whose applied states have diverged, for example through memory corruption.
+//! No run of the protocol leads there, so the other scopes only show that there are no false
+//! alarms.
 //!
 //! Each replica holds one of two states, or is behind and has none. A leader compares them, and its
 //! messages and the answers arrive in any order, or not at all.
@@ -33,7 +33,7 @@ pub const SCOPE: Alone = Alone {
     explore,
 };
 
-/// What a replica holds.
+/// The applied state of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Held {
     One,
@@ -107,8 +107,8 @@ impl Now {
         now
     }
 
-    /// How the replicas break the rule, if they do. A leader that has stopped tells nobody else;
-    /// the next one compares again.
+    /// Describes the violation, if there is one. A leader that has stopped notifies no other
+    /// replica; the next leader repeats the comparison.
     fn broken(&self, held: &[Held]) -> Option<String> {
         let count = |state| held.iter().filter(|other| **other == state).count();
         let agreed = [Held::One, Held::Another].into_iter().find(|state| 2 * count(*state) > held.len());

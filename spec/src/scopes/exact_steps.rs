@@ -160,8 +160,9 @@ impl<M: Specified> Replay<M> {
                 steps.extend(scripted(scope, sought));
                 beginning = steps.len();
                 let walked = walked(&system, &actions(&system, &example.explore)?);
-                // The address counts the actions that are possible in each state. Reductions change
-                // which ones are, so an address from a run without them may lead elsewhere.
+                // The address consists of indexes into each state's list of possible actions.
+                // Reductions change those lists, so an address from a run without them may lead
+                // elsewhere.
                 if !tell_the_same(&system, &walked, &example.steps) {
                     return None;
                 }
@@ -176,8 +177,8 @@ impl<M: Specified> Replay<M> {
 
 /// The steps of a scope's scripted beginning.
 fn scripted<M: Specified>(scope: &ScopeOf<M>, sought: Option<&str>) -> Vec<Step<M>> {
-    // `prefix::play` returns the steps only if the script fails. So a request is added that no
-    // client has sent.
+    // `prefix::play` returns the steps only if the script fails. So it is made to fail, with a
+    // final request that no client has sent.
     let script: Vec<Play> = scope.prefix.iter().cloned().chain([Play::Admit(usize::MAX)]).collect();
     let broken = prefix::play(&scope.parties(), &scope.judge(), sought, &script);
     broken.map_or_else(|broken| broken.steps.into_iter().map(played).collect(), |_| Vec::new())

@@ -135,7 +135,7 @@ fn unequal<M: StateMachine>(one: &M, other: &M) -> Option<String> {
     })
 }
 
-/// What is wrong with the items of a state, or with its answers.
+/// Describes a fault in a state's snapshot items or in its answers, if there is one.
 fn misstated<M: Checkable>(machine: &M) -> Option<String> {
     let items = items_of(machine);
     if let Some(pair) = items.windows(2).find(|pair| pair[0].0 >= pair[1].0) {
@@ -175,8 +175,8 @@ fn misread<T: Value>(what: &str, value: &T) -> Option<String> {
     }
 }
 
-/// A size is at least that of the bytes that are written, but for a few. The limits on memory and
-/// on messages are computed from it.
+/// A reported size may be at most [`SIZE_SLACK`] bytes below the serialized size, because the
+/// limits on memory and on messages are computed from it.
 fn mismeasured<T: serde::Serialize + Debug>(function: &str, value: &T, size: usize) -> Option<String> {
     let bytes = written(value);
     (bytes > size + SIZE_SLACK)

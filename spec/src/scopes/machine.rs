@@ -23,8 +23,8 @@ pub const SCOPE: Alone = Alone {
     explore,
 };
 
-/// States have no versions between this one and the highest ones. The machine treats the versions
-/// in between like the small ones.
+/// The highest small version that is explored. Versions between it and the boundary values are
+/// skipped, because the machine treats them like the small ones.
 const VERSION_SMALL: u64 = 3;
 
 fn puts() -> Vec<Put> {
@@ -87,8 +87,8 @@ fn carry_out(machine: &mut Kv, store: &mut Store, command: &Command) -> Option<S
     })
 }
 
-/// Says so if the machine is no longer the same after it was split into its items and put together
-/// again. Every item is tried as the place where a snapshot continues.
+/// Checks that splitting the machine into snapshot items and restoring it gives an equal machine,
+/// and describes any difference. Also resumes the snapshot after every item.
 fn falls_apart(machine: &Kv) -> Option<String> {
     let items: Vec<_> = machine.items(None).collect();
     let mut whole = Kv::default();
@@ -119,8 +119,8 @@ fn item_in_words(key: &StoreKey, item: Option<&Versioned>) -> String {
     }
 }
 
-/// Says so if the machine reports other changes from `before` to `after` than the items that
-/// differ.
+/// Checks that the changes which the machine reports from `before` to `after` are exactly the items
+/// that differ, and describes any mismatch.
 fn changes_otherwise(before: &Kv, after: &Kv) -> Option<String> {
     let (old, new): (BTreeMap<_, _>, BTreeMap<_, _>) = (before.items(None).collect(), after.items(None).collect());
     let places: BTreeSet<&StoreKey> = old.keys().chain(new.keys()).collect();

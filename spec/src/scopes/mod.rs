@@ -5,7 +5,7 @@
 //! - [`prefix`] plays the scripted beginning of a scope.
 //! - [`referee`] connects the rules ([`crate::properties`]) with the engine, and [`run`] runs a
 //!   scope.
-//! - [`standalone`] has the scopes that are no systems of replicas.
+//! - [`standalone`] has the scopes that are not systems of replicas.
 
 pub mod any_machine;
 pub mod anywhere;
@@ -100,8 +100,8 @@ pub struct ScopeOf<M: Specified> {
     pub restarting: Vec<usize>,
     /// The number of slots. A step that proposes in a later slot is not taken.
     pub slots: u64,
-    /// Whether a leader may queue more operations than there are slots for. If not, a step that
-    /// does so is not taken.
+    /// Whether a leader may queue more operations than there are slots for. If false, such steps
+    /// are not explored.
     pub overfull: bool,
     /// The number of read rounds that a leader may begin. A repeated `ReadIndex` message would
     /// otherwise lead to ever more rounds.
@@ -142,9 +142,9 @@ impl Default for Variation<'_> {
     }
 }
 
-/// Whether a message is delivered at most once. What a client or an operator asks of a node is,
-/// because it arrives over a connection. Replies do so too, but here they may be delivered several
-/// times, which allows more than can happen.
+/// Whether a message is delivered at most once. This is true of requests from clients and
+/// operators, which arrive over a connection. Replies also use a connection, but the model may
+/// duplicate them: an over-approximation.
 pub fn arrives_once<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value>(
     message: &Message<C, R, Q, A, P, I>,
 ) -> bool {
@@ -400,7 +400,7 @@ impl<M: Specified> ScopeOf<M> {
         Ok(System::new(parties, Referee::new(self.clone(), judge), settings).beginning(beginning.into_engine()))
     }
 
-    /// What would make the scope smaller, the most effective first.
+    /// Hints on how to make the scope smaller, the most effective first.
     pub fn hints(&self) -> Vec<String> {
         let restarts = self.restarts.is_none() && !self.restarting.is_empty();
         let ballots: usize = self.elections.iter().map(|count| usize::from(*count)).sum();

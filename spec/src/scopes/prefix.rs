@@ -88,7 +88,7 @@ impl Play {
 pub struct Seat<M: Specified = Kv> {
     /// Its state in memory.
     pub state: ParticipantStateOf<M>,
-    /// What it has stored.
+    /// Its storage.
     pub stored: Option<Stored<AuditOf<M>>>,
     /// The timers that are set.
     pub timers: BTreeSet<Timer>,

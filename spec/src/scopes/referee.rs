@@ -33,14 +33,14 @@ use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// The property that a change of members which is complete needs no old member any more: a quorum
-/// of the new ones has stored every slot before the first in which they rule.
+/// The property that no old member is needed once a membership change is complete: a quorum of the
+/// new members has stored every slot before the change took effect.
 pub const SUCCESSORS: &str = "successors-have-all";
 
 /// The property that the proved invariant holds in each state.
 pub const INDUCTIVE_INVARIANT: &str = "inductive-invariant";
 
-/// What must hold in every state.
+/// A condition that must hold in every state.
 #[derive(Clone, Copy)]
 enum Demand {
     TimersSet,
@@ -85,8 +85,8 @@ impl<M: Specified> Referee<M> {
         Referee { scope, judge, demands, schedules, progress: DashMap::default(), asked: AtomicU32::new(0) }
     }
 
-    /// Whether the rule called `name` had something to judge so far. Whatever is judged in each
-    /// state always has.
+    /// Whether the rule `name` has applied to any step so far. Always true for properties that are
+    /// checked in every state.
     pub fn was_asked(&self, name: &str) -> bool {
         let rule = Rule::ALL.into_iter().find(|rule| rule.name() == name);
         rule.is_none_or(|rule| self.asked.load(Ordering::Relaxed) & rule.bit() != 0)
@@ -130,8 +130,8 @@ impl<M: Specified> Referee<M> {
         reasons
     }
 
-    /// Which two values are chosen in one slot after these steps, the first of which follows the
-    /// scripted beginning.
+    /// Describes the two values that are chosen in one slot after `steps`, which start where the
+    /// scripted beginning ends.
     pub(super) fn disagreement(&self, steps: &[StepRecord<ParticipantOf<M>>]) -> Option<String> {
         let beginning = self.scope.begin(Some(BEGINNING)).ok()?;
         let played = beginning.steps.iter().filter_map(Played::effect);

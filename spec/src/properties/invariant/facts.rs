@@ -1,5 +1,5 @@
-//! What the nodes, the messages and the record of a scope's state show of the abstract state, topic
-//! by topic.
+//! Extracts facts about the abstract state from a scope's nodes, messages and record, grouped by
+//! topic.
 
 use crate::properties::audit::AuditOf;
 use crate::properties::effect::digest;
@@ -40,8 +40,8 @@ pub enum Topic {
 pub struct ClauseFacts {
     /// The topic.
     pub topic: Topic,
-    /// Whether these facts are judged apart from the other sets of the topic that have this flag.
-    /// Every set without the flag is judged together with them.
+    /// If set, these facts are checked separately from the topic's other flagged sets. Sets without
+    /// the flag take part in every check of the topic.
     pub alone: bool,
     /// The hash of a slot and a value. The facts count only if the record has forgotten the votes
     /// for this value ([`forgotten`]), and only if they can change a verdict. With `None` they
@@ -68,7 +68,7 @@ pub fn forgotten<M: Specified>(forgets: bool, record: &RecordOf<M>) -> Vec<u64> 
 /// A proposal: its ballot, its slot and its value.
 pub(super) type Proposal = (Ballot, Slot, Value);
 
-/// What one node, one message or the record shows of the abstract state on one topic.
+/// The facts about the abstract state that one node, message or record gives on one topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Facts {
     /// The known part of the abstract state.
@@ -102,7 +102,7 @@ impl Facts {
         let promised = Protocol { promised: known.promised.clone(), ..Protocol::default() };
         all.push(given(Topic::Safety, Facts { known: promised, ..Facts::default() }));
         all.push(given(Topic::Node(node), Facts { known, ..Facts::default() }));
-        // What a candidate has heard is judged by `refines-spec` when the candidate hears it.
+        // `refines-spec` checks the promises that a candidate receives, as they arrive.
         if let Role::Leading(leader) = &state.role {
             let proposed = leader.proposals.iter();
             let proposed = proposed.map(|(slot, proposal)| (leader.ballot, *slot, Some(digest(&proposal.entry))));
@@ -169,8 +169,8 @@ impl Facts {
         }
         // In a slot without a chosen value, the record has every proposal. So each is judged by
         // itself, with the votes that may contradict it: those for other values in lower ballots.
-        // In a slot with a chosen value, nodes and messages claim further proposals, which are
-        // judged by themselves beside everything that the record has there.
+        // In a slot with a chosen value, nodes and messages claim further proposals, each of which
+        // is checked against all of the record's facts on that slot.
         let is_open = |slot: &Slot| !record.chosen.contains_key(slot);
         for proposal in known.proposals.iter().filter(|(_, slot, _)| is_open(slot)) {
             let (ballot, slot, value) = proposal;
@@ -188,12 +188,13 @@ impl Facts {
         all
     }
 
-    /// Whether these facts about a chosen value can change the verdict of
-    /// [`broken`](super::broken), beside the facts that the record gives on the same topic.
+    /// Whether these facts about a chosen value can change the verdict of [`broken`](super::broken)
+    /// when combined with the record's facts on the same topic.
     pub fn bears(&self, topic: Topic, alone: bool, record: &Facts) -> bool {
         let proposed = &record.known.proposals;
         // Whether the record has a proposal of another value in the same slot as a claimed one.
-        // `compares` says which ballots count: it gets that of the record and the claimed one.
+        // `compares` says which ballots count: its arguments are the recorded ballot and the
+        // claimed ballot.
         let contests = |compares: fn(&Ballot, &Ballot) -> bool| {
             let of_slot =
                 |(b, s, v): &Proposal, claim: &Proposal| *s == claim.1 && *v != claim.2 && compares(b, &claim.0);

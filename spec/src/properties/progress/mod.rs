@@ -11,10 +11,10 @@
 //! help them on. Then each node is given a write and a read. A refused request is sent again, as a
 //! client would do.
 //!
-//! *What it assumes.* One node's election timeout is shorter than those of all others by three
-//! resend intervals, and lasts four. Timeouts are drawn at random, so that happens sooner or later.
-//! The timeouts of the others are equal, and if node 0 is the first, the schedule is run with all
-//! different ones as well.
+//! *What it assumes.* One node's election timeout lasts four resend intervals, and is shorter than
+//! all others by three. Timeouts are drawn at random, so that happens sooner or later. The other
+//! nodes have equal timeouts. When node 0 has the shortest, a second run gives every node a
+//! different timeout.
 //!
 //! *What it does not see.* Only this kind of schedule is run, with fixed timeouts. Deadlines of
 //! requests never run out in it.
@@ -99,7 +99,7 @@ fn tell_with<M: Specified>(
     Some(text)
 }
 
-/// What a node is doing, in a few words.
+/// A node's current activity, in a few words.
 fn doing<M: Specified>(state: &State<AuditOf<M>>) -> String {
     let State { durable, role, following, outbid, .. } = state;
     let role = match role {

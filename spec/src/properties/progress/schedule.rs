@@ -4,9 +4,10 @@
 //! first, and then messages are delivered until none is left.
 //!
 //! The schedule assumes that election timeouts last [`ELECTION_ROUNDS`] rounds or more, and that
-//! one node's is [`SPREAD`] rounds shorter than those of the others. These are equal, and if node 0
-//! is the first, the schedule is run with all different ones as well. Timeouts are drawn anew each
-//! time, so this comes about sooner or later if their range is that wide.
+//! one node's is [`SPREAD`] rounds shorter than those of the others. The other nodes have equal
+//! timeouts. When node 0 has the shortest, a second run gives every node a different timeout.
+//! Timeouts are drawn anew each time, so this comes about sooner or later if their range is that
+//! wide.
 
 use super::links::Links;
 use super::memo::{Memo, Output, Situation};
@@ -84,8 +85,8 @@ impl Timeouts {
     /// The ways in which they may differ if node `first` of `nodes` has the shortest one.
     pub(super) fn with_first(first: usize, nodes: usize) -> impl Iterator<Item = Timeouts> {
         let of = move |others_are_equal| Timeouts { first, others_are_equal };
-        // Of two nodes, only one is another one. Different timeouts for each first node would make
-        // the check a third longer.
+        // Unequal timeouts among the other nodes need at least three nodes. They are tried only
+        // when node 0 is first: trying them for every node would make the check a third longer.
         [true, false].into_iter().filter(move |equal| *equal || first == 0 && nodes > 2).map(of)
     }
 
@@ -248,7 +249,7 @@ impl<'a, M: Specified> Schedule<'a, M> {
             Command::CancelTimer(timer) => {
                 self.due.remove(&(id, timer.clone()));
             }
-            // What is saved would matter only after a crash, and faults have ended.
+            // Saved state matters only after a crash, and faults have ended.
             Command::Save(_) => {}
             Command::Send(dst, Message::Reply { number, outcome }) if *dst == client(id) => match outcome {
                 Outcome::Done(_) | Outcome::Answer { .. } => {

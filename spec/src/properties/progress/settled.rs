@@ -188,8 +188,8 @@ impl<M: Specified> Schedule<'_, M> {
         self.configurations().1.latest().1.is_voter(leader)
     }
 
-    /// What is left to do of a change of members: it is not complete, or a node that was removed
-    /// does not know that it may be switched off.
+    /// Describes an unfinished membership change, if there is one: the change is not complete, or a
+    /// removed node does not know that it may be switched off.
     fn halfway(&self) -> Option<String> {
         let latest = self.nodes().map(|(_, node)| node).max_by_key(|node| node.durable.decided)?;
         let settings = latest.executor.settings.as_ref()?;

@@ -61,8 +61,8 @@ pub(crate) fn quorums_always(configuration: &Configuration) -> Quorums {
     BTreeMap::from([(0, quorums(configuration))])
 }
 
-/// The smallest quorums of each slot, as a replica knows them. `members` judges whether it is
-/// right.
+/// The smallest quorums of each slot, as a replica knows them. The rule `members` checks that
+/// knowledge.
 pub(super) fn quorums_of<S: StateMachine>(configuration: &Configuration, state: &State<S>) -> Quorums {
     match &state.executor.settings {
         Some(settings) => settings.configurations.iter().map(|(from, of)| (from, quorums(of))).collect(),
@@ -81,8 +81,8 @@ pub(super) fn is_member<S: StateMachine>(configuration: &Configuration, state: &
     )
 }
 
-/// The decision that is known for a slot, with its value if that is known. The error says that none
-/// is.
+/// The decision that is known for a slot, with its value if that is known. Fails if no decision is
+/// known.
 pub(super) fn decision<S: StateMachine>(known: &Known<S>, slot: Slot) -> Result<Value<S>, String> {
     let found = known.decided.range((slot, None)..(slot + 1, None)).next_back();
     found

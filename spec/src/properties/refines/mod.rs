@@ -20,12 +20,12 @@
 //! ballot belongs to one node, and that node begins it only once, in the step that promises it. A
 //! leader remembers what it has proposed in its ballot. A candidate has proposed nothing yet.
 //!
-//! *Reads* are no actions of the abstract protocol. A theorem about it says when a read misses
+//! *Reads* are not actions of the abstract protocol. A theorem about it says when a read misses
 //! nothing, and `reads.rs` judges that its premises hold.
 //!
-//! *Not judged here.* A truncated slot stands as `None`, since its value is no longer known. The
-//! contents of snapshots are judged by `prefix` and `snapshots`. That storage and memory agree is
-//! judged by `promises-kept`.
+//! *Not judged here.* A truncated slot is represented by `None`, since its value is no longer
+//! known. The contents of snapshots are judged by `prefix` and `snapshots`. That storage and memory
+//! agree is judged by `promises-kept`.
 
 mod actions;
 mod known;

@@ -35,7 +35,7 @@ pub(crate) fn has_come_about<S: Judged>(
         .and_then(|()| reads::keeps(configuration, domain, seen))
 }
 
-/// What the replica stores is exactly what its actions have stored.
+/// Checks that the replica's storage equals the abstract storage after its actions.
 fn is_stored<S: Judged>(domain: &Domain, known: &Known<S>, node: Id, stored: &Durable<S>) -> Result<(), String> {
     if known.promised(node) != stored.promised {
         return Err(format!("stores the promise {}, but promised {}", stored.promised, known.promised(node)));
@@ -56,7 +56,7 @@ fn is_stored<S: Judged>(domain: &Domain, known: &Known<S>, node: Id, stored: &Du
     }
 }
 
-/// What a message says is true.
+/// Checks that a message's claims are true of the abstract state.
 fn is_sent<S: Judged>(
     domain: &Domain,
     known: &Known<S>,
@@ -102,7 +102,7 @@ fn is_sent<S: Judged>(
             (*from..).zip(entries).all(|(slot, entry)| known.decided.contains(&(slot, Some(entry.clone()))))
         }
         Message::Part { slot, .. } => (domain.slots.start..*slot).all(|slot| is_decided::<S>(known, slot, None)),
-        // Only whoever leads asks for a level, or hands over.
+        // Only a leader asks for a level, or hands over.
         Message::AskLevel { ballot } | Message::TakeOver { ballot, .. } => dst != node && leads_in(seen, *ballot),
         Message::Request { .. }
         | Message::Reply { .. }
@@ -160,8 +160,8 @@ pub(crate) fn remembers<S: Judged>(known: &Known<S>, state: &State<S>) -> Result
     }
 }
 
-/// A node that may be asked for the same promise again must have reported, at the first time, every
-/// slot that it would report now.
+/// If a node could still repeat its promise, the original promise must have covered every slot that
+/// the repetition would report.
 fn may_report<S: Judged>(domain: &Domain, known: &Known<S>, node: Id, stored: &Durable<S>) -> Result<(), String> {
     let mut slots = domain.slots.clone().filter(|slot| reports(stored) && *slot >= stored.decided);
     match slots.find(|slot| !known.reports.contains_key(&(node, stored.promised, *slot))) {
@@ -173,8 +173,8 @@ fn may_report<S: Judged>(domain: &Domain, known: &Known<S>, node: Id, stored: &D
     }
 }
 
-/// What the replica knows in memory is true: its decisions, the promises and votes that it counts,
-/// and the slots that it found free.
+/// Checks the replica's memory against the abstract state: its decisions, the promises and votes
+/// that it counts, and the slots that it found free.
 fn is_known<S: Judged>(domain: &Domain, known: &Known<S>, node: Id, after: &State<S>) -> Result<(), String> {
     let durable = &after.durable;
     let vote = |vote: Option<&(Ballot, Value<S>)>| match vote {

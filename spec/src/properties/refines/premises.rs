@@ -179,8 +179,8 @@ fn domain<S: Judged>(
     after: &State<S>,
     extent: Extent,
 ) -> Domain {
-    /// A slot that lies further beyond the end than this is in no log, so a message about it is
-    /// ignored.
+    /// A message about a slot more than this far past the end of the log is ignored: no log
+    /// contains that slot.
     const AHEAD: Slot = 256;
     let stored = [seen.stored_before, seen.stored_after];
     let stored = stored.iter().filter_map(|stored| stored.as_ref()?.log.get_max().map(|(slot, _)| slot + 1)).max();

@@ -7,8 +7,8 @@
 //! proposed in no later slot when the round began, and if a quorum of the members of that slot has
 //! promised no higher ballot since. So a step must keep these rules:
 //!
-//! 1. A node asks for reads under a new number, and only reads that had already arrived belong to
-//!    it.
+//! 1. Each read-index request of a node has a new number, and covers only reads that have already
+//!    arrived.
 //! 2. A leader begins a round at a slot after all its proposals, and only with reads that were
 //!    asked for before.
 //! 3. A round counts as acknowledged only by members that acknowledged it.
@@ -36,7 +36,7 @@ pub(super) fn keeps<S: Judged>(
     seen: &Seen<'_, S>,
 ) -> Result<(), String> {
     let led = left(seen).and_then(leader);
-    // Any node may ask for a read or pass an answer on, also one that was removed. Only members
+    // Any node, even a removed one, may request a read or relay an answer. Only members
     // acknowledge.
     let delivered = seen.delivered();
     let by_member = delivered.filter(|(src, _)| is_member(configuration, seen.before, *src));
@@ -94,8 +94,8 @@ impl<S: Judged> Reads<'_, S> {
         self.led.is_some_and(known) || comes || *src == self.seen.node && self.is_own(read)
     }
 
-    /// Rule 1: a read that is asked for under a new number had arrived before the number was given
-    /// out.
+    /// Rule 1: a read-index request with a new number covers only reads that arrived before the
+    /// number was assigned.
     fn numbers(&self) -> Result<(), String> {
         let (after, before) = (&self.seen.after.gateway, self.before());
         let given = before.map_or(0, |before| before.read_rounds);
@@ -170,8 +170,8 @@ impl<S: Judged> Reads<'_, S> {
         self.domain.quorums_at(slot).iter().any(|quorum| quorum.iter().all(by))
     }
 
-    /// The slots from which a read may be served, by all rounds that contain it for `src` and that
-    /// a quorum has acknowledged.
+    /// The read indexes of all rounds that a quorum has acknowledged and that contain this read
+    /// from `src`.
     fn confirmed(&self, src: Id, is_it: impl Fn(&ReadId) -> bool) -> Vec<Slot> {
         let asked = |reads: &[(Id, ReadId)]| reads.iter().any(|(of, read)| *of == src && is_it(read));
         let rounds = self.led.into_iter().flat_map(|led| &led.rounds);
@@ -180,8 +180,8 @@ impl<S: Judged> Reads<'_, S> {
         confirmed.map(|(_, (slot, _))| *slot).collect()
     }
 
-    /// Whether a read may be served at once from this slot on, since the leader is a quorum of its
-    /// members by itself.
+    /// Whether `slot` is a valid read index without a round of heartbeats, because the leader alone
+    /// is a quorum of that slot's members.
     fn is_alone(&self, slot: Slot) -> bool {
         self.led.is_some_and(|led| led.next <= slot) && self.is_acknowledged(slot, None)
     }

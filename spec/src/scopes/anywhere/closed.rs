@@ -21,8 +21,8 @@ use stateright::actor::{Actor, Id, Out};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-/// The number of slots that may be decided after the truncated ones. Votes and proposals may lie in as many slots as
-/// [`Bounds`] says, and messages may name one slot more.
+/// The number of slots that may be decided after the truncated ones. [`Bounds`] limits the slots
+/// with votes and proposals; messages may refer to one more slot.
 const SLOTS: Slot = 1;
 
 /// The listed states and messages of one node, by what the abstract protocol asks about them.
@@ -63,8 +63,8 @@ impl<'a> Closed<'a> {
 
     /// The fingerprint of the parts of a state that occur in the clauses of the invariant. These
     /// are left out: the applied state, fetches, transfers of snapshots, clients' requests, the
-    /// ballot that outbid this replica, and the queue of a leader. Of the nodes that a leader has
-    /// heard, it only counts whether they are a quorum.
+    /// ballot that outbid this replica, and the queue of a leader. A leader's contacts are reduced
+    /// to whether they form a quorum.
     fn state(&self, state: &State<Audit>, stored: &Durable<Audit>) -> u64 {
         let mut role = state.role.clone();
         match &mut role {
@@ -100,7 +100,7 @@ impl<'a> Closed<'a> {
 
     /// Whether a state lies beyond the bounds. It does if
     ///
-    /// - it has another ballot or another value,
+    /// - it has a ballot or a value that the bounds do not list,
     /// - it has a decision, a vote or a proposal in a later slot than the bounds allow, or
     /// - a leader that has heard no quorum has two proposals.
     fn is_beyond(&self, state: &State<Audit>, stored: &Durable<Audit>) -> bool {
@@ -135,8 +135,8 @@ impl<'a> Closed<'a> {
                 | Message::Compare { .. }
                 | Message::Compared { .. } => true,
                 Message::PreVote { promised, .. } => self.is_another(*promised),
-                // The ballot follows the promise of the node that asked, so any of them may be
-                // answered.
+                // The ballot depends on the asking node's promise, so an answer may carry any
+                // ballot.
                 Message::PreVoted { .. } => false,
                 Message::Prepare { ballot }
                 | Message::Accepted { ballot, .. }

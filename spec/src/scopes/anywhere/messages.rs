@@ -38,8 +38,8 @@ pub(super) fn messages(bounds: &Bounds, src: Id) -> Vec<Msg> {
             }
         }
     }
-    // A pre-vote asks for the next ballot after the one that the sender promised, or after a higher
-    // one that it was outbid by.
+    // A pre-vote asks for the successor of the sender's promised ballot, or of a higher ballot that
+    // outbid the sender.
     let promises = || [Ballot::default()].into_iter().chain(ballots.iter().copied());
     for outbid in promises() {
         let lower = promises().filter(|promised| *promised <= outbid);

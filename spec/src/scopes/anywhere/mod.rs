@@ -5,17 +5,18 @@
 //! replica.
 //!
 //! Steps of the abstract protocol keep the invariant, whatever the bounds (`spec/proof/`). So a
-//! handler that breaks the protocol is found here, however deep the state lies in which it does so.
+//! handler that breaks the protocol is found here, however long a run it would take to trigger the
+//! bug.
 //!
-//! What the states consist of:
+//! The states consist of:
 //!
 //! - The first slot, with votes, proposals and a decision.
-//! - What may be proposed, promised and told in the slot after it. In [`SCOPE_OF_TWO_SLOTS`] a
-//!   replica that does not lead may also have voted there.
+//! - Proposals, promises and messages for the second slot. In [`SCOPE_OF_TWO_SLOTS`] a replica that
+//!   does not lead may also have voted there.
 //! - Of a snapshot, only the truncated log that it leaves behind.
-//! - Everything that the invariant says nothing about is as after a start, except that a leader may
-//!   have heard no other node, or may have an operation to propose. In [`SCOPE_AT_WORK`] one more
-//!   detail differs.
+//! - All fields that the invariant does not mention have their initial values, except that a leader
+//!   may have heard no other node, or may have an operation to propose. In [`SCOPE_AT_WORK`] one
+//!   more detail differs.
 //!
 //! A step may lead out of these states only in the ways that `closed.rs` lists.
 
@@ -70,8 +71,7 @@ pub const SCOPE_AT_WORK: Alone = Alone {
 };
 
 /// The scope in which a replica may have voted in two slots. The two values are batches whose
-/// operations have the same names, so that a rule that compares only names is found. Snapshots are
-/// taken.
+/// operations have the same ids, to catch code that compares only ids. Snapshots are taken.
 pub const SCOPE_OF_TWO_SLOTS: Alone = Alone {
     name: "one-step-from-anywhere-two-slots",
     description: "As one-step-from-anywhere, with votes in two slots, values whose operations have the same names, and snapshots.",
@@ -105,8 +105,8 @@ pub const SCOPE_OF_OWNERS: Alone = Alone {
     },
 };
 
-/// The scope in which every replica has decided and truncated two slots before. What it says of its
-/// votes must not begin there.
+/// The scope in which every replica has already decided and truncated two slots. The votes that a
+/// replica reports must begin after those slots.
 pub const SCOPE_TRUNCATED: Alone = Alone {
     name: "one-step-from-anywhere-truncated",
     description: "As one-step-from-anywhere, behind two slots that are decided and truncated.",
@@ -124,9 +124,9 @@ const OF_TWO: Ballots = [(1, 0), (2, 0), (2, 1)];
 /// Options, and whether the replica is busy with something that the invariant says nothing about.
 type Way = (Options, bool);
 
-/// Two sets of options. With the first, leaders ask for no pre-votes, and each operation is more
-/// than a message or the window should hold. With the second, leaders ask for pre-votes, and a
-/// replica votes in one slot at a time.
+/// Two sets of options. With the first, leaders ask for no pre-votes, and each operation exceeds
+/// the byte limits of a message and of the window. With the second, leaders ask for pre-votes, and
+/// a replica votes in one slot at a time.
 fn at_rest() -> [Way; 2] {
     let shipped = Options { snapshot_every: 0, ..Options::default() };
     let narrow = Options { window: 1, horizon: 1, ..shipped.clone() };
@@ -138,8 +138,8 @@ fn at_rest() -> [Way; 2] {
 /// depend on the storage of other replicas, or on facts that a replica does not know.
 const LOCAL: [&str; 5] = ["OneProposal", "VoteIsProposed", "AcceptedIsVote", "AcceptedIsOpen", "AcceptedIsLatest"];
 
-/// Whether everything that a step rests on can be true at once. A step rests on what its replica
-/// had stored, on what the replica knew, and on the message that arrived.
+/// Whether the premises of a step are consistent with each other. They are the replica's storage,
+/// its memory, and the message that arrived.
 fn is_allowed(configuration: &Configuration, seen: &Seen<'_>) -> bool {
     let (domain, known) = refines::premises(configuration, seen, Extent::Everywhere);
     allows(&domain, known, seen)
@@ -147,8 +147,7 @@ fn is_allowed(configuration: &Configuration, seen: &Seen<'_>) -> bool {
 
 /// As [`is_allowed`], but `known` already has the premises of the step as an abstract state.
 fn allows(domain: &Domain, mut known: Known<Audit>, seen: &Seen<'_>) -> bool {
-    // A node sends itself no heartbeat of a ballot in which it already leads, and no request for a
-    // promise or for a read round.
+    // A node never sends itself a `Heartbeat`, a `Prepare` or a `ReadIndex`.
     let is_told = |message: &Msg| {
         matches!(message, Message::Heartbeat { .. } | Message::Prepare { .. } | Message::ReadIndex { .. })
     };
@@ -306,8 +305,7 @@ fn take(
         return Ok(false);
     }
     let broken = refines::broken_from(configuration, &domain, known, &seen).or_else(|| breaks_promises(&seen));
-    // Where the step left the state unchanged, the state is allowed. Otherwise the step would not
-    // have been taken.
+    // An unchanged state needs no check: the invariant allowed it before the step.
     let rests = || is_allowed(configuration, &resting(node, (after, &stored_now), &AT_REST));
     let broken = broken
         .or_else(|| (is_other && !rests()).then(|| "the invariant does not allow what is after it".into()))

@@ -50,7 +50,7 @@ impl Bounds {
         Bounds { first, ..self }
     }
 
-    /// What a replica has stored that knows the slots below `decided` from a snapshot.
+    /// The storage of a replica whose snapshot covers the slots below `decided`.
     pub(super) fn truncated(&self, decided: Slot) -> Durable<Audit> {
         let snapshot = Executor { applied: decided, ..Executor::default() };
         Durable { decided, snapshot, ..Durable::default() }
@@ -243,8 +243,8 @@ pub(super) fn locals(replica: &Replica<Audit>, bounds: &Bounds, node: Id) -> Vec
         for following in [None].into_iter().chain(heard) {
             all.push((State { following, ..started.clone() }, stored.clone()));
         }
-        // A pre-vote is for the ballot after the one that the replica promised, or after a higher
-        // one that it was outbid by.
+        // A pre-vote is for the successor of the replica's promised ballot, or of a higher ballot
+        // that outbid the replica.
         let above = ballots.iter().filter(|ballot| **ballot > stored.promised);
         let polled: BTreeSet<Ballot> = [stored.promised].iter().chain(above).map(|ballot| ballot.next(node)).collect();
         for (ballot, granted) in polled.iter().flat_map(|ballot| sets().map(move |granted| (*ballot, granted))) {

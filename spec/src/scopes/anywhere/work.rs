@@ -46,9 +46,9 @@ pub(super) fn at_work(replica: &Replica<Audit>, bounds: &Bounds, node: Id, at_re
             let memory = Durable { arriving: arriving.clone(), ..(*state.durable).clone() };
             let state = State { durable: Arc::new(memory), ..state.clone() };
             let stored = Durable { arriving, ..stored.clone() };
-            // After a restart the replica no longer knows which node sends the snapshot. Before, it
-            // asks that node on every other resend tick, until the node has been silent for too
-            // long.
+            // After a restart the replica no longer knows which node sends the snapshot. Without a
+            // restart, it asks that node on every other resend tick, until the node has been silent
+            // for too long.
             let stalled = if slot == bounds.first + 1 { replica.options.source_patience } else { 1 };
             all.push((State { source: Some(other), stalled, ..state.clone() }, stored.clone()));
             all.push((state, stored));

@@ -22,8 +22,8 @@ pub(super) fn scopes() -> Vec<Scope> {
         clients: vec![Client::Source(vec![for_leader(0, &[1, 2])])],
         ..votes(name, description)
     };
-    // Nodes 0 and 1 lead one after the other, each unheard by the rest once it proposes. So node 0
-    // alone votes in both slots of the first ballot, and node 1 alone in the first slot of the
+    // Nodes 0 and 1 lead one after the other, and the accepts of each reach no other node. So node
+    // 0 alone votes in both slots of the first ballot, and node 1 alone in the first slot of the
     // second.
     let half_voted = |name, description, elections: Vec<u8>| Scope {
         elections,

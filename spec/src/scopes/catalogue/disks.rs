@@ -1,5 +1,5 @@
-//! Scopes in which a node comes back with a new disk. It never voted, so its votes are not missed.
-//! But it had a session, and had asked for reads.
+//! Scopes in which a node comes back with a new disk. It never voted, so no vote is lost. But it
+//! had a session and had requested reads.
 
 use super::{CORE, base, command, elect, item, read};
 use crate::properties::participants::Client;

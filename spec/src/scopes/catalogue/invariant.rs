@@ -1,4 +1,4 @@
-//! Scopes that are judged by every vote ever cast. The other scopes forget the votes for a chosen
+//! Scopes whose record keeps every vote ever cast. The other scopes forget the votes for a chosen
 //! value ([`Scope::collapse`]), which gives them fewer states.
 
 use super::{ballots, decisions};

@@ -1,7 +1,7 @@
 //! Scopes in which the members change while the cluster serves.
 //!
-//! Each begins at feature level 1, with a client that has a session. An entry that names members is
-//! in slot 3 at the earliest. With a horizon of one slot, they rule from slot 5 on.
+//! Each begins at feature level 1, with a client that has a session. An entry that changes the
+//! membership is in slot 3 at the earliest. With a horizon of one slot, it takes effect at slot 5.
 
 use super::levels::acts;
 use super::{CORE, base, command, elect, item, options, put, read};
@@ -45,8 +45,8 @@ fn name(based_on: u64, voters: &[usize], learners: &[usize]) -> Act<crate::prope
 /// The nodes of a scope: voters, learners, and nodes that are no members yet.
 type Nodes<'a> = (&'a [usize], &'a [usize], &'a [usize]);
 
-/// Node 0 leads, the feature level is 1, and the first client has a session. The client has also
-/// asked for what `earlier` lists, each with what happened then.
+/// Node 0 leads, the feature level is 1, and the first client has a session. `earlier` lists
+/// further requests that the client has already made, each with the script lines that play it.
 fn begun(
     name: &'static str,
     description: &'static str,
@@ -95,8 +95,7 @@ pub(super) fn scopes() -> Vec<Scope> {
                 vec![acts(0, 2, vec![name(RAISED, &[2], &[])])],
             )
         },
-        // With a window of two slots, slots 5 and 6 are open together. Different members rule
-        // there.
+        // With a window of two slots, slots 5 and 6 are open at once, with different memberships.
         Scope {
             elections: vec![1, 1],
             slots: 8,
@@ -109,8 +108,8 @@ pub(super) fn scopes() -> Vec<Scope> {
                 vec![acts(0, 2, vec![name(RAISED, &[1], &[])]), acts(0, 3, vec![write(1, "a")])],
             )
         },
-        // Node 0 leads on, and node 3 still listens to it. It finds its own proposals decided by
-        // the others, who follow node 1.
+        // Node 0 still acts as leader, and node 3 still follows it. Node 0 then learns that its
+        // proposals were decided by the other nodes, which follow node 1.
         Scope {
             default: false,
             elections: vec![0, 2, 0, 0],

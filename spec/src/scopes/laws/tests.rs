@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 thread_local! {
-    /// What a machine must not depend on.
+    /// External state, on which a machine must not depend.
     static OUTSIDE: Cell<u64> = const { Cell::new(0) };
 }
 

@@ -59,7 +59,7 @@ pub fn play<M: Specified>(
 }
 
 /// The same violation without the steps that are not needed for it. A script that cannot be played
-/// stays complete.
+/// is not shortened.
 fn shortened<M: Specified>(parties: &[ParticipantOf<M>], judge: &Judge<M>, broken: Box<Broken<M>>) -> Box<Broken<M>> {
     let Some(property) = broken.properties.first().map(|(name, _)| *name).filter(|name| *name != BEGINNING) else {
         return broken;
@@ -143,8 +143,8 @@ impl<'a, M: Specified> Stage<'a, M> {
         Box::new(Broken { properties: vec![(BEGINNING, why)], steps: self.now.steps.clone() })
     }
 
-    /// Takes those of the steps that are possible. Returns the violation of `property` in which
-    /// they end, if they do.
+    /// Replays the steps, skipping those that are not possible. Returns the violation of `property`
+    /// that they lead to, if any.
     fn replay(
         parties: &'a [ParticipantOf<M>],
         judge: &'a Judge<M>,
