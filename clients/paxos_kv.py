@@ -135,6 +135,8 @@ class KVStoreDict:
                     continue  # Certainly not done: it was refused, or arrived too late.
                 if own and 400 <= status < 500:
                     self._first = index
+                    if unknown:  # A refusal covers this attempt only.
+                        raise OutcomeUnknown(f"{unknown}; another attempt was refused: {own}") from unknown
                     raise ValueError(own)
                 if own and status == 504 and request.headers and _says_session_ended(answer):
                     raise _SessionEnded(why)
@@ -317,6 +319,7 @@ class Session(KVStoreDict):
 
     def _do(self, request: _Request, until: float) -> bool:
         """Does a write. Returns whether its version was greater than the present one."""
+        is_retry = self._last is request
         self._last = request
         try:
             while True:
@@ -337,8 +340,9 @@ class Session(KVStoreDict):
             self._name = None
             raise
         except (TimeoutError, ValueError) as error:
-            if request.lost:
-                raise OutcomeUnknown(f"{request.lost}; then {error}") from error
+            if request.lost or is_retry:
+                earlier = request.lost or "an earlier attempt may have been done"
+                raise OutcomeUnknown(f"{earlier}; the next attempt failed: {error}") from error
             self._last = None
             raise
         self._last = None

@@ -24,6 +24,18 @@ pub enum Failure {
 }
 
 impl Failure {
+    /// The failure of a write of which another attempt may have been done, for the reason `unknown`.
+    /// A refusal covers one attempt only. A conflict is the session's answer to all of them.
+    pub fn after_unknown(self, unknown: Option<&str>) -> Failure {
+        let Some(unknown) = unknown else { return self };
+        match self {
+            Failure::Refused(why) | Failure::Declined(why) | Failure::Usage(why) => {
+                Failure::Unknown(format!("{unknown}; another attempt was refused: {why}"))
+            }
+            other @ (Failure::Conflict(_) | Failure::Unknown(_) | Failure::SessionLost(_)) => other,
+        }
+    }
+
     /// The same for a request that changes no key: if its outcome is unknown, nothing was done.
     pub fn without_effect(self) -> Failure {
         match self {

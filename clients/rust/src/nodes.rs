@@ -151,6 +151,15 @@ pub fn with(path: &str, parameter: &str) -> String {
     format!("{path}{}{parameter}", if path.contains('?') { '&' } else { '?' })
 }
 
+/// Whether the caller must learn that an unanswered attempt may have been carried out.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Effect {
+    /// The request reads, or it opens or ends a session.
+    Harmless,
+    /// The request changes keys or the cluster.
+    Writes,
+}
+
 /// Sends requests to the nodes at `endpoints`.
 pub struct Client {
     /// The nodes that are asked.
@@ -220,9 +229,11 @@ impl Client {
 
     /// Calls `attempt` for each endpoint, starting with the one that answered last. Moves on when
     /// an endpoint fails or is silent for `patience`. Stops at the first success, or at an error
-    /// that every endpoint would return.
+    /// that every endpoint would return. After such an error, a write still waits for the attempts
+    /// that are running: it is "not done" only if every attempt was refused.
     fn try_each<T: Send + 'static>(
         &self,
+        effect: Effect,
         patience: Duration,
         attempt: impl Fn(&Endpoint) -> Result<T, Failure> + Send + Sync + 'static,
     ) -> Result<T, Failure> {
@@ -232,6 +243,7 @@ impl Client {
         let (sender, answers) = mpsc::channel();
         let mut sender = Some(sender);
         let mut failure = None;
+        let mut rejection = None;
         let no_thread = || Failure::Refused("no node was asked, since the system has no thread left".into());
         loop {
             match (order.next(), &sender) {
@@ -247,12 +259,17 @@ impl Client {
             let wait = if sender.is_some() { patience } else { Duration::MAX };
             let (index, why) = match answers.recv_timeout(wait) {
                 Ok((index, Err(why @ (Failure::Refused(_) | Failure::Unknown(_))))) => (index, why),
+                Ok((_, Err(why @ (Failure::Declined(_) | Failure::Usage(_))))) if effect == Effect::Writes => {
+                    rejection = Some(why);
+                    sender = None;
+                    continue;
+                }
                 Ok((index, answered)) => {
                     self.last_answered.store(index, Ordering::Relaxed);
                     return answered;
                 }
                 Err(mpsc::RecvTimeoutError::Timeout) => continue,
-                Err(mpsc::RecvTimeoutError::Disconnected) => return Err(failure.unwrap_or_else(no_thread)),
+                Err(mpsc::RecvTimeoutError::Disconnected) => break,
             };
             let address = &self.endpoints[index].address;
             failure = Some(match (failure.take(), why) {
@@ -265,22 +282,28 @@ impl Client {
                 (None, why) => why,
             });
         }
+        Err(match (rejection, failure) {
+            (Some(rejection), Some(Failure::Unknown(why))) => rejection.after_unknown(Some(&why)),
+            (rejection, failure) => rejection.or(failure).unwrap_or_else(no_thread),
+        })
     }
 
     /// Sends a read to the nodes until one of them answers.
     pub fn read(&self, request: Request) -> Result<Value, Failure> {
-        self.try_each(READ_PATIENCE, move |endpoint| endpoint.ask(&request)).map_err(Failure::without_effect)
+        self.try_each(Effect::Harmless, READ_PATIENCE, move |endpoint| endpoint.ask(&request))
+            .map_err(Failure::without_effect)
     }
 
     /// Sends a long-polling read. The next node is asked only after the current one has failed.
     pub fn poll(&self, request: Request) -> Result<Value, Failure> {
-        self.try_each(Duration::MAX, move |endpoint| endpoint.ask(&request)).map_err(Failure::without_effect)
+        self.try_each(Effect::Harmless, Duration::MAX, move |endpoint| endpoint.ask(&request))
+            .map_err(Failure::without_effect)
     }
 
     /// Streams the response body from the first node that starts to respond.
     pub fn stream(&self, path: &str) -> Result<impl Read + use<>, Failure> {
         let request = self.request("GET", path, |_| false);
-        let begun = self.try_each(WRITE_PATIENCE, move |endpoint| {
+        let begun = self.try_each(Effect::Harmless, WRITE_PATIENCE, move |endpoint| {
             let mut response = endpoint.begin(&request, &request.path, false)?;
             if response.status() == 200 {
                 return Ok(InWords { body: response.into_body().into_reader(), pause_max: STREAM_PAUSE_MAX });
@@ -295,7 +318,7 @@ impl Client {
     /// after the current one has failed, because a late duplicate could undo another client's
     /// change.
     pub fn repeat(&self, request: Request) -> Result<Value, Failure> {
-        self.try_each(Duration::MAX, move |endpoint| endpoint.ask(&request))
+        self.try_each(Effect::Writes, Duration::MAX, move |endpoint| endpoint.ask(&request))
     }
 
     /// Sends a request to a single node, after checking that the node responds. This is for
@@ -323,7 +346,8 @@ impl Client {
             self.read(self.request("GET", "/readyz", answer::is_ready)).map_err(nothing)?;
         }
         let request = self.request("POST", "/session", answer::is_session);
-        let opened = self.try_each(WRITE_PATIENCE, move |endpoint| endpoint.ask(&request)).map_err(nothing)?;
+        let opened =
+            self.try_each(Effect::Harmless, WRITE_PATIENCE, move |endpoint| endpoint.ask(&request)).map_err(nothing)?;
         Ok(opened["session"].as_str().unwrap_or_default().to_owned())
     }
 
@@ -331,7 +355,7 @@ impl Client {
     pub fn end_session(&self, session: &str) {
         let mut request = self.request("DELETE", &format!("/session/{session}"), answer::is_session);
         request.timeout_ms = self.timeout_ms.min(END_SESSION_MS);
-        let _ = self.try_each(Duration::MAX, move |endpoint| endpoint.ask(&request));
+        let _ = self.try_each(Effect::Harmless, Duration::MAX, move |endpoint| endpoint.ask(&request));
     }
 
     /// Does a write as operation number `sequence` of a session.
@@ -339,7 +363,7 @@ impl Client {
         request.headers.retain(|(name, _)| !name.starts_with("paxos-"));
         request.headers.push(("paxos-session", session.to_owned()));
         request.headers.push(("paxos-sequence", sequence.to_string()));
-        self.try_each(WRITE_PATIENCE, move |endpoint| endpoint.ask(&request))
+        self.try_each(Effect::Writes, WRITE_PATIENCE, move |endpoint| endpoint.ask(&request))
     }
 
     /// Does one write in a session of its own.

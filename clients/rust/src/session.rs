@@ -117,6 +117,7 @@ impl Session {
     /// Sends the present operation until it has an outcome.
     fn write_in(&self, name: &str, key: &str, val: &str, ver: u64, until: Instant) -> Result<Entry, Failure> {
         let client = &self.store.client;
+        // Why an earlier attempt may have been done.
         let mut open = None;
         loop {
             let mut request = client.key_request("PUT", key);
@@ -129,12 +130,11 @@ impl Session {
                 Failure::Unknown(why) => open = Some(why.clone()),
                 Failure::Refused(_) => {}
                 Failure::Declined(_) | Failure::Usage(_) | Failure::Conflict(_) | Failure::SessionLost(_) => {
-                    return Err(failure);
+                    return Err(failure.after_unknown(open.as_deref()));
                 }
             }
             if Instant::now() + PAUSE >= until {
-                // A refusal says nothing about an earlier attempt.
-                return Err(open.map_or(failure, Failure::Unknown));
+                return Err(failure.after_unknown(open.as_deref()));
             }
             thread::park_timeout(PAUSE);
         }

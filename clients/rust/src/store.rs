@@ -155,7 +155,7 @@ impl Store {
     /// Yields the key's current entry, and then the entry after each change. Rapid changes may be
     /// coalesced into the last one.
     pub fn watch(&self, key: &str) -> Watch {
-        Watch { store: self.clone(), key: key.into(), seen: None }
+        Watch { store: self.clone(), key: key.into(), seen: None, has_ended: false }
     }
 }
 
@@ -165,12 +165,17 @@ pub struct Watch {
     key: String,
     /// The version that was seen last.
     seen: Option<u64>,
+    /// Whether a permanent error was yielded.
+    has_ended: bool,
 }
 
 impl Iterator for Watch {
     type Item = Result<Entry, Error>;
 
     fn next(&mut self) -> Option<Result<Entry, Error>> {
+        if self.has_ended {
+            return None;
+        }
         let client = &self.store.client;
         let mut pause = PAUSE.0;
         loop {
@@ -190,7 +195,10 @@ impl Iterator for Watch {
                     thread::park_timeout(pause);
                     pause = (2 * pause).min(PAUSE.1);
                 }
-                Err(failure) => return Some(Err(failure.into())),
+                Err(failure) => {
+                    self.has_ended = true;
+                    return Some(Err(failure.into()));
+                }
             }
         }
     }

@@ -1,0 +1,106 @@
+//! The outcome that the clients report when the attempts of one write get different answers.
+
+#![allow(clippy::disallowed_types, reason = "the mock nodes listen on loopback")]
+
+use paxos_client::{Error, Options, Store};
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpListener;
+use std::process::Command;
+use std::sync::mpsc;
+use std::thread;
+
+type Answer = (u16, &'static str);
+
+const DONE: Answer = (200, r#"{"key":"k","val":"v","ver":1}"#);
+const CONFLICT: Answer = (409, r#"{"key":"k","val":"other","ver":1}"#);
+const UNKNOWN: Answer = (504, r#"{"error":"no answer in time"}"#);
+const BUSY: Answer = (503, r#"{"error":"busy"}"#);
+const FORBIDDEN: Answer = (403, r#"{"error":"forbidden"}"#);
+const DECLINED: Answer = (503, r#"{"error":"not here","code":"wrong_address"}"#);
+
+/// Starts a mock node that calls `answer` for each request for a key. Returns its address.
+fn node_with(mut answer: impl FnMut() -> Answer + Send + 'static) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    let address = format!("http://{}", listener.local_addr().expect("it is bound"));
+    thread::spawn(move || {
+        for mut stream in listener.incoming().flatten().map(BufReader::new) {
+            let lines = stream.by_ref().lines().map_while(Result::ok).take_while(|line| !line.is_empty());
+            let head: Vec<String> = lines.map(|line| line.to_lowercase()).collect();
+            let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+            let _ = stream.read_exact(&mut vec![0; length.unwrap_or(0)]);
+            let is_for_key = head.first().is_some_and(|line| line.contains("/kvstore/"));
+            let (status, body) = if is_for_key { answer() } else { (200, r#"{"session":"7.0","ready":true}"#) };
+            let head = format!("HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: {}", body.len());
+            let _ = write!(stream.get_mut(), "{head}\r\n\r\n{body}");
+        }
+    });
+    address
+}
+
+/// A mock node that answers `first` once, and `later` from then on.
+fn node(mut first: Answer, later: Answer) -> String {
+    node_with(move || std::mem::replace(&mut first, later))
+}
+
+fn store<const N: usize>(nodes: [String; N]) -> Store {
+    Store::new(nodes, Options::default()).expect("these are addresses")
+}
+
+#[test]
+fn a_refused_retry_leaves_the_outcome_unknown() {
+    let write = |first, later| store([node(first, later)]).session().put_version("k", "v", 1);
+    assert!(matches!(write(UNKNOWN, FORBIDDEN), Err(Error::Unknown(_))));
+    assert!(matches!(write(UNKNOWN, DECLINED), Err(Error::Unknown(_))));
+    assert!(matches!(write(UNKNOWN, CONFLICT), Err(Error::Conflict(_))));
+    assert!(matches!(write(BUSY, FORBIDDEN), Err(Error::Wrong(_))));
+    assert!(write(UNKNOWN, DONE).is_ok());
+}
+
+/// Two mock nodes. The one that is asked first answers `first`, and the other one `second`.
+fn pair(first: Answer, second: Answer) -> Store {
+    let next = std::sync::Arc::new(std::sync::Mutex::new(first));
+    let answer = move || std::mem::replace(&mut *next.lock().expect("no mock panics"), second);
+    store([node_with(answer.clone()), node_with(answer)])
+}
+
+#[test]
+fn a_refusal_by_the_next_node_leaves_the_outcome_of_a_write_unknown() {
+    assert!(matches!(pair(UNKNOWN, FORBIDDEN).put("k", "v"), Err(Error::Unknown(_))));
+    assert!(matches!(pair(UNKNOWN, DECLINED).delete("k"), Err(Error::Unknown(_))));
+    assert!(matches!(pair(BUSY, FORBIDDEN).put("k", "v"), Err(Error::Wrong(_))));
+    assert!(matches!(pair(UNKNOWN, FORBIDDEN).get("k"), Err(Error::Wrong(_))));
+}
+
+#[test]
+fn a_refusal_says_nothing_about_an_attempt_that_is_still_running() {
+    let (_release, released) = mpsc::channel();
+    let hanging = node_with(move || released.recv().unwrap_or(DONE));
+    let client = paxos_client::nodes::Client::new(&[hanging, node(FORBIDDEN, FORBIDDEN)], 1500, Default::default());
+    let written = client.write_in("7.0", 1, client.key_request("PUT", "k"));
+    assert!(matches!(written.map_err(Error::from), Err(Error::Unknown(_))));
+}
+
+#[test]
+fn a_watch_ends_after_a_permanent_error() {
+    let seen: Vec<_> = store([node(DONE, FORBIDDEN)]).watch("k").take(3).collect();
+    assert!(matches!(seen[..], [Ok(_), Err(Error::Wrong(_))]), "{seen:?}");
+}
+
+#[test]
+fn a_refused_retry_leaves_the_outcome_unknown_in_python_too() {
+    const SCRIPT: &str = "
+import sys, paxos_kv
+session = paxos_kv.Session(sys.argv[1], timeout=2)
+for call in (lambda: session.put('k', 'v', 1), session.retry):
+    try:
+        call()
+    except Exception as error:
+        print(type(error).__name__)
+";
+    for refusal in [FORBIDDEN, BUSY] {
+        let mut python = Command::new("python3");
+        python.env("PYTHONPATH", concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
+        let output = python.args(["-B", "-c", SCRIPT, &node(UNKNOWN, refusal)]).output().expect("there is python3");
+        assert_eq!(output.stdout, b"OutcomeUnknown\nOutcomeUnknown\n", "{output:?}");
+    }
+}
