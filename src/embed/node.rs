@@ -68,11 +68,24 @@ fn ensure_short(name: &str) -> Result<(), String> {
 
 /// Why a node did not start, or how it failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StartError(String);
+#[non_exhaustive]
+pub enum StartError {
+    /// The configuration or the node's number is wrong, or exceeds the limits of this process.
+    Config(String),
+    /// The node cannot listen at its address. A retry may succeed if the port is still in use.
+    Listen(String),
+    /// The data directory cannot be opened: for example, it is in use, damaged, or another node's.
+    Storage(String),
+    /// The store was opened, but the node did not begin to run: for example, a TLS file is wrong.
+    Launch(String),
+    /// The node ran, and ended with a fatal error. Only [`Node::stop`] returns this.
+    Failed(String),
+}
 
 impl fmt::Display for StartError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        let (Self::Config(why) | Self::Listen(why) | Self::Storage(why) | Self::Launch(why) | Self::Failed(why)) = self;
+        f.write_str(why)
     }
 }
 
@@ -91,22 +104,26 @@ impl<M: Hosted> Node<M> {
     /// Starts node `number` of the cluster, with its data in `directory`. Call this within a
     /// runtime of tokio.
     pub async fn start(config: &Config, number: usize, directory: impl Into<PathBuf>) -> Result<Node<M>, StartError> {
-        Node::begin(config, number, directory.into()).await.map_err(StartError)
+        Node::begin(config, number, directory.into()).await
     }
 
-    async fn begin(given: &Config, number: usize, directory: PathBuf) -> Result<Node<M>, String> {
-        let config = given.of_node(number, directory)?;
-        ensure_short(&cluster_of::<M>(&config))?;
-        let NodeSockets { peers, datagrams, clients: _ } = NodeSockets::bind_without_warning(&config, number).await?;
+    async fn begin(given: &Config, number: usize, directory: PathBuf) -> Result<Node<M>, StartError> {
+        let config = given.of_node(number, directory).map_err(StartError::Config)?;
+        ensure_short(&cluster_of::<M>(&config)).map_err(StartError::Config)?;
+        let NodeSockets { peers, datagrams, clients: _ } =
+            NodeSockets::bind_without_warning(&config, number).await.map_err(StartError::Listen)?;
         let is_encrypted = config.tls.as_ref().is_some_and(|tls| tls.peers == TlsMode::Required);
         if !peers.are_on_loopback() && !is_encrypted && !given.insecure {
-            return Err("other hosts reach this node without encryption. Set `options.tls`, or `insecure`".into());
+            let why = "other hosts reach this node without encryption. Set `options.tls`, or `insecure`";
+            return Err(StartError::Config(why.into()));
         }
-        let (store, pins) = open_store::<M>(&config, number, (number as u64, false), false)?;
+        let (store, pins) =
+            open_store::<M>(&config, number, (number as u64, false), false).map_err(StartError::Storage)?;
         let file = given.addresses.iter().map(|rpc| Member { rpc: rpc.clone(), store: String::new() }).collect();
         let seat = Seat { number: number as u64, file, cluster_id: 0 };
         let store = (Box::new(store) as _, pins);
-        let running = Running::start((&config, number), seat, store, (peers, datagrams), None, |_| None)?;
+        let running = Running::start((&config, number), seat, store, (peers, datagrams), None, |_| None)
+            .map_err(StartError::Launch)?;
         let timeout = Duration::from_millis(config.request_timeout_ms.into());
         let session_lasts = match config.session_timeout_ms {
             0 => Duration::MAX,
@@ -151,7 +168,7 @@ impl<M: Hosted> Node<M> {
 
     /// Stops the node, and closes its store.
     pub async fn stop(mut self) -> Result<(), StartError> {
-        self.running.stop().await.map_err(StartError)
+        self.running.stop().await.map_err(StartError::Failed)
     }
 }
 
@@ -163,7 +180,17 @@ impl<M: Hosted> Drop for Node<M> {
 
 #[cfg(test)]
 mod tests {
-    use super::ensure_short;
+    use super::{Config, Node, StartError, ensure_short};
+    use paxos_model::kv::Kv;
+
+    #[tokio::test]
+    async fn a_start_error_has_the_kind_of_its_cause() {
+        let data = tempfile::tempdir().unwrap();
+        let taken = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let config = Config::new("orders", [taken.local_addr().unwrap().to_string()]);
+        assert!(matches!(Node::<Kv>::start(&config, 1, data.path()).await, Err(StartError::Config(_))));
+        assert!(matches!(Node::<Kv>::start(&config, 0, data.path()).await, Err(StartError::Listen(_))));
+    }
 
     #[test]
     fn a_name_that_no_datagram_has_room_for_is_refused() {
