@@ -11,6 +11,8 @@ const REPLICAS_MAX: usize = 7;
 const COUNT_MAX: u64 = 64;
 /// A file with bounds is shorter than this, in bytes.
 const FILE_MAX: u64 = 64 << 10;
+/// The separators in a list. Reports print lists with `+`.
+const SEPARATORS: [char; 2] = [',', '+'];
 
 /// The bounds. What is not given has a default.
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
@@ -22,7 +24,7 @@ pub struct Bounds {
     #[arg(long, value_name = "N", value_parser = count)]
     pub learners: Option<u64>,
     /// Slots of the log; the first write of a node's clients takes two [default: 2]
-    #[arg(long, value_name = "N", value_parser = count)]
+    #[arg(long, value_name = "N", value_parser = positive)]
     pub slots: Option<u64>,
     /// How many ballots each replica may begin, from the first one on [default: 1,1]
     #[arg(long, value_name = "N,N,..", value_parser = ballots)]
@@ -37,7 +39,7 @@ pub struct Bounds {
     #[arg(long, value_name = "N", value_parser = count)]
     pub values: Option<u64>,
     /// How many slots a leader may have undecided at a time [default: 1]
-    #[arg(long, value_name = "N", value_parser = count)]
+    #[arg(long, value_name = "N", value_parser = positive)]
     pub window: Option<u64>,
     /// The number of slots from one snapshot to the next; 0 for none [default: 0]
     #[arg(long, value_name = "N", value_parser = count)]
@@ -73,14 +75,19 @@ fn count(text: &str) -> Result<u64, String> {
     text.parse().ok().filter(|number| *number <= COUNT_MAX).ok_or(format!("give a whole number from 0 to {COUNT_MAX}"))
 }
 
+fn positive(text: &str) -> Result<u64, String> {
+    count(text).ok().filter(|number| *number > 0).ok_or(format!("give a whole number from 1 to {COUNT_MAX}"))
+}
+
 fn replicas(text: &str) -> Result<usize, String> {
     let number = text.parse().ok().filter(|number| (1..=REPLICAS_MAX).contains(number));
     number.ok_or(format!("give a number from 1 to {REPLICAS_MAX}"))
 }
 
 fn ballots(text: &str) -> Result<Ballots, String> {
-    let each =
-        text.split(',').map(|count| count.trim().parse::<u8>().ok().filter(|count| u64::from(*count) <= COUNT_MAX));
+    let each = text
+        .split(SEPARATORS)
+        .map(|count| count.trim().parse::<u8>().ok().filter(|count| u64::from(*count) <= COUNT_MAX));
     let all: Option<Vec<u8>> = each.collect();
     all.filter(|all| all.len() <= REPLICAS_MAX).map(Ballots).ok_or("give a number for each replica, as in 1,1,0".into())
 }
@@ -95,7 +102,7 @@ fn crashes(text: &str) -> Result<Crashes, String> {
 
 fn timers(text: &str) -> Result<TimerNames, String> {
     const ALL: [&str; 4] = ["election", "step-down", "resend", "deadline"];
-    let names: Vec<String> = text.split(',').map(|name| name.trim().to_owned()).collect();
+    let names: Vec<String> = text.split(SEPARATORS).map(|name| name.trim().to_owned()).collect();
     match names.iter().find(|name| !ALL.contains(&name.as_str())) {
         Some(other) => Err(format!("there is no timer {other:?}, only {}", ALL.join(", "))),
         None => Ok(TimerNames(names)),
@@ -132,7 +139,7 @@ impl Bounds {
     }
 
     /// The bounds in a text. Each line has the name of an option, `=` and its value. What follows a
-    /// `#` is a comment.
+    /// `#` is a comment. Case does not matter, and lines end with LF, CR LF or CR.
     fn parse(text: &str) -> Result<Bounds, String> {
         #[derive(Parser)]
         #[command(no_binary_name = true, disable_help_flag = true)]
@@ -140,6 +147,7 @@ impl Bounds {
             #[command(flatten)]
             bounds: Bounds,
         }
+        let text = text.replace("\r\n", "\n").replace('\r', "\n").to_ascii_lowercase();
         let mut options: Vec<String> = Vec::new();
         for (number, line) in (1..).zip(text.lines()) {
             let line = line.split('#').next().unwrap_or_default().trim();
@@ -148,7 +156,7 @@ impl Bounds {
             }
             let wrong = |why: String| format!("line {number}: {why}");
             let (name, value) = line.split_once('=').ok_or_else(|| wrong("it must be NAME = VALUE".into()))?;
-            let name = name.trim().trim_start_matches('-').to_ascii_lowercase().replace('_', "-");
+            let name = name.trim().trim_start_matches('-').replace('_', "-");
             let option = format!("--{name}={}", value.trim().trim_matches('"'));
             // Alone, so that the error is about this line.
             Line::try_parse_from([&option]).map_err(|error| wrong(super::one_line(&error.to_string())))?;
@@ -164,7 +172,49 @@ impl Bounds {
 #[cfg(test)]
 mod tests {
     use super::{Ballots, Bounds, Crashes};
+    use crate::scopes::Scope;
     use std::fs;
+
+    fn scope(text: &str) -> Scope {
+        Scope::own(&Bounds::parse(text).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn case_separators_and_line_ends_do_not_matter() {
+        let plain = Bounds::parse("crashes=any\nprogress=true\nlose=heartbeats\nballots=1,1,0").unwrap();
+        assert_eq!(Bounds::parse("# mine\rcrashes=ANY\rprogress=TRUE\rlose=Heartbeats\rballots=1+1+0"), Ok(plain));
+    }
+
+    #[test]
+    fn every_bound_is_shown_where_it_differs_from_the_default() {
+        let changes = [
+            ("replicas=4", "4 replicas"),
+            ("learners=1", "1 learner"),
+            ("slots=3", "3 slots"),
+            ("ballots=2", "2+0+0 ballots"),
+            ("crashes=1", "1 restart"),
+            ("clients=0", "no clients"),
+            ("values=5", "5 values"),
+            ("window=2", "window 2"),
+            ("snapshot-every=2", "a snapshot every 2 slots"),
+            ("timers=election+resend", "election+resend timers"),
+            ("lose=heartbeats", "heartbeats lost"),
+            ("pre-vote=true", "pre-vote"),
+            ("progress=true", "progress"),
+        ];
+        let options = <Bounds as clap::Args>::augment_args(clap::Command::new("run"));
+        assert_eq!(changes.len(), options.get_arguments().count(), "each option has a row");
+        for (line, shown) in changes {
+            assert!(scope(line).bounds().contains(shown) && !scope("").bounds().contains(shown), "{line}");
+        }
+    }
+
+    #[test]
+    fn hints_suggest_fewer_crashes_and_values() {
+        let hints = scope("crashes=2\nvalues=4").hints().concat();
+        assert!(hints.contains("--crashes 1") && hints.contains("--values 2"), "{hints}");
+        assert!(!scope("clients=0\nvalues=1").hints().concat().contains("fewer"));
+    }
 
     #[test]
     fn a_file_has_the_options_of_the_command_line() {
@@ -184,6 +234,8 @@ mod tests {
         for (text, why) in [
             ("slots", "line 1: it must be NAME = VALUE"),
             ("\nslots = many", "line 2: "),
+            ("slots = 0", "line 1: "),
+            ("#\r\n\rwindow = 0", "line 3: "),
             ("nodes = 3", "line 1: "),
             ("slots = 1\nslots = 2", "line 2: `slots` is there twice"),
         ] {

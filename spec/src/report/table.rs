@@ -64,8 +64,27 @@ pub fn table(run: &RunReport, coloured: bool) -> String {
     text
 }
 
+/// Names the rules that had nothing to judge. A run of several scopes names them only for the
+/// scopes that judged no rule at all.
+fn not_asked(text: &mut String, scopes: &[ScopeReport]) {
+    for scope in scopes {
+        let rules = scope.properties.iter().filter(|p| p.verdict == Verdict::NotAsked);
+        let rules = rules.map(|p| format!("`{}`", p.name)).collect::<Vec<_>>().join(", ");
+        if rules.is_empty() {
+            continue;
+        }
+        if !scope.properties.iter().any(|p| matches!(p.verdict, Verdict::Holds | Verdict::Violated)) {
+            let name = &scope.name;
+            let _ = writeln!(text, "Scope `{name}` does not judge {rules}: none of its steps exercises that rule.");
+        } else if scopes.len() == 1 {
+            let _ = writeln!(text, "not asked, since no step of this scope exercises them: {rules}");
+        }
+    }
+}
+
 fn notes(text: &mut String, run: &RunReport) {
     text.push('\n');
+    not_asked(text, &run.scopes);
     let violated = run.scopes.iter().filter(|scope| is_violated(scope)).count();
     if violated > 0 {
         let _ = writeln!(text, "scopes that break a rule: {violated} of {}", run.scopes.len());
@@ -220,6 +239,17 @@ record of the last green check: matches
         for absent in ["one-slot", "two-slots", "HoleFilled", "odds"] {
             assert!(!table.contains(absent), "{table}");
         }
+    }
+
+    #[test]
+    fn a_single_scope_names_the_rules_that_were_not_asked() {
+        let mut run = run();
+        run.scopes[0].properties[0].verdict = Verdict::NotAsked;
+        assert!(!table(&run, false).contains("`agreement`"));
+        run.scopes.truncate(1);
+        assert!(table(&run, false).contains("exercises them: `agreement`\n"));
+        run.scopes[0].properties.truncate(1);
+        assert!(table(&run, false).contains("Scope `one-slot` does not judge `agreement`: "));
     }
 
     #[test]

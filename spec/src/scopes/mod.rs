@@ -400,16 +400,29 @@ impl<M: Specified> ScopeOf<M> {
         Ok(System::new(parties, Referee::new(self.clone(), judge), settings).beginning(beginning.into_engine()))
     }
 
+    /// The number of different operations that leaders are given without a client's script.
+    fn values(&self) -> usize {
+        let all = self.judge().operations;
+        all.iter().enumerate().filter(|(index, operation)| !all[..*index].contains(operation)).count()
+    }
+
     /// Hints on how to make the scope smaller, the most effective first.
     pub fn hints(&self) -> Vec<String> {
         let restarts = self.restarts.is_none() && !self.restarting.is_empty();
         let ballots: usize = self.elections.iter().map(|count| usize::from(*count)).sum();
         let scripts = self.clients.iter().filter(|client| matches!(client, ClientOf::Script(_))).count();
+        let crashes = self.restarts.filter(|_| !self.restarting.is_empty()).unwrap_or(0);
+        let fewer_crashes = format!("fewer restarts (--crashes {})", crashes / 2);
+        // Without clients, one value must be left to decide.
+        let (values, values_min) = (self.values(), usize::from(scripts == 0));
+        let fewer_values = format!("fewer values (--values {})", values / 2);
         let all = [
             (restarts, "a fixed number of restarts, not any (--crashes 1)"),
+            (crashes > 0, &fewer_crashes),
             (self.timers.resend, "no resend timer: messages may be late anyway (--timers election)"),
             (ballots > 2, "two ballots (--ballots 1,1)"),
             (scripts > 1, "one client (--clients 1)"),
+            (values > values_min, &fewer_values),
             (self.slots > 2, "fewer slots (--slots 2)"),
             (
                 self.losses == Losses::None,
@@ -460,8 +473,19 @@ impl<M: Specified> ScopeOf<M> {
             let nodes = list(&mut self.downgraded.iter().copied());
             bounds.push(format!("feature level 0 at node {nodes} after the beginning"));
         }
-        if scripts > 0 {
-            bounds.push(plural(scripts, "client"));
+        bounds.push(if scripts > 0 { plural(scripts, "client") } else { "no clients".into() });
+        let Options { window, snapshot_every, pre_vote, .. } = self.options;
+        let (values, timers) = (self.values(), self.timers.names());
+        bounds.extend((values > 0).then(|| plural(values, "value")));
+        bounds.extend((window != 1).then(|| format!("window {window}")));
+        bounds.extend(
+            (snapshot_every > 0).then(|| format!("a snapshot every {}", plural(snapshot_every as usize, "slot"))),
+        );
+        bounds.extend(pre_vote.then(|| "pre-vote".into()));
+        match timers[..] {
+            ["election"] => {}
+            [] => bounds.push("no timers".into()),
+            _ => bounds.push(format!("{} timers", timers.join("+"))),
         }
         if !self.prefix.is_empty() {
             bounds.push("a scripted beginning".into());
@@ -505,6 +529,13 @@ fn operations<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value>(
 }
 
 impl Timers {
+    /// The timers that may fire, by their names in `--timers`.
+    fn names(self) -> Vec<&'static str> {
+        let Timers { election, step_down, resend, deadline } = self;
+        let all = [(election, "election"), (step_down, "step-down"), (resend, "resend"), (deadline, "deadline")];
+        all.into_iter().filter_map(|(fires, name)| fires.then_some(name)).collect()
+    }
+
     /// Whether `timer` may fire at a node that leads, if `leads`, or follows.
     pub fn allow(self, timer: &Timer, leads: bool) -> bool {
         match timer {

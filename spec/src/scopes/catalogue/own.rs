@@ -28,7 +28,10 @@ impl<M: Specified> ScopeOf<M> {
             Some(TimerNames(names)) => names.iter().any(|other| other == name),
             None => name == "election",
         };
-        let window = bounds.window.unwrap_or(1).max(1);
+        let (slots, window) = (bounds.slots.unwrap_or(2), bounds.window.unwrap_or(1));
+        if slots == 0 || window == 0 {
+            return Err("`slots` and `window` must be at least 1".into());
+        }
         // Each client asks a replica of its own, as long as there are enough.
         let client = |number: usize| {
             let node = number % replicas;
@@ -48,7 +51,6 @@ impl<M: Specified> ScopeOf<M> {
             };
             clients.push(ClientOf::Source(values.map(value).collect()));
         }
-        let slots = bounds.slots.unwrap_or(2).max(1);
         Ok(ScopeOf {
             default: true,
             replicas,
