@@ -10,6 +10,7 @@ import base64
 import json
 import os
 import re
+import shutil
 import subprocess
 import sys
 import tarfile
@@ -21,6 +22,11 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 PATIENCE = 60
 SCOPE = "two-slots-two-ballots"
+# WebDriver's codes for keys.
+KEYS = {
+    "Tab": "\ue004", "Enter": "\ue007", "Escape": "\ue00c", "End": "\ue010", "Home": "\ue011",
+    "ArrowLeft": "\ue012", "ArrowRight": "\ue014",
+}
 
 
 def until(what, question):
@@ -51,6 +57,8 @@ class Browser:
         wanted = {"browserName": "chrome", "goog:chromeOptions": {"args": flags}}
         begun = self.ask("POST", "/session", {"capabilities": {"alwaysMatch": wanted}})
         self.session = f"/session/{begun['sessionId']}"
+        frame = self.run("return outerHeight - innerHeight")
+        self.ask("POST", f"{self.session}/window/rect", {"width": 1440, "height": 900 + frame})
 
     def ask(self, method, path, body=None):
         data = None if body is None else json.dumps(body).encode()
@@ -81,8 +89,33 @@ class Browser:
             return Boolean(found);"""
         until(f"{place} with {words!r}", lambda: self.run(script, place, words))
 
-    def press(self, key):
-        self.run("document.body.dispatchEvent(new KeyboardEvent('keydown', {key: arguments[0], bubbles: true}))", key)
+    def press(self, *keys):
+        events = [{"type": kind, "value": KEYS.get(key, key)} for key in keys for kind in ("keyDown", "keyUp")]
+        self.ask("POST", f"{self.session}/actions", {"actions": [{"type": "key", "id": "keys", "actions": events}]})
+
+    def enter(self, place, text=""):
+        """Focuses an element, types over its text, and presses Enter."""
+        self.run("const one = document.querySelector(arguments[0]); one.focus(); one.select?.()", place)
+        self.press(*text, "Enter")
+
+    def count(self, place):
+        return self.run("return document.querySelectorAll(arguments[0]).length", place)
+
+    def has_focus(self, place):
+        return self.run("return document.activeElement.matches(arguments[0])", place)
+
+    def sees(self, place):
+        """Whether the middle of an element is on the screen and not covered."""
+        script = """
+            const one = document.querySelector(arguments[0]);
+            const {x, y, width, height} = one.getBoundingClientRect();
+            return one.contains(document.elementFromPoint(x + width / 2, y + height / 2));"""
+        return self.run(script, place)
+
+    def follow(self, link):
+        self.open("about:blank")
+        self.open(link)
+        until("page", lambda: self.text("#name"))
 
     def steps(self):
         return self.run("return data.moments.length - 1")
@@ -105,14 +138,29 @@ def walk(browser, url, pictures):
     assert browser.run(fits), "the page does not fit into one screen"
 
     # A timer by its button, and then messages by their arrows.
-    browser.click("#choices button", "election timer")
+    browser.enter("#choices button")
     until("step", lambda: browser.steps() == 1)
+    assert browser.has_focus("#choices button")
     for count, message in enumerate(["deliver prepare(1.0) to node 1", "deliver promise(1.0"], start=2):
         browser.click("#steps .loose", message)
         until("step", lambda count=count: browser.steps() == count)
     assert "leads 1.0" in browser.text("#log"), browser.text("#log")
-    assert "✓ agreement" in browser.text("#rules")
-    browser.run("const watch = document.querySelector('#watch'); watch.value = '1.promised'; watch.oninput()")
+    assert browser.count("#steps [aria-label^=step][tabindex='0']") == 1, "Tab skips earlier steps"
+    disabled = browser.run("return [...document.querySelectorAll('.choice')].map((one) => one.disabled)")
+    assert disabled == sorted(disabled) and "beyond the bounds" in browser.text("#choices")
+
+    # The rules fill one line, and a button shows the rest.
+    assert "✓ promises-kept" in browser.text("#rules") and "snapshots: not asked" in browser.text("#rules")
+    assert browser.sees("#more") and browser.count(".rule[hidden]")
+    browser.enter("#more")
+    assert not browser.count(".rule[hidden]") and browser.run(fits)
+    browser.press("Enter")
+    assert browser.count(".rule[hidden]")
+
+    browser.enter("#watch", "1.promised, 1.typo")
+    assert "no field 1.typo " in browser.text("#mistake")
+    browser.press("Escape")
+    assert browser.has_focus("#steps")
     assert "1.0" in browser.text("#steps [aria-label^='step 2']")
     browser.save(pictures, "walk")
 
@@ -136,6 +184,8 @@ def walk(browser, url, pictures):
     browser.open("about:blank")
     browser.open(re.sub(r"/(\d+)\.[0-9a-f]{4}\?", r"/\1.zzzz?", link))
     until("warning", lambda: "not possible any more" in browser.text("#say"))
+    browser.follow(link.replace("bounds=3", "bounds=4"))
+    until("warning", lambda: "other bounds: 4 replicas" in browser.text("#say"))
 
     # A counterexample is the page with its steps in it.
     with urllib.request.urlopen(f"{url}/walk") as page, urllib.request.urlopen(f"{url}/walk/data?steps=") as answer:
@@ -153,10 +203,19 @@ def look_at_trace(browser, url, pictures):
     """Finds a slot in the traces of real nodes, folds what repeats, and hides a node."""
     browser.open(f"{url}/walk")
     until("page of the trace", lambda: "steps of 3 nodes" in browser.text("#bounds"))
+    assert browser.sees("#top [role=button]") and browser.sees("#log th:nth-child(2)")
+    assert browser.count("#log .chosen")
     browser.press("Home")
     until("first step", lambda: browser.run("return first() + at") == 0)
-    browser.run("find('slot 3')")
+    browser.enter("#find", "slot 3")
     until("slot 3", lambda: "slot 3" in browser.text("#choices"))
+    found = browser.run("return first() + at")
+    link = browser.run("return location.href")
+    browser.press("Enter")
+    until("next match", lambda: browser.run("return first() + at") > found)
+    assert browser.count("#log .voted:not(.chosen)") == 1, "only the leader has voted in slot 3"
+    browser.enter("#watch", "0.log")
+    assert "0: session" in browser.text("#steps") and "[object" not in browser.text("#steps")
     whole = browser.run("return document.querySelectorAll('#steps svg g').length")
     browser.run("document.querySelector('#fold').click()")
     until("fewer steps", lambda: browser.run("return document.querySelectorAll('#steps svg g').length") < whole)
@@ -164,9 +223,45 @@ def look_at_trace(browser, url, pictures):
     before = browser.run(lanes)
     browser.click("#steps [role=button]", "Hides node 0")
     until("fewer nodes", lambda: browser.run(lanes) == before - 1)
+    browser.press("Escape", "Home")
+    for _ in range(10):
+        browser.press("ArrowRight")
+        assert browser.run("return actorOf(at)") > 0 and browser.run(lanes) == before - 1
+    browser.press("End")
     browser.save(pictures, "trace")
+    browser.press("Home")
+    browser.enter("#find", "starts")
+    until("hidden node", lambda: browser.run(lanes) == before)
     browser.run("find('slot 999')")
     until("answer", lambda: "no step has" in browser.text("#say"))
+
+    # A link finds its step under another number, and warns if the step is missing.
+    browser.follow(re.sub(r"around=\d+", "around=1", link))
+    assert browser.run("return first() + at") == found and not browser.text("#say")
+    browser.follow(link.replace("step=", "step=9"))
+    assert "not among these steps" in browser.text("#say")
+
+
+def forge(check, directory):
+    """Replays traces in which node 1 receives a message that was never sent. Returns the page."""
+    shutil.copytree(directory / "traces", directory / "forged")
+    file = next((directory / "forged").glob("node1-*"))
+    file.write_text(file.read_text().replace('"slot":5,"entry"', '"slot":6,"entry"', 1))
+    command = [check, "replay", "forged"]
+    said = subprocess.run(command, capture_output=True, text=True, cwd=directory, check=False).stdout
+    for verdict in ("VIOLATED +sent-before-received", "holds +agreement", "not asked +members"):
+        assert re.search(verdict, said), said
+    return shutil.copy(directory / re.search(r"\S+\.html", said).group(), directory / "forged.html")
+
+
+def read_violation(browser, page, pictures):
+    browser.follow(f"file://{page}")
+    assert browser.sees("#why") and browser.text("#why").count("sent-before-received") == 1
+    assert browser.text(".rule.broken") == "✗ sent-before-received"
+    assert not browser.count("#steps .bad"), "the step before the forged one broke nothing"
+    browser.save(pictures, "violation")
+    browser.enter("#find", "slot 4")
+    assert browser.run("return at") < browser.steps() and browser.sees("#fold")
 
 
 def started(program):
@@ -191,6 +286,7 @@ def main():
     driver = subprocess.Popen(["chromedriver", "--port=0"], stdout=subprocess.PIPE, text=True)
     try:
         url, of_trace = started(explorer), started(replay)
+        violation = forge(check, Path(traces.name))
         ports = (re.search(r"successfully on port (\d+)", line) for line in driver.stdout)
         port = next(found.group(1) for found in ports if found)
         for dark in (False, True):
@@ -202,6 +298,7 @@ def main():
                         place.mkdir(parents=True, exist_ok=True)
                     walk(browser, url, place)
                     look_at_trace(browser, of_trace, place)
+                    read_violation(browser, violation, place)
                 finally:
                     browser.close()
     finally:

@@ -1,12 +1,12 @@
 //! Starts `check explore` as a child process, and asks it for what a browser would.
 
-#![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a browser has sockets and a clock")]
+#![allow(clippy::disallowed_types, reason = "a browser has sockets")]
 
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::{Child, ChildStdout, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// How long a server may take to answer.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -36,15 +36,7 @@ impl Explorer {
     }
 
     fn get(&self, path: &str) -> String {
-        let begun = Instant::now();
-        // The child prints its address just before it listens there.
-        let mut stream = loop {
-            match TcpStream::connect(&self.address) {
-                Ok(stream) => break stream,
-                Err(error) => assert!(begun.elapsed() < PATIENCE, "{error}"),
-            }
-            std::thread::yield_now();
-        };
+        let mut stream = TcpStream::connect(&self.address).expect("it listens once it has said so");
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
         write!(stream, "GET {path} HTTP/1.0\r\nHost: {}\r\n\r\n", self.address).unwrap();
         let mut answer = String::new();

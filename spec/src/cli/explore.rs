@@ -5,9 +5,12 @@ use super::catalogue::{Catalogue, SimulateOptions};
 use super::check::find;
 use super::console::Console;
 use super::runs::{with_progress, write};
+use crate::explorer::server::connect_while;
 use crate::report::{ScopeReport, Verdict, files, table, violations};
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
+use std::panic::resume_unwind;
+use std::thread;
 
 pub(super) fn explore(
     catalogue: &dyn Catalogue,
@@ -17,24 +20,36 @@ pub(super) fn explore(
 ) -> Result<u8, String> {
     let scopes = catalogue.scopes();
     let name = &find(&scopes, scope)?.name;
-    let address = free(address)?;
+    // `Catalogue::explore` takes an address and binds it, so this listener is closed again.
+    let (_, address) = listen(address)?;
     if let Err(broken) = catalogue.begin(name) {
         let _ = writeln!(console.err, "check: `{name}` cannot be explored: {broken}; `check {name}` tells more");
         return Ok(1);
     }
-    console.say(&format!("Explorer of scope `{name}`, listening on http://{address}/walk (Ctrl-C ends it)"));
-    catalogue.explore(name, address).map_err(|error| format!("the Explorer on {address} failed: {error}"))?;
+    let line = format!("Explorer of scope `{name}`, listening on http://{address}/walk (Ctrl-C ends it)");
+    let served = thread::scope(|threads| {
+        let server = threads.spawn(|| catalogue.explore(name, address));
+        let listens = connect_while(address, || !server.is_finished()).is_ok();
+        let end = || server.join().unwrap_or_else(|panic| resume_unwind(panic));
+        if listens {
+            console.say(&line);
+            end()
+        } else {
+            end().map(|()| console.say(&line))
+        }
+    });
+    served.map_err(|error| format!("the Explorer on {address} failed: {error}"))?;
     Ok(0)
 }
 
-/// The address to listen on. Port 0 is replaced by a free port. The error, one line, is for an
-/// address that is in use or does not exist.
-pub(super) fn free(address: &str) -> Result<SocketAddr, String> {
+/// Binds `address`, and returns the listener with its address. Port 0 means any free port. The
+/// error is one line.
+pub(super) fn listen(address: &str) -> Result<(TcpListener, SocketAddr), String> {
     let advice = "give another with --address HOST:PORT";
     let mut resolved = address.to_socket_addrs().map_err(|error| format!("--address {address}: {error}; {advice}"))?;
     let address = resolved.next().ok_or_else(|| format!("--address {address}: no such host; {advice}"))?;
     let listener = TcpListener::bind(address);
-    let bound = listener.and_then(|listener| listener.local_addr());
+    let bound = listener.and_then(|listener| listener.local_addr().map(|address| (listener, address)));
     bound.map_err(|error| {
         let stop = if error.kind() == ErrorKind::AddrInUse { "stop the program that uses it, or " } else { "" };
         format!("cannot listen on {address}: {error}; {stop}{advice}")

@@ -1,7 +1,7 @@
 //! The command `check replay`: repeats and judges the steps that deployed nodes recorded.
 
 use super::console::Console;
-use super::explore::free;
+use super::explore::listen;
 use crate::explorer::page_with;
 use crate::record;
 use crate::replay::{NAME, Playback, Replayed, replay, replay_for_page};
@@ -18,7 +18,7 @@ fn now() -> Instant {
 
 /// Replays the traces in `paths`. With an address, it then serves the last steps to a browser.
 pub(super) fn run(paths: &[PathBuf], address: Option<&str>, console: &mut Console<'_>) -> Result<u8, String> {
-    let address = address.map(free).transpose()?;
+    let bound = address.map(listen).transpose()?;
     files::prepare(console.directory)?;
     let begin = now();
     let mut line = ProgressLine::new(console.err, console.err_is_terminal, NAME, 1, 1);
@@ -43,10 +43,10 @@ pub(super) fn run(paths: &[PathBuf], address: Option<&str>, console: &mut Consol
         written.insert(1, files::write_page(console.directory, &example, &page)?);
         console.say(&format!("\n{}\n{}", story::story(&example), written.join(" ")));
     }
-    if let Some(address) = address {
+    if let Some((listener, address)) = bound {
         let playback = Playback::new(&replayed);
         console.say(&format!("Explorer of the steps: http://{address}/walk (Ctrl-C ends it)"));
-        playback.serve(&replayed, address).map_err(|error| format!("the Explorer on {address} failed: {error}"))?;
+        playback.serve_on(&replayed, listener).map_err(|error| format!("the Explorer on {address} failed: {error}"))?;
     }
     Ok(u8::from(!replayed.broken.is_empty()))
 }
@@ -68,9 +68,15 @@ fn summary(replayed: &Replayed, seconds: f64) -> String {
     }
     for rule in &replayed.rules {
         let broken = replayed.broken.iter().any(|(name, _)| name == rule.name);
-        let verdict = if broken { "VIOLATED" } else { "holds" };
+        let verdict = if broken {
+            "VIOLATED"
+        } else if replayed.was_asked(rule.name) {
+            "holds"
+        } else {
+            "not asked"
+        };
         let limited = rule.limited.map(|why| format!("  ({why})")).unwrap_or_default();
-        lines.push(format!("{verdict:<8}  {}{limited}", rule.name));
+        lines.push(format!("{verdict:<9}  {}{limited}", rule.name));
     }
     if !replayed.broken.is_empty() {
         lines.push("The replay ended there.".into());

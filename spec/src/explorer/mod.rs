@@ -8,7 +8,7 @@
 //! - `server.rs` answers the browser.
 //! - `page.html` is the page, with its styles and its script. Nothing has to be built for it.
 
-mod server;
+pub(crate) mod server;
 mod walk;
 
 pub use walk::Walk;
@@ -20,36 +20,27 @@ use crate::scopes::SystemOf;
 use crate::scopes::prefix::BEGINNING;
 use crate::scopes::{ScopeOf, Variation};
 use serde_json::Value;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 
-/// The page. `DATA` stands where a page that is a file has its steps.
+/// The page. In the file of a counterexample, the steps replace `DATA`.
 const PAGE: &str = include_str!("page.html");
 const DATA: &str = "/*DATA*/null";
 
 /// Serves the states of `scope` to a browser, until the process ends. The error is one line.
 pub fn serve<M: Specified>(scope: &ScopeOf<M>, system: SystemOf<M>, address: SocketAddr) -> Result<(), String> {
+    let listener = TcpListener::bind(address).map_err(|error| error.to_string())?;
     let walk = Walk::new(scope, system.clone());
     let answer = |query: &str| {
         let steps = query.split('&').find_map(|part| part.strip_prefix("steps=")).unwrap_or_default();
         walk.along(steps).to_string()
     };
-    server::serve(address, &answer, move |inner| {
+    server::serve(listener, &answer, move |inner| {
         use stateright::Model;
         let _ = system.checker().threads(2).serve(inner);
     })
 }
 
-/// Serves the page until the process ends. `answer` gives it the data that it asks for, as JSON.
-/// `inner` serves stateright's page at the address that it is given.
-pub fn serve_answers(
-    address: SocketAddr,
-    answer: &(dyn Fn(&str) -> String + Sync),
-    inner: impl FnOnce(SocketAddr) + Send,
-) -> Result<(), String> {
-    server::serve(address, answer, inner)
-}
-
-/// The page with the steps of a counterexample in it. `None` if its scope cannot be walked through.
+/// The page with the steps of a counterexample in it. `None` if they cannot be taken again.
 pub fn page_of<M: Specified>(scope: &ScopeOf<M>, example: &Counterexample) -> Option<String> {
     let variation = Variation { sought: Some(BEGINNING), ..Variation::default() };
     let system = scope.system(variation).ok()?.past_violations();

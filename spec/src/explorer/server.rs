@@ -1,4 +1,4 @@
-//! Answers the browser. What is not for the page is passed on to stateright's own server.
+//! Answers the browser. Requests for other paths than `/walk` go to stateright's own server.
 
 #![allow(clippy::disallowed_types, reason = "a browser has sockets")]
 
@@ -13,16 +13,18 @@ use tiny_http::{Header, Method, Request, Response, Server};
 const WORKERS: usize = 4;
 /// How long stateright's server may take. Some of its answers need much work.
 const PATIENCE: Duration = Duration::from_secs(60);
+/// The pause between two attempts to connect.
+const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
-/// Serves at `address` until the process ends. `data` answers a question of the page, as JSON.
+/// Serves on `listener` until the process ends. `data` answers a question of the page, as JSON.
 /// `inner` runs stateright's server at the address that it is given. The error is one line.
-pub(super) fn serve(
-    address: SocketAddr,
+pub(crate) fn serve(
+    listener: TcpListener,
     data: &(dyn Fn(&str) -> String + Sync),
     inner: impl FnOnce(SocketAddr) + Send,
 ) -> Result<(), String> {
-    let server = Server::http(address).map_err(|error| error.to_string())?;
-    // Its server takes an address and no socket, so a free port is looked for.
+    let server = Server::from_listener(listener, None).map_err(|error| error.to_string())?;
+    // Stateright's server binds its own socket, so it needs a free port.
     let free = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|listener| listener.local_addr());
     let at = free.map_err(|error| error.to_string())?;
     thread::scope(|scope| {
@@ -57,16 +59,22 @@ fn answer(request: Request, inner: SocketAddr, data: &dyn Fn(&str) -> String) ->
     }
 }
 
+/// Connects to a server that is starting. Retries as long as `is_starting` returns true.
+#[allow(clippy::disallowed_methods, reason = "the server gives no signal when it listens")]
+pub(crate) fn connect_while(to: SocketAddr, is_starting: impl Fn() -> bool) -> std::io::Result<TcpStream> {
+    loop {
+        match TcpStream::connect_timeout(&to, PATIENCE) {
+            Err(_) if is_starting() => thread::sleep(RETRY_PAUSE),
+            stream => return stream,
+        }
+    }
+}
+
 /// The answer of stateright's server: its status and its body.
 fn pass_on(method: &Method, url: &str, to: SocketAddr) -> std::io::Result<(u16, Vec<u8>)> {
-    // It begins to listen a moment after this one.
+    // Stateright's server begins to listen a moment after this one.
     let begun = now();
-    let mut stream = loop {
-        match TcpStream::connect_timeout(&to, PATIENCE) {
-            Err(_) if begun.elapsed() < PATIENCE => thread::yield_now(),
-            stream => break stream?,
-        }
-    };
+    let mut stream = connect_while(to, || begun.elapsed() < PATIENCE)?;
     stream.set_read_timeout(Some(PATIENCE))?;
     write!(stream, "{method} {url} HTTP/1.0\r\nHost: {to}\r\nContent-Length: 0\r\n\r\n")?;
     let mut answer = Vec::new();

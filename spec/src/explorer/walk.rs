@@ -23,11 +23,11 @@ const STEPS_MAX: usize = 2000;
 /// Walks through the states of one scope.
 pub struct Walk<M: Specified = Kv> {
     system: SystemOf<M>,
-    /// What the page says of the scope.
+    /// The name, the bounds and the nodes of the scope.
     about: Value,
 }
 
-/// What a replica does, for the page.
+/// The role of a replica in words, with its ballot.
 pub(crate) fn role<C: paxos_model::machine::Value>(role: &Role<C>) -> (&'static str, Option<Ballot>) {
     match role {
         Role::Following => ("follows", None),
@@ -62,7 +62,7 @@ pub(crate) fn replica<S: display::Words>(state: &Replica<S>) -> Value {
     })
 }
 
-/// A short text that two different steps hardly have in common.
+/// A checksum of a step's name, by which a link recognises the step.
 fn check(name: &str) -> String {
     format!("{:04x}", digest(&name) as u16)
 }
@@ -84,9 +84,9 @@ impl<M: Specified> Walk<M> {
         Walk { system, about }
     }
 
-    /// Takes the steps that the page names: for each the number of the action among those that are
-    /// possible, and after a dot the `check` of its name. A step that is not as it was is looked
-    /// for among the others. The walk ends at one that cannot be found, and says so.
+    /// Takes the steps of a link. Each is `INDEX.CHECKSUM`: the index among the possible actions,
+    /// and the checksum of the action's name. If the index has changed, the checksum finds the
+    /// action. If no action fits, the walk ends there and says so.
     pub fn along(&self, steps: &str) -> Value {
         let mut state = self.system.start().clone();
         let (mut path, mut lost) = (Vec::new(), None);
@@ -100,7 +100,7 @@ impl<M: Specified> Walk<M> {
                 named.or_else(moved).and_then(|action| Some((*action, self.system.next_state(&state, *action)?)));
             let Some((action, next)) = next else {
                 lost = Some(format!(
-                    "step {number} of this link is not possible any more: the sources, or the scope, are others"
+                    "step {number} of this link is not possible any more: the sources or the scope have changed"
                 ));
                 break;
             };
@@ -191,7 +191,7 @@ impl<M: Specified> Walk<M> {
                 DEAD_STAYS_DEAD => self.system.universe().revived().into_iter().next().unwrap_or_default(),
                 _ => story::why(&self.system, path, name),
             });
-            json!({"name": name, "broken": why})
+            json!({"name": name, "broken": why, "asked": self.system.universe().ghost().was_asked(name)})
         });
         json!({
             "nodes": view.locals().map(node).collect::<Vec<_>>(),

@@ -1,6 +1,7 @@
 //! Shows the latest steps of a replay in the Explorer, and on stateright's own page, for which they
 //! are a model that has only one path.
 
+use super::SHOWN;
 use super::shown::Shown;
 use super::verdicts::Replayed;
 use super::windows::Windows;
@@ -13,7 +14,7 @@ use stateright::{Model, Path, Property};
 use std::collections::BTreeMap;
 use std::fmt::{self, Formatter};
 use std::hash::{Hash, Hasher};
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 
 /// The steps that the Explorer shows.
@@ -23,6 +24,8 @@ pub struct Playback(Arc<Kept>);
 struct Kept {
     shown: Vec<Shown>,
     steps: Vec<StoryStep>,
+    /// The rules that are broken after the last step, each with the reason.
+    broken: Vec<(String, String)>,
 }
 
 /// The state after this many of the steps.
@@ -55,9 +58,9 @@ impl fmt::Debug for At {
         for shown in &self.kept.shown[..self.steps] {
             nodes.insert(shown.node, Some(&shown.after));
         }
-        if let Some(last) = self.steps.checked_sub(1) {
-            for broke in &self.kept.steps[last].broke {
-                writeln!(f, "BROKEN: {broke}\n")?;
+        if self.steps == self.kept.steps.len() {
+            for (rule, why) in &self.kept.broken {
+                writeln!(f, "BROKEN: {rule}: {why}\n")?;
             }
         }
         for (node, moment) in nodes {
@@ -70,22 +73,24 @@ impl fmt::Debug for At {
     }
 }
 
-/// The number of latest steps on stateright's page, and in the page of a counterexample.
-const SHOWN: usize = 128;
-
 impl Playback {
     /// The latest steps of a replay.
     pub fn new(replayed: &Replayed) -> Playback {
         let left_out = replayed.shown.len().saturating_sub(SHOWN);
         let shown: Vec<Shown> = replayed.shown.range(left_out..).cloned().collect();
-        Playback(Arc::new(Kept { steps: replayed.story(SHOWN), shown }))
+        Playback(Arc::new(Kept { steps: replayed.story(SHOWN), shown, broken: replayed.broken.clone() }))
     }
 
-    /// Serves the Explorer until the process ends. [`Playback::page`] returns the address of the
-    /// last state on stateright's page. The error is one line.
-    pub fn serve(self, replayed: &Replayed, address: SocketAddr) -> Result<(), String> {
+    /// Serves only stateright's page, until the process ends. [`Playback::page`] returns the
+    /// address of the last state there.
+    pub fn serve(self, address: SocketAddr) {
+        let _ = self.checker().serve(address);
+    }
+
+    /// Serves the Explorer and stateright's page, until the process ends. The error is one line.
+    pub fn serve_on(self, replayed: &Replayed, listener: TcpListener) -> Result<(), String> {
         let windows = Windows::new(replayed);
-        explorer::serve_answers(address, &|query| windows.answer(query).to_string(), |inner| {
+        explorer::server::serve(listener, &|query| windows.answer(query).to_string(), |inner| {
             let _ = self.clone().checker().serve(inner);
         })
     }
@@ -121,7 +126,7 @@ impl Model for Playback {
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![Property::always("all rules are kept", |model: &Playback, state: &At| {
-            state.steps.checked_sub(1).is_none_or(|last| model.0.steps[last].broke.is_empty())
+            state.steps < model.0.steps.len() || model.0.broken.is_empty()
         })]
     }
 

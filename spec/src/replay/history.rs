@@ -38,12 +38,18 @@ pub(super) struct History {
     pub(super) unseen_below: Slot,
     /// The members whose traces are complete from the beginning.
     pub(super) whole: BTreeSet<Id>,
+    /// The names of the rules that had something to judge.
+    pub(super) rules_asked: BTreeSet<&'static str>,
+    /// The number of steps that all nodes have completed.
+    pub(super) steps: u64,
 }
 
 /// A chosen value.
 struct Chosen {
     /// The ballot in which the value was chosen first.
     first: Ballot,
+    /// The number of completed steps when the value was chosen.
+    since: u64,
     /// All ballots in which any node voted for the value.
     ballots: BTreeSet<Ballot>,
 }
@@ -61,11 +67,13 @@ impl History {
             snapshots: BTreeMap::new(),
             asked: FxHashSet::default(),
             unseen_below: 0,
+            rules_asked: BTreeSet::new(),
+            steps: 0,
         }
     }
 
-    /// Learns from the settings that a node has applied who rules. Whoever votes under new members
-    /// has applied the entry that named them. So the members of a slot are known before its votes.
+    /// Learns the members from the settings that a node has applied. A node votes under new members
+    /// only after applying the entry that names them, so they are known before the votes.
     pub(super) fn learn_members(&mut self, settings: Option<&Settings>) {
         let Some((from, latest)) = settings.map(|settings| settings.configurations.latest()) else { return };
         if !self.ruling.contains_key(&from) || self.members.is_empty() {
@@ -83,6 +91,14 @@ impl History {
     /// The number of slots in which a value is chosen.
     pub(super) fn chosen(&self) -> usize {
         self.chosen.len()
+    }
+
+    /// For each chosen value, how many steps were completed after it was chosen.
+    pub(super) fn chosen_ages(&self) -> BTreeMap<(Slot, Digest), u64> {
+        let ages = self.chosen.iter().flat_map(|(slot, values)| {
+            values.iter().map(|(value, chosen)| ((*slot, *value), self.steps - chosen.since))
+        });
+        ages.collect()
     }
 
     /// Records that a message has left its node.
@@ -125,6 +141,7 @@ impl History {
             }
         }
         if after.snapshot.applied != before.snapshot.applied {
+            self.rules_asked.insert(Rule::Prefix.name());
             let (applied, digest) = (after.snapshot.applied, Digest::of(&after.snapshot));
             if *self.snapshots.entry(applied).or_insert(digest) != digest {
                 broken
@@ -135,6 +152,7 @@ impl History {
 
     fn vote(&mut self, node: Id, slot: Slot, ballot: Ballot, entry: &message::Entry<Command>, broken: &mut Broken) {
         let value = Digest::of(entry);
+        self.rules_asked.insert(Rule::OneValueABallot.name());
         let configuration = self.at(slot).clone();
         let chosen = self.chosen.entry(slot).or_default();
         let values = self.votes.entry((slot, ballot)).or_default();
@@ -150,9 +168,10 @@ impl History {
             let voters = values.entry(value).or_default();
             voters.insert(node);
             if configuration.is_quorum(voters) {
+                self.rules_asked.insert(Rule::Agreement.name());
                 let others = self.votes.range((slot, Ballot::default())..).take_while(|((s, _), _)| *s == slot);
                 let ballots = others.filter(|(_, values)| values.contains_key(&value)).map(|((_, ballot), _)| *ballot);
-                chosen.insert(value, Chosen { first: ballot, ballots: ballots.collect() });
+                chosen.insert(value, Chosen { first: ballot, since: self.steps, ballots: ballots.collect() });
                 if self.decided.get(&slot).is_some_and(|decided| *decided != value) {
                     let entry = display::entry::<Kv>(entry);
                     let why = format!("in slot {slot}, `{entry}` is chosen, but another value was decided");
@@ -193,6 +212,7 @@ impl History {
     /// Judges that a node takes a slot as decided. `entry` is the node's entry for the slot, if it
     /// has one.
     pub(super) fn decide(&mut self, slot: Slot, entry: Option<&message::Entry<Command>>, broken: &mut Broken) {
+        self.rules_asked.insert(Rule::DecidedIsChosen.name());
         if slot < self.unseen_below {
             // Votes may be missing here, so a decision need not have a quorum. But no other value
             // may be chosen or decided.
@@ -215,6 +235,9 @@ impl History {
         if !self.chosen.get(&slot).is_some_and(|values| values.contains_key(&Digest::of(entry))) {
             let entry = display::entry::<Kv>(entry);
             broken.add(Rule::DecidedIsChosen, format!("decides `{entry}` in slot {slot}, which no quorum voted for"));
+        }
+        if self.is_complete() {
+            self.rules_asked.insert(Rule::Validity.name());
         }
         let unasked = |operation: &&Operation<_>| match operation {
             Operation::Open { node, .. } => !self.is_member(*node),

@@ -18,6 +18,7 @@
 //! Then some messages have no known sender, and some decisions have no known votes. The replay does
 //! not judge these, and says so.
 
+mod asked;
 mod explore;
 mod files;
 mod history;
@@ -27,11 +28,14 @@ mod player;
 mod shown;
 #[cfg(test)]
 mod tests;
+mod time;
 mod verdicts;
 mod windows;
 
 /// The name of a replay in the reports, in place of the name of a scope.
 pub const NAME: &str = "replay";
+/// The number of latest steps in the page of a counterexample, and on stateright's page.
+const SHOWN: usize = 128;
 
 pub use explore::Playback;
 pub use play::{replay, replay_for_page};

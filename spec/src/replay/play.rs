@@ -6,6 +6,7 @@ use super::life::{Life, Stored};
 use super::player::Player;
 use super::shown::{Moment, Shown};
 use super::verdicts::{self, AT_BORDER, Broken, Replayed};
+use super::{SHOWN, asked};
 use crate::engine::{NO_PANIC, panic_text};
 use crate::properties::step::{Extent, Seen, broken_anyway};
 use paxos_model::kv::Kv;
@@ -20,10 +21,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 
-/// The number of latest steps that are kept for a counterexample, and for the page of the Explorer.
-const SHOWN: usize = 128;
+/// The number of latest steps that are kept for the Explorer.
 const SHOWN_ON_PAGE: usize = 50_000;
-/// For the page, the lines of these steps have about this many bytes together at most.
+/// Older steps are dropped once the lines of the kept steps exceed this many bytes.
 const BYTES_ON_PAGE: usize = 64 << 20;
 /// The most lines of one node that are followed before the next node has its turn.
 const TURN: usize = 256;
@@ -68,9 +68,6 @@ fn replay_keeping(kept: usize, paths: &[PathBuf], progress: &mut dyn FnMut(u64))
     while play.broken.0.is_empty() && play.turn(&mut players)? {
         progress(play.steps);
     }
-    if let Some(last) = play.shown.back_mut() {
-        last.broke = play.broken.0.iter().map(|(rule, why)| format!("{rule}: {why}")).collect();
-    }
     let rules = verdicts::rules(play.history.is_complete(), play.history.unseen_below > 0);
     Ok(Replayed {
         protocol: begin.protocol,
@@ -84,6 +81,8 @@ fn replay_keeping(kept: usize, paths: &[PathBuf], progress: &mut dyn FnMut(u64))
         rules,
         broken: play.broken.0.into_iter().map(|(rule, why)| (rule.to_owned(), why)).collect(),
         shown: play.shown,
+        chosen_ages: play.history.chosen_ages(),
+        rules_asked: play.history.rules_asked,
         members: play.history.members.into_iter().collect(),
     })
 }
@@ -178,7 +177,9 @@ impl Play {
             && self.history.is_member(*src)
         {
             let message = (*src, player.node, Digest::of(msg));
-            if !self.history.was_sent(message) {
+            if self.history.was_sent(message) {
+                self.history.rules_asked.insert(AT_BORDER[2]);
+            } else {
                 // If the sender's trace is complete, or contains the message further on, the line
                 // waits. Otherwise the message was sent in a missing part of the trace.
                 let known = self.known.as_ref().filter(|_| !self.history.whole.contains(src));
@@ -190,6 +191,7 @@ impl Play {
         }
         let Some(line) = player.next.take() else { return Ok(Followed::Ended) };
         let (place, before) = (player.place.clone(), self.broken.0.len());
+        let steps_before = self.history.steps;
         match line {
             Line::Begin(begin) => self.begin(player, *begin),
             Line::Step(taken) => self.step(player, taken)?,
@@ -198,6 +200,7 @@ impl Play {
                 player.life()?.commit(step, &mut self.history, &mut self.broken);
             }
             Line::Released { messages, .. } => {
+                self.history.rules_asked.insert(AT_BORDER[0]);
                 player.life()?.release(messages, &mut self.history, &mut self.broken);
             }
         }
@@ -205,6 +208,11 @@ impl Play {
         // node's. That is why the reason names the place.
         for (_, why) in self.broken.0[before..].iter_mut().filter(|(_, why)| !why.starts_with(&place)) {
             *why = format!("{place}: {why}");
+        }
+        if self.history.steps > steps_before
+            && let Some(step) = self.shown.back_mut()
+        {
+            step.broke = self.broken.0.iter().map(|(rule, why)| format!("{rule}: {why}")).collect();
         }
         player.read_next()?;
         Ok(Followed::Yes)
@@ -221,6 +229,7 @@ impl Play {
                 return;
             }
             (Some(life), At::Start(stored)) if player.follows => {
+                self.history.rules_asked.insert(AT_BORDER[1]);
                 life.ends_with(stored, &mut self.history, &mut self.broken);
                 let mut next = Life::begin(&begin);
                 next.state = life.state.take();
@@ -229,6 +238,7 @@ impl Play {
             (before, at) => {
                 if let Some(before) = before {
                     let (At::Start(stored) | At::Middle { saved: stored, .. }) = at;
+                    self.history.rules_asked.insert(AT_BORDER[1]);
                     before.leads_to(stored, &mut self.broken);
                 }
                 match at {
@@ -370,6 +380,7 @@ impl Play {
         sends: &[(Id, MessageOf<Kv>)],
     ) {
         let seen = Seen { node: life.node, input, before, stored_before, after, stored_after, sends };
+        self.history.rules_asked.extend(asked::by_step(&seen).chain([AT_BORDER[3], NO_PANIC]));
         let configuration = life.replica.configurations.at(0);
         for (rule, why) in broken_anyway(&life.replica, configuration, &seen, Extent::AtWhatChanges) {
             self.broken.add(rule, why);
@@ -377,6 +388,7 @@ impl Play {
     }
 
     fn show(&mut self, shown: Shown) {
+        self.history.steps += 1;
         self.bytes += shown.bytes;
         self.shown.push_back(shown);
         let is_full = |play: &Play| {

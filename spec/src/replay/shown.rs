@@ -1,5 +1,6 @@
 //! The latest steps of a replay, kept so that they can be shown.
 
+use super::time::time_of_day;
 use crate::properties::participants::Stored;
 use crate::report::StoryStep;
 use crate::scopes::display::{self, Fields};
@@ -37,7 +38,7 @@ impl Moment {
         display::replica(&self.state, &self.saved, &self.timers)
     }
 
-    /// The same with just these parts of what is long.
+    /// The same state with only the slots, keys and sessions that `cut` selects.
     pub(super) fn cut(&self, cut: &Cut) -> Moment {
         let shorten = |durable: &mut Durable<Kv>| {
             durable.log = durable.log.range(cut.first..).map(|(slot, entry)| (*slot, entry.clone())).collect();
@@ -67,8 +68,8 @@ impl Moment {
     }
 }
 
-/// What is shown of a node in several moments. It is the same in all of them: otherwise something
-/// would seem to change that does not.
+/// The slots, keys and sessions that are shown of a node. Consecutive states share one selection,
+/// so that every visible difference is a real change.
 pub(super) struct Cut {
     /// The first slot.
     first: Slot,
@@ -78,7 +79,7 @@ pub(super) struct Cut {
 }
 
 impl Cut {
-    /// For these moments of one node, in order.
+    /// The selection for consecutive states of one node.
     pub(super) fn of(moments: &[&Moment]) -> Cut {
         let mut cut = Cut { first: 0, keys: BTreeSet::new(), sessions: BTreeMap::new() };
         let Some(begin) = moments.first() else { return cut };
@@ -123,7 +124,7 @@ pub(super) struct Shown {
     /// The time, in microseconds since the node began its trace.
     pub(super) us: u64,
     /// When the node began its trace by its own clock, in microseconds since 1970. Nodes of the
-    /// first release do not tell.
+    /// first release do not record it.
     pub(super) began: Option<u64>,
     /// The length of its line.
     pub(super) bytes: usize,
@@ -141,13 +142,19 @@ impl Shown {
     /// The time of day (UTC) by the clock of the node, or else the seconds since it began its
     /// trace.
     pub(super) fn time(&self) -> String {
-        self.began.map_or_else(|| format!("{:.3} s", self.us as f64 / 1e6), |began| time_of_day(began, self.us))
+        self.clock_ms().map_or_else(|| format!("{:.3} s", self.us as f64 / 1e6), time_of_day)
     }
 
-    /// Whether the step was taken at this time of day or later. `None` if the node does not tell
-    /// its time.
-    pub(super) fn is_since(&self, time: &str) -> Option<bool> {
-        self.began.map(|began| *time_of_day(began, self.us) >= *time)
+    /// The node's clock at this step, in milliseconds since 1970; `None` if the trace lacks it.
+    pub(super) fn clock_ms(&self) -> Option<u64> {
+        self.began.map(|began| began.saturating_add(self.us) / 1000)
+    }
+
+    /// Names the step in a link: node, life, step and microsecond. The time tells it from the same
+    /// step of another run.
+    pub(super) fn link(&self) -> String {
+        let (life, step) = self.place;
+        format!("{}.{life}.{step}.{}", usize::from(self.node), self.us)
     }
 
     /// Whether the input of the step or one of its messages has this text. A number is not a part
@@ -189,26 +196,6 @@ impl Shown {
     }
 }
 
-/// The time of day (UTC) this many microseconds after `began`, which is counted from 1970.
-fn time_of_day(began: u64, us: u64) -> String {
-    let ms = began.saturating_add(us) / 1000;
-    let (seconds, minutes, hours) = (ms / 1000 % 60, ms / 60_000 % 60, ms / 3_600_000 % 24);
-    format!("{hours:02}:{minutes:02}:{seconds:02}.{:03}", ms % 1000)
-}
-
-/// The time of day in what a reader types: `12:03`, or the time of a line of a log. It has no more
-/// digits than [`time_of_day`].
-pub(super) fn time_in(wanted: &str) -> Option<&str> {
-    let time = wanted.rsplit(['t', 'T', ' ']).next()?.trim_end_matches(['z', 'Z']);
-    let is_time = time.len() >= 5
-        && time.bytes().enumerate().all(|(at, byte)| match at {
-            2 | 5 => byte == b':',
-            8 => byte == b'.',
-            _ => byte.is_ascii_digit(),
-        });
-    is_time.then(|| &time[..time.len().min("12:03:07.123".len())])
-}
-
 /// Whether `text` has the words `wanted`, in any case. A number is not found in a longer one, or in
 /// a name such as `s2.0`.
 fn has_text(text: &str, wanted: &str) -> bool {
@@ -224,21 +211,16 @@ fn has_text(text: &str, wanted: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{has_text, time_in, time_of_day};
+    use super::has_text;
 
     #[test]
-    fn a_step_is_found_by_its_time_its_slot_and_its_ballot() {
-        assert_eq!(time_of_day(1_797_902_534_139_204, 9_633_486), "01:22:23.772");
+    fn a_step_is_found_by_its_slot_and_its_ballot() {
         let text = "accept(3.1, slot 7, put K=v)";
         for (wanted, is_there) in [("slot 7", true), ("3.1", true), ("put k", true), ("slot", true), ("slot 1", false)]
         {
             assert_eq!(has_text(text, wanted), is_there, "{wanted}");
         }
         assert!(!has_text("put k=v as s2.0#1", "2.0"), "that is a session");
-        for (typed, time) in [("12:03", Some("12:03")), ("2026-12-22T01:22:17.271123Z", Some("01:22:17.271"))] {
-            assert_eq!(time_in(typed), time);
-        }
-        assert!(time_in("slot 7").is_none() && time_in("3.1").is_none() && time_in("").is_none());
         assert!(!has_text("accept(13.1, slot 72)", "3.1") && !has_text("accept(13.1, slot 72)", "slot 7"));
     }
 }

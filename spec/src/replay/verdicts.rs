@@ -4,8 +4,10 @@ use super::shown::Shown;
 use crate::engine::NO_PANIC;
 use crate::properties::judge::Rule;
 use crate::report::{Counterexample, StoryStep};
+use paxos_model::replica::ballot::Slot;
+use paxos_model::trace::line::Digest;
 use stateright::actor::Id;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The rules about the border between the actor, the disk and the network.
 pub(super) const AT_BORDER: [&str; 4] =
@@ -76,14 +78,23 @@ pub struct Replayed {
     pub chosen: usize,
     /// All rules, in order, each with what it was limited to.
     pub rules: Vec<Judged>,
-    /// The rules that were broken, each with the reason. One step broke them all.
+    /// The rules that were broken, each with the reason. The replay ended there.
     pub broken: Vec<(String, String)>,
-    /// The latest steps. If a rule was broken, the last step broke it.
+    /// The latest steps. A broken rule ends them.
     pub(super) shown: VecDeque<Shown>,
     pub(super) members: Vec<Id>,
+    /// The names of the rules that had something to judge.
+    pub(super) rules_asked: BTreeSet<&'static str>,
+    /// For each chosen value, how many steps were completed after it was chosen.
+    pub(super) chosen_ages: BTreeMap<(Slot, Digest), u64>,
 }
 
 impl Replayed {
+    /// Whether the traces gave the rule `name` anything to judge.
+    pub fn was_asked(&self, name: &str) -> bool {
+        self.rules_asked.contains(name)
+    }
+
     /// The latest steps in words, `count` at most.
     pub(super) fn story(&self, count: usize) -> Vec<StoryStep> {
         let is_member = |node| self.members.contains(&node);

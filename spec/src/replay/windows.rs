@@ -1,8 +1,10 @@
 //! Any part of a long trace, as the page of the Explorer asks for it.
 
-use super::shown::{Cut, Moment, time_in};
+use super::shown::{Cut, Moment, Shown};
+use super::time::Period;
 use super::verdicts::Replayed;
 use crate::explorer;
+use paxos_model::trace::line::Digest;
 use serde_json::{Value, json};
 use stateright::actor::Id;
 use std::collections::BTreeSet;
@@ -10,6 +12,8 @@ use std::collections::BTreeSet;
 /// The most steps of one answer.
 const SIZE_MAX: usize = 4_000;
 const SIZE: usize = 400;
+/// The page's log grid shows this many of the latest slots.
+const GRID_SLOTS: usize = 12;
 
 /// The steps of a replay that were kept.
 pub(super) struct Windows<'a> {
@@ -23,9 +27,12 @@ impl<'a> Windows<'a> {
         Windows { replayed, nodes: nodes.into_iter().collect() }
     }
 
-    /// Answers the page. `around=N` asks for the steps beside step N, and `find=TEXT` for those
-    /// beside the first step after it that has the text: a time, a slot or a ballot. `size=N` says
-    /// how many steps. Without a question these are the last ones.
+    /// Answers a query of the page with a run of steps, by default the last ones.
+    ///
+    /// - `around=N`: the steps around step N.
+    /// - `find=TEXT`: those around the next step after N with this time, slot or ballot.
+    /// - `step=LINK`: those around the step that a link names.
+    /// - `size=N`: the number of steps.
     pub(super) fn answer(&self, query: &str) -> Value {
         let total = self.replayed.shown.len();
         let asked = |name: &str| {
@@ -34,28 +41,27 @@ impl<'a> Windows<'a> {
         let number = |name: &str| asked(name).and_then(|text| text.parse::<usize>().ok());
         let size = number("size").unwrap_or(SIZE).clamp(1, SIZE_MAX);
         let near = number("around").unwrap_or(total).min(total);
-        let Some(wanted) = asked("find").map(decoded) else { return self.beside(near, size) };
-        match self.find(&wanted, near) {
-            Some(found) => self.beside(found, size),
-            None => {
-                let mut data = self.beside(near, size);
-                data["lost"] = format!("no step has “{wanted}”").into();
-                data
-            }
-        }
+        let found = if let Some(wanted) = asked("find").map(decoded) {
+            self.find(&wanted, near).ok_or_else(|| format!("no step has “{wanted}”"))
+        } else if let Some(link) = asked("step") {
+            let index = self.replayed.shown.iter().position(|shown| shown.link() == link);
+            index.map(|index| index + 1).ok_or_else(|| "the step of this link is not among these steps".to_owned())
+        } else {
+            Ok(near)
+        };
+        let mut data = self.beside(*found.as_ref().unwrap_or(&near), size);
+        data["lost"] = found.err().into();
+        data
     }
 
-    /// The number of the first step since a time, or of the next step with a text, counted from 1.
-    /// The search for a text goes on at the first step.
+    /// The number, from 1, of the next step with a time or a text. The search wraps around.
     fn find(&self, wanted: &str, after: usize) -> Option<usize> {
         let wanted = wanted.trim().to_lowercase();
         let wanted = wanted.trim_start_matches("ballot ");
         let shown = &self.replayed.shown;
-        if let Some(time) = time_in(wanted) {
-            return shown.iter().position(|shown| shown.is_since(time) == Some(true)).map(|index| index + 1);
-        }
-        let mut order = (after..shown.len()).chain(0..after.min(shown.len()));
-        order.find(|index| shown[*index].has(wanted)).map(|index| index + 1)
+        let by_time = Period::parse(wanted).map(|period| period.matches(shown.iter().map(Shown::clock_ms)));
+        let is_match = |index: &usize| by_time.as_ref().map_or_else(|| shown[*index].has(wanted), |all| all[*index]);
+        (after..shown.len()).chain(0..after).find(is_match).map(|index| index + 1)
     }
 
     /// `size` steps with step `near` in their middle.
@@ -73,6 +79,12 @@ impl<'a> Windows<'a> {
             let moment = moment.cut(cut);
             let mut node = explorer::replica(&moment.state);
             node["fields"] = json!(moment.fields());
+            let log = &moment.state.durable.log;
+            for (index, (slot, entry)) in log.iter().enumerate().skip(log.len().saturating_sub(GRID_SLOTS)) {
+                if let Some(age) = self.replayed.chosen_ages.get(&(*slot, Digest::of(entry))) {
+                    node["log"][index]["chosenSince"] = (shown.len() as u64).saturating_sub(*age).into();
+                }
+            }
             node
         };
         // A node that has taken no step yet is in the state in which it takes its first one.
@@ -91,22 +103,30 @@ impl<'a> Windows<'a> {
         for (number, shown) in (from + 1..).zip(shown.range(from..end)) {
             let after = self.nodes.iter().zip(&cuts);
             let after = after.map(|(node, cut)| (*node == shown.node).then(|| state(&shown.after, cut)));
-            let broken = shown.broke.iter().map(|why| json!({"name": why.split(':').next(), "broken": why}));
             moments.push(json!({
                 "step": shown.told(number, is_member),
                 "time": shown.time(),
                 "nodes": after.collect::<Vec<_>>(),
-                "rules": broken.collect::<Vec<_>>(),
+                "link": shown.link(),
             }));
         }
         let mut names: Vec<String> = self.nodes.iter().map(|node| format!("node {}", usize::from(*node))).collect();
         names.push("client".into());
+        let rules = self.replayed.rules.iter().map(|rule| {
+            let reasons = self.replayed.broken.iter().filter(|(name, _)| name == rule.name);
+            json!({
+                "name": rule.name,
+                "asked": self.replayed.was_asked(rule.name),
+                "limited": rule.limited,
+                "brokenAtEnd": reasons.map(|(_, why)| why.as_str()).collect::<Vec<_>>().join("\n"),
+            })
+        });
         let about = json!({
             "scope": "trace",
             "description": "What deployed nodes did.",
             "bounds": format!("{} steps of {} nodes", total_in_words(self.replayed), self.nodes.len()),
             "nodes": names,
-            "rules": self.replayed.rules.iter().map(|rule| rule.name).collect::<Vec<_>>(),
+            "rules": rules.collect::<Vec<_>>(),
         });
         json!({"about": about, "moments": moments, "trace": true, "first": from, "total": shown.len(), "at": at})
     }
@@ -118,7 +138,7 @@ fn total_in_words(replayed: &Replayed) -> String {
     if kept as u64 == all { format!("all {all}") } else { format!("the last {kept} of {all}") }
 }
 
-/// A text as it was before the page put it into an address.
+/// Undoes the percent-encoding of a URL.
 fn decoded(text: &str) -> String {
     let mut bytes = Vec::new();
     let mut rest = text.as_bytes();
