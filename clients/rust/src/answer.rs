@@ -24,8 +24,8 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// The failure of a write of which another attempt may have been done, for the reason `unknown`.
-    /// A refusal covers one attempt only. A conflict is the session's answer to all of them.
+    /// The failure of a write of which another attempt may have been done, for the reason
+    /// `unknown`. A refusal covers one attempt only. A conflict is the session's answer to all.
     pub fn after_unknown(self, unknown: Option<&str>) -> Failure {
         let Some(unknown) = unknown else { return self };
         match self {

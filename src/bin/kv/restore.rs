@@ -148,13 +148,17 @@ impl Restore<'_> {
         self.sequence += 1;
         let body = body.to_string();
         let mut round = 1;
+        // Why an earlier attempt may have been done.
+        let mut unknown = None;
         loop {
             let mut request = self.client.request("POST", "/restore", answer::is_restored);
             request.body.clone_from(&body);
             match self.client.write_in(&self.session, self.sequence, request) {
-                Err(Failure::Refused(_) | Failure::Unknown(_)) if round < ROUNDS => round += 1,
-                done => return done,
+                Err(Failure::Refused(_)) if round < ROUNDS => {}
+                Err(Failure::Unknown(why)) if round < ROUNDS => unknown = Some(why),
+                done => return done.map_err(|failure| failure.after_unknown(unknown.as_deref())),
             }
+            round += 1;
             std::thread::park_timeout(PAUSE);
         }
     }
