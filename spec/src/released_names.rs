@@ -43,9 +43,45 @@ pub(crate) mod step {
     pub use crate::properties::seen::Extent as Looks;
 }
 
-/// Types of [`crate::properties::invariant`].
+/// Items of [`crate::properties::invariant`].
 pub(crate) mod invariant {
     pub use crate::properties::invariant::ClauseFacts as Told;
+    use crate::properties::{invariant::Facts, record::Record};
+    use paxos_model::replica::configuration::Configuration;
+
+    impl Facts {
+        /// [`Facts::of_record_with_voters`] for a cluster whose members never change.
+        pub fn of_record(configuration: &Configuration, record: &Record) -> Vec<Told> {
+            Facts::of_record_with_voters(configuration, &[], record)
+        }
+    }
+}
+
+/// Functions of [`crate::properties::bounds`].
+pub(crate) mod bounds {
+    use crate::properties::{bounds::proposed_beyond_window, record::Record};
+    use paxos_model::replica::{Options, ballot::Slot};
+
+    /// [`proposed_beyond_window`] with the window of `options`.
+    pub fn beyond_window(
+        options: &Options,
+        record: &Record,
+        proposed: impl IntoIterator<Item = Slot>,
+    ) -> Option<String> {
+        proposed_beyond_window(options.window, record, proposed)
+    }
+}
+
+/// Functions of [`crate::report::files`].
+pub(crate) mod files {
+    use crate::report::{Counterexample, files::write_with_replay};
+    use crate::scopes::exact_steps::Replay;
+    use std::path::Path;
+
+    /// [`write_with_replay`] for a counterexample in a scope of the catalogue.
+    pub fn write_counterexample(root: &Path, example: &Counterexample) -> Result<Vec<String>, String> {
+        write_with_replay(root, example, Replay::of(example))
+    }
 }
 
 /// Constants of [`crate::scopes::witness`].

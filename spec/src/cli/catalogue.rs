@@ -126,7 +126,7 @@ pub trait Catalogue: Sync {
     /// Writes a counterexample of a scope to its files below `directory`; returns the files. The
     /// error is one line.
     fn write(&self, directory: &Path, example: &Counterexample) -> Result<Vec<String>, String> {
-        files::write_counterexample(directory, example, None::<()>)
+        files::write_with_replay(directory, example, None::<()>)
     }
 
     /// The names of the properties that scope `name` judges and that can be violated there. One of

@@ -38,7 +38,7 @@ pub(super) fn run(paths: &[PathBuf], address: Option<&str>, console: &mut Consol
     }
     files::remove(console.directory, NAME)?;
     if let Some(example) = replayed.counterexample() {
-        let mut written = files::write_counterexample(console.directory, &example, None::<()>)?;
+        let mut written = files::write_with_replay(console.directory, &example, None::<()>)?;
         let page = page_with(&Playback::data(&replayed));
         written.insert(1, files::write_page(console.directory, &example, &page)?);
         console.say(&format!("\n{}\n{}", story::story(&example), written.join(" ")));

@@ -5,6 +5,8 @@
 //! estimates them, but at least the length of the keys and values. It does not judge anything
 //! outside of the replica: connections, files and the node's own queues.
 
+pub use crate::released_names::bounds::beyond_window;
+
 use super::judged::Judged;
 use super::record::RecordOf;
 use super::seen::Seen;
@@ -283,7 +285,7 @@ fn sent<S: Judged>(options: &Options, delivered: Option<&MessageOf<S>>, message:
 
 /// A leader proposes in a slot only if a value is chosen in every slot that lies `window` or more
 /// below it. Those slots determine the configuration of this one.
-pub fn beyond_window<M: Specified>(
+pub fn proposed_beyond_window<M: Specified>(
     window: u64,
     record: &RecordOf<M>,
     proposed: impl IntoIterator<Item = Slot>,

@@ -76,7 +76,7 @@ impl<M: Specified> Judge<M> {
         }
         let proposed = effect.proposed.iter().map(|(slot, ..)| *slot);
         let window = effect.settings.as_ref().map_or(self.options.window, |settings| settings.window);
-        if let Some(why) = bounds::beyond_window(window, &after, proposed) {
+        if let Some(why) = bounds::proposed_beyond_window(window, &after, proposed) {
             broken.push((Rule::Bounded, format!("node {} {why}", usize::from(effect.node))));
         }
         (after, broken)

@@ -5,6 +5,8 @@
 //! Before a long run, [`prepare`] and [`ensure_writable`] find out whether the files can be
 //! written.
 
+pub use crate::released_names::files::write_counterexample;
+
 use super::{Counterexample, RunReport, ScopeReport, Verdict, story, svg};
 use serde::Serialize;
 use std::{
@@ -77,7 +79,7 @@ struct Exact<'a, R> {
 /// Writes a counterexample as text, JSON and SVG. Returns the files in this order, relative to
 /// `root`. The JSON also has `replay`, the exact steps with which the deployed nodes can repeat the
 /// counterexample, if there are any.
-pub fn write_counterexample(
+pub fn write_with_replay(
     root: &Path,
     example: &Counterexample,
     replay: Option<impl Serialize>,
@@ -164,7 +166,7 @@ fn beside(path: &Path) -> PathBuf {
 
 #[cfg(test)]
 mod tests {
-    use super::{ensure_writable, prepare, remove_stale, write, write_counterexample};
+    use super::{ensure_writable, prepare, remove_stale, write, write_with_replay};
     use crate::report::{Verdict, samples};
     use std::{fs, path::Path};
 
@@ -174,7 +176,7 @@ mod tests {
         prepare(root.path()).unwrap();
         let mut example = samples::counterexample();
         example.property = "value recovered".into();
-        let files = write_counterexample(root.path(), &example, None::<()>).unwrap();
+        let files = write_with_replay(root.path(), &example, None::<()>).unwrap();
         assert_eq!(files, ["txt", "json", "svg"].map(|e| format!("target/check/one-slot-value-recovered.{e}")));
         assert_eq!(fs::read_dir(root.path().join("target/check")).unwrap().count(), 3, "no temporary file stays");
 

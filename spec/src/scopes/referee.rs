@@ -334,7 +334,7 @@ impl<M: Specified> Ghost<ParticipantOf<M>> for Referee<M> {
     }
 
     fn facts_of_record(&self, record: &RecordOf<M>) -> Vec<TopicFacts<Topic, Facts>> {
-        topic_facts(Facts::of_record(&self.judge.everybody, &self.judge.ruling(record), record))
+        topic_facts(Facts::of_record_with_voters(&self.judge.everybody, &self.judge.ruling(record), record))
     }
 
     fn hinges(&self, record: &RecordOf<M>) -> Vec<u64> {

@@ -141,7 +141,7 @@ impl<M: Specified> ScopeOf<M> {
     }
 
     fn write(&self, directory: &Path, example: &Counterexample) -> Result<Vec<String>, String> {
-        let mut written = files::write_counterexample(directory, example, Replay::of_scope(self, example))?;
+        let mut written = files::write_with_replay(directory, example, Replay::of_scope(self, example))?;
         match explorer::page_of(self, example) {
             Some(page) => written.insert(1, files::write_page(directory, example, &page)?),
             None => files::remove_page(directory, example),
@@ -273,7 +273,7 @@ impl Catalogue for Scopes {
     fn write(&self, directory: &Path, example: &Counterexample) -> Result<Vec<String>, String> {
         match catalogue::find(&example.scope) {
             Some(scope) => scope.write(directory, example),
-            None => files::write_counterexample(directory, example, None::<()>),
+            None => files::write_with_replay(directory, example, None::<()>),
         }
     }
 

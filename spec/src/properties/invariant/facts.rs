@@ -142,7 +142,7 @@ impl Facts {
 
     /// The facts that the record shows: its proposals and votes, and the values that they chose.
     /// `ruling` has the voters if the log names members.
-    pub fn of_record<M: Specified>(
+    pub fn of_record_with_voters<M: Specified>(
         configuration: &Configuration,
         ruling: &[(Slot, Vec<Id>)],
         record: &RecordOf<M>,
