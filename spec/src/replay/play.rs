@@ -7,6 +7,7 @@ use super::player::Player;
 use super::shown::{Moment, Shown};
 use super::verdicts::{self, AT_BORDER, Broken, Replayed};
 use super::{SHOWN, asked};
+use crate::display;
 use crate::engine::{NO_PANIC, panic_text};
 use crate::properties::step::{Extent, Seen, broken_anyway};
 use paxos_model::kv::Kv;
@@ -330,10 +331,19 @@ impl Play {
         if was == again {
             return;
         }
+        // A trace has only digests of the outputs.
+        let sends = |outputs: &Outputs| {
+            display::listed(&outputs.sends, |(to, kind, digest)| {
+                format!("{kind} to {} (digest {digest:?})", usize::from(*to))
+            })
+        };
+        let change = |digest: Option<Digest>, what: &str| {
+            digest.map_or_else(|| format!("no {what}"), |digest| format!("{what} with digest {digest:?}"))
+        };
         let differs = [
-            ("sends", format!("{:?}", was.sends), format!("{:?}", again.sends)),
-            ("sets timers", format!("{:?}", was.timers), format!("{:?}", again.timers)),
-            ("saves", format!("{:?}", was.saved), format!("{:?}", again.saved)),
+            ("sends", sends(was), sends(again)),
+            ("sets", change(was.timers, "timers"), change(again.timers, "timers")),
+            ("saves", change(was.saved, "changes"), change(again.saved, "changes")),
         ];
         for (what, was, is) in differs.into_iter().filter(|(_, was, is)| was != is) {
             let why = format!("{place}: the node {what} {was}, but here the same actor {what} {is}");
@@ -352,7 +362,7 @@ impl Play {
         if let Input::Timeout(timer) = input
             && !set.remove(timer)
         {
-            self.broken.add(AT_BORDER[3], format!("the {timer:?} timer fires, but is not set"));
+            self.broken.add(AT_BORDER[3], format!("the {} timer fires, but is not set", display::timer(timer)));
         }
         if *input == Input::Start {
             set.clear();
@@ -421,8 +431,9 @@ impl Play {
         }
         for (player, n, src, msg) in told {
             let (place, node, src) = (&player.place, usize::from(player.node), usize::from(*src));
+            let msg = display::message::<Kv>(msg);
             let why =
-                format!("{place}: in step {n}, node {node} receives a message that node {src} has not sent: {msg:?}");
+                format!("{place}: in step {n}, node {node} receives a message that node {src} has not sent: {msg}");
             self.broken.add(AT_BORDER[2], why);
         }
         Ok(())
