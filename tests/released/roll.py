@@ -85,7 +85,7 @@ class Client(threading.Thread):
 
 
 def present_programs() -> Path:
-    subprocess.run(["cargo", "build", "--locked", "--package", "paxos", "--bins"], cwd=ROOT, check=True)
+    subprocess.run(["cargo", "build", "--locked", "--bins"], cwd=ROOT, check=True)
     return ROOT / "target" / "debug"
 
 
