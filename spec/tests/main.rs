@@ -5,5 +5,4 @@ mod clauses;
 mod explorer;
 mod ledger;
 mod levels;
-mod reductions;
 mod released;

@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 
 /// How many lives the test runs, from seed 1 on.
 const LIVES: u64 = 200;
+/// Lives are independent, and some wait for a real disk, so several run at a time.
+const THREADS: usize = 3;
 
 /// Seeds of lives that once failed, each with the digest that the failure printed after `drawn`. If
 /// the digest of a seed has changed, the seed stands for another life. Then remove it, or replace
@@ -15,8 +17,14 @@ const FAILED_ONCE: [(u64, u64); 0] = [];
 #[test]
 fn short_lives_with_faults_keep_every_promise() {
     let (mut operations, mut counts) = (0, BTreeMap::new());
-    for seed in (1..=LIVES).chain(FAILED_ONCE.map(|(seed, _)| seed)) {
-        let lived = live(seed);
+    let seeds: Vec<u64> = (1..=LIVES).chain(FAILED_ONCE.map(|(seed, _)| seed)).collect();
+    let lives: Vec<_> = std::thread::scope(|scope| {
+        let shares = seeds.chunks(seeds.len().div_ceil(THREADS));
+        let threads: Vec<_> =
+            shares.map(|share| scope.spawn(|| share.iter().copied().map(live).collect::<Vec<_>>())).collect();
+        threads.into_iter().flat_map(|thread| thread.join().expect("no life panics")).collect()
+    });
+    for lived in lives {
         operations += lived.operations;
         for (what, count) in &lived.counts {
             *counts.entry(*what).or_insert(0) += count;

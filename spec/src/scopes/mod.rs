@@ -23,6 +23,8 @@ pub mod referee;
 pub mod run;
 pub mod standalone;
 pub mod story;
+#[cfg(test)]
+mod without_reductions;
 pub mod witness;
 
 #[allow(deprecated, reason = "programs of the first release use them")]

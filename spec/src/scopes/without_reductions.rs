@@ -5,8 +5,8 @@
 //! the nodes, with their storage and timers, and the record. The reductions remove dead messages,
 //! and must change nothing else.
 
-use paxos_spec::engine::Ghost;
-use paxos_spec::scopes::{Scope, Variation, catalogue};
+use crate::engine::Ghost;
+use crate::scopes::{Scope, Variation, catalogue};
 use stateright::{Expectation, Model};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -70,6 +70,7 @@ fn visit(scope: &Scope, reduce: bool) -> Seen {
 }
 
 #[test]
+#[ignore = "slow without optimisation: see `.ci/run`"]
 fn the_reductions_hide_nothing_in_small_scopes() {
     let small = |scope: &Scope| scope.small || ALSO_SMALL.contains(&scope.name);
     let mut reduced_at_all = false;
