@@ -39,6 +39,9 @@ struct Cli {
     /// The method that must find the mutants.
     #[arg(long, value_enum, default_value_t = By::Fire)]
     by: By,
+    /// Prints the names of the mutants that the method must find, and tries none.
+    #[arg(long, conflicts_with = "names")]
+    list: bool,
 }
 
 /// A method that finds mutants.
@@ -89,6 +92,10 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
+    if cli.list {
+        all.iter().for_each(|mutant| println!("{}", mutant.name));
+        return ExitCode::SUCCESS;
+    }
     if let Some(stranger) = cli.names.iter().find(|name| !all.iter().any(|mutant| mutant.name == **name)) {
         eprintln!("must_fail: there is no mutant {stranger}");
         return ExitCode::from(2);

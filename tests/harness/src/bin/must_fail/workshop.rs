@@ -62,7 +62,8 @@ pub(crate) fn build(root: &Path, mutant: &Mutant, programs: &[&str]) -> Result<P
     // dependencies.
     cargo.args(["build", "--quiet", "--locked", "-p", "paxos", "-p", "paxos-spec", "-p", "paxos-harness"]);
     cargo.args(programs.iter().flat_map(|program| ["--bin", program])).arg("--target-dir").arg(&target);
-    cargo.env("CARGO_PROFILE_DEV_DEBUG", "none").env("CARGO_TERM_COLOR", "never").current_dir(&copy);
+    // A mutant changes a few functions, so most of the build before it can be used again.
+    cargo.env("CARGO_INCREMENTAL", "1").env("CARGO_TERM_COLOR", "never").current_dir(&copy);
     run(&mut cargo).map_err(|why| format!("does not build: {why}"))?;
     Ok(target.join("debug"))
 }
