@@ -159,6 +159,7 @@ fn three_nodes_under_fire_keep_their_promises() {
 }
 
 #[test]
+#[ignore = "a load test: see CONTRIBUTING.md"]
 fn nodes_under_fire_that_stop_and_begin_to_vote_keep_their_promises() {
     let report = fire::run(&settings(15, true)).expect("the program runs");
     println!("{report}");

@@ -45,8 +45,10 @@ fn what_is_not_taken_in_while_the_disk_hangs_is_refused_at_its_deadline_and_neve
     let value = "v".repeat(1 << 20);
     let mut answers = Vec::new();
     let mut overloaded = 0;
-    for number in 0..100 {
-        match node.handle.request(put(&format!("large{number}"), &value), 500) {
+    // The requests are made first, so that none reaches its deadline before the queue is full.
+    let requests: Vec<_> = (0..100).map(|number| put(&format!("large{number}"), &value)).collect();
+    for request in requests {
+        match node.handle.request(request, 2000) {
             Ok(answer) => answers.push(answer),
             Err(Overloaded) => overloaded += 1,
         }
