@@ -259,7 +259,8 @@ impl Client {
             let wait = if sender.is_some() { patience } else { Duration::MAX };
             let (index, why) = match answers.recv_timeout(wait) {
                 Ok((index, Err(why @ (Failure::Refused(_) | Failure::Unknown(_))))) => (index, why),
-                Ok((_, Err(why @ (Failure::Declined(_) | Failure::Usage(_))))) if effect == Effect::Writes => {
+                Ok((index, Err(why @ (Failure::Declined(_) | Failure::Usage(_))))) if effect == Effect::Writes => {
+                    self.last_answered.store(index, Ordering::Relaxed);
                     rejection = Some(why);
                     sender = None;
                     continue;
