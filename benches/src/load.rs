@@ -86,9 +86,10 @@ struct Pace {
 }
 
 impl Pace {
-    /// Waits until the next request is due, but not beyond `end`. Returns the moment from which its
-    /// latency counts. If the request before took too long, that is the moment at which this one
-    /// should have been sent.
+    /// Waits until the next request is due, but not beyond `end`. Returns the instant from which to
+    /// measure the request's latency. That is normally the end of the wait. If the request is
+    /// already overdue, it is the time at which it was due, so the delay caused by a slow earlier
+    /// answer counts as latency too.
     async fn next(&mut self, end: Instant) -> Instant {
         let due = self.due;
         self.due += self.each;

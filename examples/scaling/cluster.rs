@@ -102,9 +102,11 @@ impl Cluster {
     }
 }
 
-/// The default options with the pipeline of `setting` and longer timeouts. The timeouts span
-/// several round trips and keep the first node the leader, even while snapshots occupy the other
-/// nodes' disks.
+/// The default options, with the pipeline depth of `setting` and longer timeouts.
+///
+/// The timeouts grow with the round trip time, and are long enough that a disk busy with a snapshot
+/// causes no election. The node for which `leads` is true gets the shorter election timeout, so it
+/// becomes the leader.
 fn options(setting: &Setting, leads: bool) -> Options {
     let resend = Duration::from_millis(50).max(Duration::from_secs_f64(5.0 * setting.round_trip));
     let election = if leads { 10 * resend..12 * resend } else { 20 * resend..30 * resend };

@@ -129,12 +129,13 @@ fn commits(costs: &Costs, setting: &Setting) -> Commits {
     costs.commits[&(at_a_time, setting.value)]
 }
 
-/// How many operations form a group, and how many groups are under way.
+/// Estimates the size of a group, and how many groups are in progress at a time. A group is a set
+/// of operations that share one disk commit.
 ///
-/// Requests that arrive during a commit share the next commit. They are answered together, and then
-/// their clients send the next requests together. So only the round trip time separates groups.
-/// Besides the group that is being committed, there are as many as commits fit into a round trip,
-/// but no more than the pipeline allows.
+/// Requests that arrive during a commit share the next commit. They are answered together, and
+/// their clients then send the next requests together, so a group stays together. While one group
+/// is being committed, earlier groups are still waiting for the network. The number of groups is
+/// therefore `1 + round trip time / commit time`, capped at the pipeline depth.
 fn groups(costs: &Costs, setting: &Setting) -> Group {
     let options = Options::default();
     let bytes = (KEY_BYTES + setting.value) as f64;

@@ -1,8 +1,9 @@
 //! Shows that the rule `agreement` can fail.
 //!
-//! No mutant shows this in a scope. By the proof, two values can only be chosen after some step has
-//! broken `refines-spec`, and the search ends there. So this test casts the votes itself, in the
-//! record by which the rule is judged.
+//! No check of a mutant gets as far as breaking `agreement`. By the safety proof, two values can be
+//! chosen only after some step has broken `refines-spec`, and the search stops at that earlier
+//! violation. So these tests write conflicting votes directly into the record of history, on which
+//! `agreement` is evaluated.
 
 use paxos_model::kv::{Command, Put};
 use paxos_model::replica::ballot::Ballot;

@@ -1,9 +1,11 @@
 //! Compares the clauses of the invariant in Rust with those of `tla/MultiPaxos.tla` in states where
 //! they do not hold.
 //!
-//! `tla/Changes.tla` takes reachable states, changes each of them in one place, and says in how
-//! many of the results each clause is broken. The Rust clauses must be broken in equally many. TLC
-//! counts the same for the TLA+ clauses, and `proof/changes.py` for the formulas that are proved.
+//! All clauses hold in reachable states, so those states cannot reveal a difference.
+//! `tla/Changes.tla` therefore alters reachable states in one place each, and lists for each clause
+//! how many of the altered states violate it. This test requires the same counts from the Rust
+//! clauses. TLC checks the counts for the TLA+ clauses, and `proof/changes.py` for the formulas of
+//! the proof.
 
 #![allow(clippy::disallowed_types, reason = "the order of a set of states is not looked at")]
 

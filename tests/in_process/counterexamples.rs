@@ -1,8 +1,9 @@
-//! Counterexamples that `check` found in mutants do not work with the present sources. The loops of
-//! real nodes take the same steps up to the one that is wrong, and there they act correctly.
+//! Replays counterexamples on the loops of real nodes. `check` found each of them in a mutant, a
+//! copy of the code with a deliberate bug. The real nodes must reproduce every step except the
+//! last, in which the mutant misbehaved.
 //!
 //! `tests/fire/must_fail --by round-trip` writes new counterexamples below `target/fire/`, and
-//! shows that the loops of the mutants take the last step too.
+//! shows that nodes built from the mutants do reproduce the last step.
 
 use paxos_harness::replay::file::{Counterexample, Input, Saved, Seen, Step, read};
 use paxos_harness::replay::{Verdict, repeat, repeat_from};

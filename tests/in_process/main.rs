@@ -1,9 +1,9 @@
 //! Parts of a node, tested inside the process of the test: the node's loop on stores that fail, its
 //! transport, and whole simulated clusters. Also tests the judge of what clients saw.
 //!
-//! All modules form one program, because linking another one takes longer than compiling a module.
-//! They stand apart from `tests/node` because they count what was dropped by the metrics of their
-//! own process.
+//! All modules form one program, because linking another program takes longer than compiling a
+//! module. It is separate from `tests/node` because these tests read counters, such as that of
+//! dropped messages, from metrics that are global to the test process.
 
 mod counterexamples;
 mod embed;

@@ -95,9 +95,9 @@ fn start(count: u64, path: &Path) -> Duration {
     took
 }
 
-/// Asserts that the work grows by less than [`RATIO_MAX`]. Of several attempts the shortest counts,
-/// since other tests and programs use the machine too. While the ratio is too large, there are more
-/// attempts.
+/// Asserts that `large` takes less than [`RATIO_MAX`] times as long as `small`. Other load on the
+/// machine can slow a run down, so each is run at least 3 times and their shortest durations are
+/// compared. The assertion fails only if the ratio is still too large after 12 attempts.
 fn ratio_is_small(what: &str, small: impl Fn() -> Duration, large: impl Fn() -> Duration) {
     let mut shortest = (Duration::MAX, Duration::MAX);
     for attempt in 1..=12 {

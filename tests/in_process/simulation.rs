@@ -9,9 +9,10 @@ const LIVES: u64 = 200;
 /// Lives are independent, and some wait for a real disk, so several run at a time.
 const THREADS: usize = 3;
 
-/// Seeds of lives that once failed, each with the digest that the failure printed after `drawn`. If
-/// the digest of a seed has changed, the seed stands for another life. Then remove it, or replace
-/// it by one that fails without the fix.
+/// Regression cases: the seeds of simulation runs that once failed. Each is paired with the digest
+/// of its settings and fault schedule, which the failure report prints after `drawn:`. If a change
+/// to the simulator alters that digest, the seed no longer reproduces the failed run. Then remove
+/// the seed, or replace it by one that fails when the bug's fix is reverted.
 const FAILED_ONCE: [(u64, u64); 0] = [];
 
 #[test]

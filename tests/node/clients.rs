@@ -140,9 +140,13 @@ fn answering(answer: &'static str) -> String {
     address
 }
 
-/// For each bad node, asks it and a good one, which answers everything. The word before an address
-/// says what the answer of the bad node means: the outcome of a write is unknown; or the write is
-/// not done; or the client made a mistake; or something refuses everything in the node's name.
+/// A script that checks how the Python client handles bad answers. Its arguments are the address of
+/// a working server, and then a label and an address for each faulty server. It tries each faulty
+/// server both alone and with the working one as a fallback.
+///
+/// The label says how the client must interpret the answer: `unknown` (a write may have been
+/// applied), `not done` (safe to retry), `mistake` (the request was invalid), or `no node` (the
+/// refusal comes from something other than a node, such as a proxy).
 const BROKEN: &str = r#"
 import sys
 from paxos_kv import KVStoreDict, OutcomeUnknown

@@ -55,9 +55,12 @@ fn a_session_that_is_not_used_ends_and_one_in_use_stays() {
     assert_eq!(cluster.get(2, "u").expect("an answer").body["ver"], 1, "the write was not done");
 }
 
-/// Reads the version of a key, and writes the key with the next one. Returns that version. If the
-/// key is absent, the floor may have risen after the read. Then the write conflicts, and is
-/// repeated with a new version.
+/// Reads the version of a key, writes the key with the next version, and returns the version
+/// written.
+///
+/// All absent keys report one shared version, the floor, which rises when the cluster forgets
+/// deleted keys. If it rises between the read and the write of an absent key, the write conflicts,
+/// and this function starts over.
 fn rewrite(cluster: &Cluster, node: usize, key: &str, val: &str) -> u64 {
     let read = until("a read", || cluster.get(node, key).filter(|told| told.status == 200)).body;
     let ver = read["ver"].as_u64().expect("a version") + 1;

@@ -1,8 +1,8 @@
-//! What the first release stored, sent and answered: the present programs read all of it, and
-//! answer alike.
+//! Compatibility with the first release. The present programs must read samples of the data that it
+//! stored and sent, and must give the same answers as it did.
 //!
-//! The samples were made by the programs of that release, with `tests/released/make_samples.py`.
-//! A change that they rule out breaks somebody's upgrade.
+//! The samples were made by the programs of that release, with `tests/released/make_samples.py`. A
+//! change that fails these tests would break upgrades from that release.
 
 use paxos::Machine;
 use paxos::model::trace::line::{Line, kind};

@@ -1,6 +1,7 @@
-//! Nodes that take snapshots often. Their logs stay short. A node that was away catches up by a
-//! snapshot, even if it or the sender is killed meanwhile, and even if clients write more in that
-//! time than the others keep for it.
+//! Nodes that take snapshots often, so that their logs stay short. A node that was down catches up
+//! by receiving a snapshot. This must work even if the receiver or the sender is killed during the
+//! transfer, and even if clients meanwhile write more log entries than the other nodes retain for a
+//! lagging peer.
 
 #![allow(clippy::disallowed_methods, reason = "how long it takes is a part of what is promised")]
 

@@ -110,9 +110,11 @@ fn commas_in(group: &Group, before: &[&TokenTree], around: Commas) -> Commas {
     if is_macro_call || is_tuple_of_one(group, before.last().copied()) { Commas::Count } else { Commas::Layout }
 }
 
-/// Whether `group` is `(a,)`, which is not `(a)`. In `f(a,)` the comma is layout. The two are told
-/// apart as `rustfmt` writes them: arguments and parameters follow the name, or the `>` of its
-/// generics, without a space.
+/// Whether `group` is a tuple of one element, `(a,)`. Its trailing comma matters, because `(a)`
+/// means something else. In a call `f(a,)` the comma is only layout.
+///
+/// The preceding token, `before`, tells a tuple from a list of arguments or parameters: `rustfmt`
+/// writes no space between a function's name (or the `>` of its generics) and the parenthesis.
 fn is_tuple_of_one(group: &Group, before: Option<&TokenTree>) -> bool {
     let follows_name = before.is_some_and(|before| {
         let is_name = matches!(before, TokenTree::Ident(_) | TokenTree::Group(_)) || is(before, '>');

@@ -59,11 +59,12 @@ pub(crate) fn stable_hash(item: &impl Hash) -> u64 {
     hasher.finish()
 }
 
-/// An index as a number of 32 bits.
+/// Converts an index to a `u32`.
 ///
 /// # Panics
 ///
-/// If there are 2^30 items or more, since the higher bits mark the kinds of input.
+/// If the index is 2^30 or more. The high bits are reserved: the input of a step is encoded in one
+/// `u32`, whose high bits tell a timer or a restart from a message.
 pub(crate) fn number(place: usize) -> u32 {
     assert!(place < 1 << 30, "too many distinct components");
     place as u32

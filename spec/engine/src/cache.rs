@@ -25,9 +25,12 @@ pub(crate) enum Fate {
     Unknown,
     /// The message is live.
     Live,
-    /// The message is quiet, its delivery sends nothing, and the [`graveyard`](crate::graveyard)
-    /// has found nothing wrong. So the message is dead in every state whose record the delivery
-    /// does not change. The number identifies the delivery's effect on the record.
+    /// Delivering the message leaves the node unchanged and sends nothing, and the
+    /// [`graveyard`](crate::graveyard) found no later local state in which the node reacts to it.
+    ///
+    /// The delivery may still affect the judge's record of history. The field is the number of that
+    /// effect, if there is one. The message can be removed from any state in which the effect
+    /// leaves the record unchanged and breaks no rule.
     Buried(Option<u32>),
 }
 

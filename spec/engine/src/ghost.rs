@@ -43,9 +43,11 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
     /// engine skips such steps.
     fn observe(&self, record: &Self::Record, effect: &Self::Effect) -> Observed<Self::Record>;
 
-    /// The bits of the rules that a step breaks whatever happened before it.
+    /// The rules that this step breaks by itself, regardless of the recorded history, as a bit
+    /// mask.
     ///
-    /// The reduction never removes a message whose delivery breaks such a rule.
+    /// If delivering a message breaks one of these rules, the reduction keeps the message in the
+    /// network, so that the search finds the violation.
     fn breaks(&self, step: &StepView<'_, A>) -> u32 {
         let _ = step;
         0
@@ -104,20 +106,22 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Whether the conditional facts `shown` by a node or a message can change a verdict when they
-    /// are combined with `given`, the record's facts on the same topic. Called only if their
-    /// condition, the hinge, is true.
+    /// Whether the facts `shown`, which come from a node or a message, can affect the result of a
+    /// predicate. `given` holds the facts of the record on the same topic. If the answer is false,
+    /// the engine leaves `shown` out when it evaluates the predicates.
+    ///
+    /// Called only for facts that have a condition (`TopicFacts::hinge`) which the record meets.
     fn bears(&self, shown: &TopicFactsOf<A, Self>, given: &Self::Facts) -> bool {
         let _ = (shown, given);
         true
     }
 
-    /// Whether a predicate that depends on [`Depends::Facts`] holds for these facts on one topic.
-    /// They are all facts that are [`Part::Given`], and at most one that is [`Part::Asked`], in any
-    /// order and each once.
+    /// Evaluates the predicate at `index`, which depends on [`Depends::Facts`], for one topic.
+    /// `facts` yields all [`Part::Given`] facts of the topic and at most one [`Part::Asked`] fact,
+    /// in any order and without duplicates.
     ///
-    /// The engine calls this for every topic, once for each of its asked facts. The predicate holds
-    /// in a state if the answer is always yes.
+    /// For each topic, the engine makes one call per `Asked` fact, or a single call if the topic
+    /// has none. The predicate holds in a state if all calls return true.
     fn evaluate_facts<'a>(
         &self,
         index: usize,
@@ -178,10 +182,13 @@ pub struct TopicFacts<T, F> {
     pub topic: T,
     /// How these facts are combined with others on the topic.
     pub part: Part,
-    /// A condition on the record. The facts count only in states whose record makes this hinge true
-    /// ([`Ghost::hinges`]), and only if they can change a verdict there ([`Ghost::bears`]). States
-    /// that differ only in facts that do not count are judged once. Facts without a hinge always
-    /// count, and so do the facts of the record.
+    /// Makes these facts conditional. The number is chosen by the judge and identifies a condition
+    /// on the record of history. Predicates see the facts only if [`Ghost::hinges`] returns this
+    /// number for the state's record, and [`Ghost::bears`] does not rule them out. Leaving out
+    /// irrelevant facts lets more states share one cached result.
+    ///
+    /// With `None`, predicates always see the facts. The field is ignored for facts that come from
+    /// the record itself.
     pub hinge: Option<u64>,
     /// The facts themselves.
     pub facts: F,
@@ -259,9 +266,9 @@ pub enum Depends {
     /// Each local state by itself, through [`Ghost::evaluate_at`]: evaluated once for each local
     /// state. The predicate holds in a state if it holds at each node.
     Each,
-    /// The facts that nodes, messages in flight and the record show: evaluated once for each set of
-    /// facts on a topic, through [`Ghost::evaluate_facts`]. Dead messages that the reduction has
-    /// removed show none.
+    /// The predicate depends on the facts that the judge extracts from the nodes, the messages in
+    /// flight and the record. [`Ghost::evaluate_facts`] evaluates it once for each distinct set of
+    /// facts on a topic. Messages that the reduction has removed contribute no facts.
     Facts,
     /// The whole state, with the messages in flight: evaluated in each state. The reduction has
     /// removed dead messages from it.

@@ -3,12 +3,15 @@
 //!
 //! The [`reduction`](crate::reduction) is sound only if this holds. It defines *dead* and *quiet*.
 //!
-//! The graveyard keeps, for each local state, the messages that were dead there. With each it keeps
-//! the *known outputs*: the messages that its delivery would send and that are in flight or dead
-//! themselves. A message that the node itself sends later is added to them. Whenever the check
-//! takes a step from one local state to another, every message that was dead before the step must
-//! be quiet after it, and its delivery must send known outputs only. If several steps lead to one
-//! local state, only the outputs that are known along all of them count.
+//! For each local state of a node, the graveyard keeps the messages that were dead there. A node
+//! may still reply to a dead message, as long as the reply adds nothing new to the network. So each
+//! dead message has a set of harmless replies, its *known outputs*. At first these are the messages
+//! that its delivery would send, all of which are in flight or dead. Messages that the node sends
+//! in later steps join the set, unless they are delivered at most once.
+//!
+//! Whenever the node steps from one local state to another, every message that was dead before the
+//! step must be quiet after it, and its delivery must send known outputs only. If several steps
+//! lead to the same local state, their sets of known outputs are intersected.
 //!
 //! Each node is looked at by itself, so a dead message may be tracked along a sequence of steps
 //! that occurs in no real run. The property may therefore reject a harmless reduction, but it never
@@ -51,11 +54,12 @@ struct Burials {
 }
 
 impl<A: Subject, G: Ghost<A>> Universe<A, G> {
-    /// Records that `message` is dead in `local`. Returns whether it comes back to life in a later
-    /// local state that is already known.
+    /// Records that `message` is dead in the local state `local`. Returns true if that violates
+    /// `dead-stays-dead`: the steps explored so far lead from `local` to a local state in which
+    /// delivering the message has an effect.
     ///
-    /// The result is settled by the first call and repeated by later calls, so a path that is
-    /// walked again ends at the same violation.
+    /// Later calls with the same arguments return the first call's result, even if more steps have
+    /// been explored since. So replaying a path finds the same violation at the same step.
     #[inline]
     pub(crate) fn bury(&self, local: u32, message: u32) -> bool {
         let marks = &self.step(self.step_of(local, message)).marks;

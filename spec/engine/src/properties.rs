@@ -55,12 +55,12 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         properties
     }
 
-    /// The properties for an exhaustive run: one for everything that must always hold, and one for
-    /// each witness that is not found yet.
+    /// The properties for an exhaustive run. All invariants are combined into one property. Each
+    /// `Sometimes` predicate adds another, until a state that satisfies it (a witness) is found.
     ///
-    /// The checkers ask for the list before each block of states, look up each property at each
-    /// state, and record a witness again at each state that satisfies it. A short list that shrinks
-    /// saves this work.
+    /// A short list is faster: stateright's checkers go through it at every state, and record a
+    /// witness again whenever they meet one. They fetch the list anew before each block of states,
+    /// so it can shrink during the run.
     #[inline]
     pub(crate) fn properties_lean(&self) -> Vec<Property<Self>> {
         let mut properties = vec![Property::always(EVERY_RULE, every_rule)];

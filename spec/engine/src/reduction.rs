@@ -151,12 +151,13 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         Verdict::Quiet(outputs)
     }
 
-    /// Whether `message` is dead in `state`. If it is, all messages left in `closure` are dead,
-    /// too.
+    /// Whether `message` is dead in `state`. If it is, `closure` holds it on return, along with the
+    /// other messages that were shown to be dead.
     ///
-    /// The closure is the smallest set that contains the message and all outputs of its members,
-    /// except for outputs that stay in flight. If all its members are quiet, it is a set D as
-    /// described above. If one is live, no such set contains the message.
+    /// Starting from `message`, this collects in `closure` every message that the delivery of a
+    /// collected message would send. It skips messages that are already in flight and can be
+    /// delivered repeatedly. `message` is dead if every collected message is quiet and leaves the
+    /// record unchanged: `closure` is then the set D of the module documentation.
     #[inline]
     fn is_dead(&self, state: &State, message: u32, closure: &mut Numbers) -> bool {
         closure.clear();

@@ -33,9 +33,9 @@ pub struct State {
 }
 
 impl State {
-    /// The bits of the rules that the step into this state broke, and one more bit if that step was
-    /// out of bounds. A state with any of these bits has no successors, except in a search for
-    /// another property.
+    /// A bit mask of the rules that the step into this state broke. One more bit is set if that
+    /// step was out of bounds. The search does not continue from a state with any bit set. The
+    /// exception is a search for one particular property, which goes on past violations of others.
     #[inline]
     pub fn broken(&self) -> u32 {
         self.broken

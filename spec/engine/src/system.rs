@@ -40,10 +40,11 @@ pub(crate) struct Shared {
     /// Caches which predicates hold, keyed by the local states and the record that they depend on.
     /// There is one table for each of the first three kinds of [`Depends`](crate::Depends).
     pub(crate) truths: [SharedMap<Key, u64>; 3],
-    /// Caches which predicates on facts hold, keyed by the items of a state
-    /// ([`Universe::facts_of_state`]). The next table caches the same, keyed by a set of facts on
-    /// one topic. Two tables pay off: many states have the same items, and different items often
-    /// show the same facts on a topic.
+    /// The first of two caches for the predicates that depend on facts. A value has a bit for each
+    /// predicate that holds. The key stands for all facts of a state, as
+    /// [`Universe::facts_of_state`] returns them. On a miss, the facts are split by topic and
+    /// looked up in `truths_of_facts`. That second cache helps because states whose facts differ
+    /// often still agree on single topics.
     pub(crate) truths_of_items: SharedMap<Box<[u32]>, u64>,
     pub(crate) truths_of_facts: SharedMap<Box<[u32]>, u64>,
 }

@@ -342,9 +342,9 @@ impl Actor for Node {
     type State = NodeState;
     type Timer = Timer;
     type Random = ();
-    /// Nothing is stored, since no scope restarts a node. This favours the original, whose settings
-    /// do not sync its store. A node that has stopped for good needs no state either: it is a node
-    /// to which no message is delivered any more.
+    /// Nothing is stored, since no scope restarts a node. Leaving out restarts favours the Go
+    /// original: it does not sync its store, so a crash could lose data. A permanent crash needs no
+    /// modelling, because it looks like a run in which no more messages reach the node.
     type Storage = ();
 
     fn on_start(&self, _id: Id, _storage: &Option<()>, o: &mut Out<Self>) -> NodeState {

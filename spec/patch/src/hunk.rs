@@ -18,9 +18,12 @@ pub(super) struct HunkMatch {
 }
 
 impl Hunk {
-    /// The place in `text` that is nearest to the expected one: the line number in the hunk's
-    /// header plus `shift`. Places where all comments are unchanged come first. `None` if the hunk
-    /// fits nowhere. It is an error if two places are equally near.
+    /// Finds where the hunk fits in `text`. Of several matches, returns the one nearest to the
+    /// expected line, which is the line number in the hunk's header plus `shift`.
+    ///
+    /// The first search requires comments and blank lines to match too. If it finds nothing and
+    /// `rust` is true, a second search compares code only. Returns `None` if the hunk fits nowhere,
+    /// and an error if the two nearest matches are equally near.
     pub(super) fn nearest_place(&self, text: &str, rust: bool, shift: isize) -> Result<Option<HunkMatch>, String> {
         let mut places = self.places_of(text, 0, |_| true);
         if places.is_empty() && rust {
@@ -66,10 +69,10 @@ impl Hunk {
         begins.filter_map(place).collect()
     }
 
-    /// The indices of the old lines that need a partner. These are the lines for which `counts`
-    /// holds, but up to `dropped` kept lines are ignored at the beginning of the hunk, and as many
-    /// at its end. If the hunk removes nothing, one kept line is never ignored: it says where the
-    /// added lines belong.
+    /// The indices of the old lines that must be found in the text for the hunk to fit. These are
+    /// the lines that the filter `counts` accepts, without up to `dropped` context lines at each
+    /// end of the hunk. If there are only context lines, the innermost one on each side is always
+    /// required, since nothing else would show where the added lines belong.
     fn wanted(&self, dropped: usize, counts: fn(&str) -> bool) -> Vec<usize> {
         let old: Vec<(Kind, &str)> = self.old().collect();
         let wanted: Vec<usize> = (0..old.len()).filter(|line| counts(old[*line].1)).collect();
@@ -133,9 +136,11 @@ impl HunkMatch {
         self.partners.iter().flatten().next().map_or(0, |partner| partner.start + 1)
     }
 
-    /// Where to insert an added line that comes after the first `passed` old lines of the hunk: the
-    /// number of the line before which it goes. That is directly below the partner of the old line
-    /// above it. If that one has no partner, it is before the next partner below.
+    /// The index in the text at which to insert an added line. In the hunk, the added line follows
+    /// the first `passed` old lines.
+    ///
+    /// It goes directly after the preceding old line, if that line was found in the text. Otherwise
+    /// it goes before the next old line that was found, or, failing that, after the last one found.
     fn of_added(&self, passed: usize) -> usize {
         let (above, below) = self.partners.split_at(passed);
         let next_to = above.last().cloned().flatten().map(|partner| partner.end);

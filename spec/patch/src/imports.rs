@@ -1,8 +1,8 @@
 //! Hunks that change imports.
 //!
-//! Imports change whenever a file is renamed or a function moves, so such a hunk often fits
-//! nowhere. But it is clear what the hunk needs: the names that it imports. They can be imported
-//! anywhere.
+//! The `use` lines of a file change whenever a module is renamed or a function moves, so a hunk
+//! that edits them often no longer fits. But the position of an import does not matter. The hunk
+//! can therefore be replaced by one that adds the missing imports above the file's first `use`.
 
 use super::diff::{Hunk, Kind};
 

@@ -72,9 +72,10 @@ impl Cluster {
         cluster
     }
 
-    /// Configures nodes by a whole file, whose text is `text`, and starts none. Only the ports are
-    /// replaced, by free ones. In the file, those of node 0 are `localhost:3000` for peers and
-    /// `localhost:4000` for clients, those of node 1 are one higher, and so on.
+    /// Sets up a cluster from `text`, a complete configuration file, without starting any node. In
+    /// the file, node `n` must use `localhost` with port `3000 + n` for peers and port `4000 + n`
+    /// for clients. These ports are replaced by free ones, and the rest of the file is used
+    /// unchanged.
     pub fn of_file(text: &str) -> Cluster {
         let (mut text, mut stores, mut ports) = (text.to_owned(), Vec::new(), Vec::new());
         while text.contains(&format!("\"localhost:{}\"", 3000 + stores.len())) {

@@ -6,9 +6,9 @@ use std::thread;
 use std::time::Instant;
 use ureq::Agent;
 
-/// Has `clients` clients write to the node at `address` (`host:port`), each one write after the
-/// other, over `keys` keys. No further write begins once `enough`, which is given the number of
-/// writes begun so far, returns true.
+/// Runs `clients` concurrent clients against the node at `address` (`host:port`). Each client sends
+/// one write at a time, and the writes are spread over `keys` keys. Before each write, `enough` is
+/// called with the number of writes begun so far. The client stops if it returns true.
 ///
 /// Returns the duration of each write in microseconds, in rising order. Panics if a write is not
 /// acknowledged.

@@ -255,9 +255,9 @@ fn holds(committed: Option<&Stored>, key: &str) -> bool {
     log.values().any(|entry| format!("{entry:?}").contains(&format!("{key:?}")))
 }
 
-/// Releases one commit after the other of a node without peers, until a write is answered. Returns
-/// whether the write was on the disk by then. `early` says whether the store reports commits too
-/// early.
+/// Sends a write to a cluster of one node, and returns whether the write was durable when its
+/// answer arrived. The store blocks each commit, and the test releases them one at a time. With
+/// `early`, the store is faulty: it reports commits as done although none is ever released.
 fn answered_after_its_save(early: bool) -> bool {
     let store = GateStore::new(0);
     store.control.allow(0);

@@ -80,9 +80,9 @@ fn a_client_that_is_gone_takes_no_place_from_others() {
     drop(polls);
 }
 
-/// A client whose machine or network failed never closes its connection. Linux shows by the number
-/// 2 that the next thing to happen on a connection is the question whether the client is still
-/// there.
+/// A client whose machine or network failed never closes its connection, so the node must enable
+/// TCP keepalive to detect it. In `/proc/net/tcp`, a timer field that begins with `02` means that
+/// the connection's keepalive timer is running.
 #[test]
 fn a_client_that_waits_is_asked_whether_it_is_still_there() {
     let cluster = one();

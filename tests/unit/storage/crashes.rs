@@ -225,9 +225,13 @@ fn unnumbered(before: &[u8], after: &[u8]) -> Vec<u8> {
     left
 }
 
-/// A store whose last commit to LMDB lacks its number, because its meta page could not be written.
-/// Its journal has records that continue the commit before. Returns the value of that commit with
-/// these records, and LMDB's file before and after the last commit.
+/// Builds a store in the state that a failed write of LMDB's meta page leaves: the data of the last
+/// commit is in the file, but the meta page still has its old transaction number. The journal holds
+/// votes saved since the previous LMDB commit. `bytes` is the size of the entry that the failed
+/// commit adds.
+///
+/// Returns the store, the last value reported as durable (the previous commit plus the journal),
+/// and two copies of LMDB's file: before the last commit, and after it with the meta page intact.
 fn with_an_unnumbered_commit(bytes: usize) -> (Subject, Stored, [Vec<u8>; 2]) {
     let mut subject = Subject::new();
     // These commits leave free pages in the file.

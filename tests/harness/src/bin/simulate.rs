@@ -1,4 +1,5 @@
-//! Runs short simulated lives of clusters, for a given time or a given number of lives.
+//! Simulates clusters, for a given time or a given number of lives. A *life* is one short run of a
+//! cluster with clients and faults, determined by a seed.
 //!
 //! ```bash
 //! tests/simulation/run --seconds 60

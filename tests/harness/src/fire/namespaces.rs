@@ -1,10 +1,10 @@
 //! Links between nodes that the kernel carries. Each node has a network namespace of its own, and a
 //! bridge joins them. Only a privileged user can make namespaces.
 //!
-//! A link is cut by a route that drops what the node sends to that peer. Connections stay open and
-//! fall silent. The kernel notices such a route, and so sends lost segments again soon. When the
-//! bridge fails instead, see [`Namespaces::switch`], the kernel notices nothing, and waits longer
-//! and longer before it sends a segment again.
+//! A link is cut by adding a blackhole route to the peer. Connections stay open but carry no data.
+//! The sender's kernel sees that sending failed, so TCP keeps retrying at short intervals. When the
+//! bridge fails instead ([`Namespaces::switch`]), packets vanish without a local error, so TCP
+//! waits longer and longer between retransmissions.
 //!
 //! The command `tc` delays, loses, repeats and alters packets, by the kernel module netem. It does
 //! so for all peers of a node alike. Where the kernel has no netem, the schedule leaves out such

@@ -189,9 +189,13 @@ impl Client {
         self.task = Some(Task { doing, request, begin: now, until: now + AGAIN, maybe: false, node, attempt: None });
     }
 
-    /// A request that raises the feature level or, once it is raised, picks random voters and
-    /// learners. It needs the client's own session, because the leader may hold it back while
-    /// waiting for other nodes.
+    /// Builds a request that gives each member a random role, voter or learner, with at least one
+    /// voter. Changing the members needs a raised feature level, so until the level is raised this
+    /// builds the request that raises it.
+    ///
+    /// Returns `None` if the client has no session. Without one, the request would run in the
+    /// session that the node shares among its clients. There it could block their writes, because
+    /// the leader delays both kinds of request until other nodes have responded.
     fn change_members(&mut self, seen: &Seen) -> Option<(Doing, Request)> {
         let (session, sequence) = self.session.as_mut()?;
         *sequence += 1;

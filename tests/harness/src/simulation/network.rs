@@ -2,8 +2,8 @@
 //! On its way a frame can be lost, repeated, delayed or altered. A frame that arrives is decoded as
 //! a real node does it.
 //!
-//! In some lives the links are encrypted. A lost frame then breaks the connection, and all later
-//! frames on it are lost, too. The next message opens a new connection.
+//! In some simulation runs the links are encrypted. A lost frame then breaks the connection, and
+//! all later frames on that connection are lost, too. The next message opens a new connection.
 
 use super::Time;
 use super::plan::{MS, Weather};

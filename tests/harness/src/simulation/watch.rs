@@ -1,6 +1,7 @@
-//! Rules that must hold at every moment of a life, whether or not a client notices. No slot has two
-//! different decided entries. Two nodes that have applied the same slots have the same state. No
-//! store forgets a promise. No message shows a promise or a vote that is not stored.
+//! Invariants that must hold throughout a simulation run, whether or not a client would notice a
+//! violation. No slot has two different decided entries. Two nodes that have applied the same slots
+//! have the same state. No store forgets a promise. No message reports a promise or a vote that its
+//! sender has not stored.
 
 use paxos::{Command, Machine, Msg, Stored};
 use paxos_model::replica::ballot::Slot;
