@@ -1,9 +1,10 @@
 //! Which version of the protocol this program was built from, and whether the model checker has
 //! checked that version.
 //!
-//! `build.rs` identifies the sources, the dependency versions and the compiler. The model checker
-//! also runs with overflow checks. Those depend on the build profile, so each crate gets that
-//! setting from the compiler.
+//! `build.rs` computes a digest of the model's sources, the dependency versions and the compiler. A
+//! build counts as checked if this digest is that of the last successful model check, and if
+//! integer overflow panics, as it does in the model checker. A build profile can set overflow
+//! checks per crate, so this crate and the model each report how they were compiled.
 
 use paxos_model::OVERFLOW_CHECKS;
 

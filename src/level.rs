@@ -1,8 +1,9 @@
 //! Raises the feature level automatically, if `raise_level_after_ms` is set.
 //!
-//! The leader waits until every node has supported the next level for the configured time. Until
-//! then each node can still go back to the version before. The replica asks every member once more
-//! before it proposes the operation.
+//! The leader raises the level once all peers have been connected, and have supported the new
+//! level, for that long without interruption. Until then, any node can still be downgraded to the
+//! previous release. Before the replica proposes the change, it asks every member again whether it
+//! supports the level.
 
 use crate::machine::Hosted;
 use crate::maintenance::submit_apart;

@@ -23,9 +23,13 @@ use tokio::time::{Instant, sleep};
 
 /// How often the node looks for work. It looks more often if [`Limits::session_timeout`] is short.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Session ages are measured in steps of the session timeout divided by this number. A session
-/// expires at most two steps late, or one step plus twice [`INTERVAL`] if a step is longer than
-/// that interval.
+/// How many progress samples the node takes per session timeout, at most. The timeout divided by
+/// this number is the *step*: the minimum time between two samples.
+///
+/// A session records the slot of its last use, not the time. The samples tell which slots were
+/// already applied one timeout ago, and sessions last used in those slots are ended. Two delays
+/// make a session end late: the wait for the first sample after its last use (about one step), and
+/// the wait for the next check once that sample is old enough (up to [`INTERVAL`]).
 const STEPS: u32 = 16;
 /// The shortest step.
 const STEP_MIN: Duration = Duration::from_millis(50);
@@ -136,9 +140,12 @@ async fn collect<M: Hosted>(node: &NodeHandle<M>, most: usize) {
     }
 }
 
-/// Proposes no-ops until the next snapshot truncates the log. A few very large entries can fill the
-/// store long before a snapshot is due. Returns the first unapplied slot, or `None` if a command
-/// failed.
+/// Frees space in a nearly full store by proposing no-ops until the next snapshot is saved.
+///
+/// Only a snapshot lets the node truncate its log, and snapshots are taken at fixed slot intervals.
+/// A few very large entries can fill the store long before the log reaches the next snapshot slot.
+///
+/// Returns the first unapplied slot, or `None` if a command failed.
 async fn fill<M: Hosted>(node: &NodeHandle<M>, every: Slot) -> Option<Slot> {
     let settings = node.applied().await.ok()?.settings;
     let every = settings.map_or(every, |settings| settings.snapshot_every).max(1);

@@ -1,12 +1,13 @@
 //! Creates files and directories that nobody but their owner may use, since they hold the values
 //! of clients.
 //!
-//! Files have mode 0600 and directories 0700, whatever the umask says. What lies in a data
-//! directory belongs to the owner of that directory. Otherwise a node that was started once by
-//! root, or maintained with `sudo`, could not open its own files afterwards.
+//! Files have mode 0600 and directories 0700, whatever the umask says. A file created in a data
+//! directory is given to the owner of that directory. Otherwise, running the node or a tool once as
+//! root would leave files that the node's usual user cannot open.
 //!
-//! An [`Output`] is a file that a user names. A regular file appears under its name when it is
-//! complete. A pipe, a FIFO, a device and `-` are written to, and never replaced by a file.
+//! An [`Output`] is a destination whose path the user gives. A regular file appears at that path
+//! only once it is complete. A pipe, a FIFO, a device or `-` (the standard output) is written to
+//! directly, and never replaced by a file.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 

@@ -102,12 +102,13 @@ async fn newcomer_is_ready(member: Option<Member>, store: StoreId, asker: Asker)
     tokio::task::spawn_blocking(ask).await.unwrap_or(false)
 }
 
-/// Whether the node at `address` has everything that was chosen before it was asked. An error says
-/// why not.
+/// Asks `/readyz` whether the node at `address` has applied everything that was chosen before this
+/// call. An error says why not.
 ///
-/// A node whose new store is refused by some peer is not ready, but may be up to date, and that
-/// suffices here. Otherwise two nodes could wait for each other: this one to admit the newcomer,
-/// and the newcomer to be ready.
+/// The error code `StoreRefused` counts as success: it means that the node is up to date, but that
+/// some peer still refuses its new store. That peer may be this node. Requiring status 200 could
+/// therefore deadlock: this node would admit the new store only once its owner is ready, and the
+/// owner would be ready only once admitted.
 fn is_up_to_date(address: &str, asker: &Asker) -> Result<(), String> {
     match get(address, READY, asker)? {
         (200, _) => Ok(()),

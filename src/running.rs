@@ -123,9 +123,10 @@ pub(crate) struct Running<M: Hosted> {
 }
 
 impl<M: Hosted> Running<M> {
-    /// Starts the node in `seat` with the state in `store`. Its options are those of
-    /// `config.nodes[index]`. `token` finds the token with which nodes ask each other over HTTP, if
-    /// the machine has one.
+    /// Starts a node with the state in `store` and the options in `config.nodes[index]`. `seat` has
+    /// the node's number and the members from the configuration file. `token` extracts from the
+    /// state machine the access token, if any, that this node sends with HTTP requests to its
+    /// peers.
     pub(crate) fn start(
         (config, index): (&Config, usize),
         seat: Seat,

@@ -4,7 +4,8 @@
 //! A node stops in this order: it accepts no more clients, answers the open requests, hands over
 //! the leadership if it leads, ends the loop, and closes the store. Each step has a time limit.
 //!
-//! Public functions return boxed futures, because unboxed ones would be recompiled for each binary.
+//! Public functions return boxed futures to save build time: the body of an `async fn` would be
+//! compiled again in each binary that awaits it.
 
 use crate::Machine;
 use crate::addresses::NodeSockets;

@@ -10,8 +10,8 @@ use tokio::time::timeout;
 
 /// The name and port of a peer, and the addresses that it had at the last look-up.
 ///
-/// A look-up can't be cancelled and lasts as long as the name server is silent. So there is at most
-/// one at a time, and whoever needs an address waits for a limited time.
+/// A look-up cannot be cancelled, and it blocks while the name server does not answer. To keep
+/// blocked look-ups from piling up, only one runs at a time. Callers wait for it with a timeout.
 #[derive(Debug)]
 pub(crate) struct Name {
     /// `host:port`.

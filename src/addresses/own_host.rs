@@ -1,7 +1,10 @@
-//! Decides whether a node whose own name is a loopback address must be reached from other hosts.
+//! Decides whether a node must listen on all interfaces although its host name resolves to a
+//! loopback address.
 //!
-//! Debian and its relatives write a host's own name into `/etc/hosts` as 127.0.1.1. A node that
-//! listens there is reached by no peer. A cluster that runs on one host must stay on loopback.
+//! Debian and its derivatives map a host's own name to 127.0.1.1 in `/etc/hosts`. If the node
+//! listened only on that address, peers on other hosts could not connect. But a cluster that runs
+//! entirely on one host must not be exposed to the network. This module tells the two cases apart
+//! by resolving the peers' names.
 
 use super::names::{all_addresses, is_ip_address};
 use crate::config::{Config, split};

@@ -4,8 +4,8 @@
 //! The file is either an object with the options, or only the array of `nodes`, as the Go original
 //! has it. Every error begins with the option that is wrong.
 //!
-//! [`Config::default`] holds the defaults. Its form in JSON has the names of all options, so tests
-//! compare the documentation with it.
+//! [`Config::default`] holds the defaults. Serialized as JSON, it lists every option; tests use
+//! that list to check the documentation.
 
 mod address;
 mod json;
@@ -221,9 +221,10 @@ fn error<T>(why: impl Into<String>) -> Result<T, ConfigError> {
 /// How long a node keeps a snapshot for a receiver that makes no progress. The receiver may be busy
 /// with a large commit, or starting.
 const TRANSFER_PATIENCE_MS: u64 = 20_000;
-/// How long a receiver waits for the next part of a snapshot before it accepts another node's
-/// snapshot instead. The sender may be busy with a large commit. The receiver votes in no slot in
-/// the meantime.
+/// How long a node that is receiving a snapshot waits for the next chunk before it accepts a
+/// snapshot from another node instead. Too short a wait would abandon a sender that is only busy
+/// with a large commit. Too long a wait can stall a cluster that needs the receiver's vote, because
+/// the receiver is too far behind to vote until it has a snapshot.
 const SOURCE_PATIENCE_MS: u64 = 1500;
 
 impl Config {

@@ -90,11 +90,11 @@ fn uncertain(reason: Uncertainty) -> &'static str {
     }
 }
 
-/// A session: the cluster does each of its writes at most once, in order, and keeps the reply until
-/// the next one.
+/// A session: the cluster applies each of its writes at most once, in order. The cluster keeps the
+/// reply to a write until the session's next write, so a retry gets the original reply.
 ///
-/// A write whose reply is lost is retried until it times out. After a long idle period, the next
-/// write reopens the session.
+/// A write whose reply is lost is retried until it times out. After a long idle period, or a write
+/// with an unknown outcome, the next write first ends the session and opens a new one.
 pub struct Session<M: Hosted> {
     node: NodeHandle<M>,
     id: SessionId,

@@ -107,9 +107,11 @@ impl Service {
     /// Writes all entries that the cluster lacks. Writes nothing if any entry conflicts with an
     /// existing one.
     ///
-    /// The missing entries are found in the applied state and written by one atomic command. If a
-    /// key changed in between, both steps are repeated. Such a change need not be a conflict: the
-    /// cluster may have collected the tombstone of a key that is also deleted in the backup.
+    /// This takes two steps: find the missing entries in the applied state, then write them with
+    /// one atomic command. If the command fails because a key's version changed in between, both
+    /// steps are repeated instead of reporting a conflict. The change may be harmless: for example,
+    /// the cluster may only have garbage-collected the tombstone of a key that is deleted in the
+    /// backup, too.
     async fn restore_entries(&self, request: &HttpRequest, entries: Vec<Entry>) -> Result<HttpResponse, HttpError> {
         if entries.len() > RESTORE_MAX {
             let message = format!("at most {RESTORE_MAX} entries are restored at a time");

@@ -1,12 +1,14 @@
 //! Blocks cross-site writes (CSRF). Without access control, anyone who can reach a node can write
 //! to it, including any web page open in a browser.
 //!
-//! Browsers say where a request comes from: in `Sec-Fetch-Site` towards encrypted sites and the
-//! local host, and in `Origin` with every write. So a request without these headers does not come
-//! from a page.
+//! Browsers say which page sent a request. They send `Sec-Fetch-Site` to HTTPS sites and to the
+//! local host, and `Origin` with every write. A write with neither header does not come from a page
+//! and is allowed. If `Sec-Fetch-Site` is present, it alone decides.
 //!
-//! With DNS rebinding, a foreign page can appear to have the node's own origin. So a host known
-//! only from the request must be an IP address, `localhost`, or a name in the configuration.
+//! Otherwise `Origin` must match the `Host` header. That is not sufficient: an attacker can point
+//! their own domain at the node's address (DNS rebinding), and both headers then have that domain.
+//! So the host must also be an IP address, `localhost` or a subdomain of it, or the host name of a
+//! cluster member.
 
 use super::errors::{ErrorCode, HttpError};
 use super::request::HttpRequest;

@@ -16,9 +16,9 @@ use tokio::time::{Sleep, sleep};
 /// failed, or whose connection a firewall dropped. They also keep firewall state alive while a
 /// request waits.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// The time between two such questions.
+/// The time between two keepalive probes.
 const QUESTION_INTERVAL: Duration = Duration::from_secs(10);
-/// After this many questions without an answer, the system ends the connection.
+/// After this many unanswered keepalive probes, the system ends the connection.
 const QUESTIONS_MAX: u32 = 3;
 
 /// Sets the options of a client's socket. A system that lacks one of them still serves the client.
@@ -53,8 +53,10 @@ impl ClientSocket {
 
     /// Fails if the client has reset the connection while its request is being answered.
     ///
-    /// hyper does not read at that time. So this asks the system to wake the connection's task when
-    /// anything arrives, the end of the connection included.
+    /// hyper does not read from the socket while a request is being answered, so it would not
+    /// notice the reset. This function polls the socket for readability, which makes the runtime
+    /// wake the connection's task when data arrives or the client closes. If the client has closed
+    /// only its sending side, that is recorded in `activity` and is not an error.
     fn check_client(&self, cx: &mut Context<'_>) -> io::Result<()> {
         if !self.activity.is_answering() || self.socket.poll_read_ready(cx).is_pending() {
             return Ok(());

@@ -10,8 +10,8 @@
 //! version after the one that it read. Versions never decrease, so this write is applied only if
 //! the key still has the version that was read. Otherwise the condition is checked anew.
 //!
-//! A condition that the node does not support is refused with 400. If the node ignored it, the
-//! client would believe that its write depends on it.
+//! A condition that the node does not support is refused with 400. Ignoring the condition would
+//! apply the write unconditionally, while the client believes that the condition held.
 
 use super::errors::{ErrorCode, HttpError};
 use super::idempotency::{Answered, IdempotencyKey};

@@ -1,8 +1,9 @@
 //! The header `Idempotency-Key`: a client that sends a write again with the same key, to any node,
 //! gets the first answer, and the write is carried out once.
 //!
-//! [`super::ledger`] says what the cluster remembers, and why no write is carried out twice. This
-//! file writes the pages of the ledgers.
+//! The cluster records these writes in dedicated sessions called *ledgers*, one write per operation
+//! (a *page*). [`super::ledger`] describes their format, and why no write is carried out twice.
+//! This file parses the header, opens ledgers and submits pages.
 
 use super::errors::{ErrorCode, HttpError};
 use super::ledger::{self, LEDGERS, Ledger, Page, Record};

@@ -1,26 +1,32 @@
 //! What the cluster remembers of writes that have an `Idempotency-Key`.
 //!
-//! A *ledger* is an ordinary session whose operations are *pages*. Page N holds one write and the
-//! name of its idempotency key. The log applies only the first operation that arrives under a
-//! number, and answers each later one with the result of the first. So all nodes that try to write
-//! page N learn which write got it.
+//! A *ledger* is an ordinary client session that all nodes share. Its operations are called
+//! *pages*: page N is the operation with sequence number N, and holds one write and the hash of
+//! that write's idempotency key. A session applies only the first operation with a given sequence
+//! number, and answers later ones with the cached result of the first. So if several nodes submit
+//! different writes as page N, one write is applied, and each node learns which.
 //!
-//! **A key is written once**: a node tries page N only after it has seen that no page below N has
-//! the key.
+//! **A write is applied once per idempotency key**: a node submits page N only after it has read
+//! the earlier pages and found no record of that idempotency key.
 //!
 //! # Form of a page
 //!
-//! A page is one command that writes several keys in order. All but the last are *notes*: they have
-//! version 0, which is never greater than the present one, so they change nothing. But the result
-//! of the command repeats their keys, and the session keeps the result. So a note's key can hold
-//! any text. The first note says what the page is; further ones repeat records of pages that the
-//! session is about to forget.
+//! A page is one write command with several puts. The last put is the client's write. The others
+//! are *notes*, which store text in the session without changing any data. A note has its text as
+//! the key, and version 0. It is always rejected, because a put needs a version higher than the
+//! key's current one. But the command's result includes the rejected key, and the session caches
+//! that result, where every node can read it.
+//!
+//! The first note identifies the ledger and has the hash of the idempotency key. A session caches
+//! only a limited number of results, so further notes copy the records of old pages whose results
+//! are about to be dropped.
 //!
 //! # Which session is the ledger
 //!
-//! Several nodes may open a ledger concurrently. After its first note, each new ledger draws a
-//! *ticket*: an operation that returns a log position. The open ledger with the lowest ticket wins.
-//! A node that has its ticket has seen all lower ones, so all nodes agree.
+//! Several nodes may each open a session for the same ledger at once. Operation 1 of each session
+//! is a note with the ledger's number. Operation 2 returns its own position in the log, called the
+//! *ticket*. All nodes use the open session with the lowest ticket. They agree because the log is
+//! applied in order: a node that sees one ticket has also seen all lower ones.
 //!
 //! A ledger's pages are written sequentially, so idempotency keys are sharded by hash over several
 //! ledgers.

@@ -48,10 +48,13 @@ impl<S> Muted<S> {
     }
 }
 
-/// The status and the length of hyper's own answer, if `bytes` begin with one.
+/// If `bytes` begin with the response that hyper generates for a malformed request, returns that
+/// response's status and its length in bytes.
 ///
-/// hyper writes the whole head at once. No other write looks like that answer: the routes answer
-/// these statuses with a body, and JSON text contains no line end of HTTP.
+/// The response is recognized by status 400, 414 or 431 with `content-length: 0`. hyper writes all
+/// headers at once, so it is enough to inspect one write. Our own responses cannot match, because
+/// they always have a body with these statuses. Nor can a part of a JSON body match, because it
+/// never contains a raw CRLF.
 fn own_answer(bytes: &[u8]) -> Option<(u16, usize)> {
     let rest = bytes.strip_prefix(b"HTTP/1.1 ").or_else(|| bytes.strip_prefix(b"HTTP/1.0 "))?;
     let status = [400, 414, 431].into_iter().find(|status: &u16| rest.starts_with(status.to_string().as_bytes()))?;

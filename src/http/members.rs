@@ -255,9 +255,10 @@ impl Service {
         }
     }
 
-    /// Probes the address in a membership change. An existing member must respond at its new
-    /// address. A new node's address must be unused, since a listener there may belong to another
-    /// cluster.
+    /// Checks the peer address in a membership change by connecting to it. If a member's address is
+    /// being changed, the member must answer at the new address. If a node is being added, nothing
+    /// may listen at its address: the node has not been started yet, so a listener is some other
+    /// process, perhaps a node of another cluster.
     async fn probe(&self, wish: &Wish, act: &Act<Command>) -> Result<(), HttpError> {
         let refuse = |why: String| {
             let message = format!("{why}; nothing was changed, and `force` does it all the same");

@@ -27,9 +27,11 @@ impl Service {
     }
 
     /// `GET /readyz`: 200 if this node is in contact with a quorum and has applied everything that
-    /// was decided when the request arrived. A linearizable read needs both, so its outcome is the
-    /// answer. But a node whose store is refused by a peer is not ready: it may reach a quorum only
-    /// through the others.
+    /// was decided when the request arrived. The handler tests both with a linearizable read.
+    ///
+    /// Even if the read succeeds, the node is not ready while a peer refuses it for having a
+    /// different store than before. That peer ignores this node's votes, so the cluster may
+    /// tolerate fewer failures than it appears to.
     pub(super) async fn readyz(&self, request: &HttpRequest) -> Result<HttpResponse, HttpError> {
         request.allow_parameters(&[])?;
         let confirmed = self.confirm(request, false).await;

@@ -183,9 +183,10 @@ fn too_long() -> HttpError {
     HttpError::new(ErrorCode::TooLarge, format!("the body is longer than {BODY_MAX} bytes"))
 }
 
-/// Reads a body into memory that is taken from `free_bytes`. If the body is too long or too little
-/// memory is free, the rest is read and discarded up to [`BODY_READ_MAX`], so that the client gets
-/// to read the error.
+/// Reads a body into memory. Each byte takes one permit from `free_bytes`, the memory budget shared
+/// by all request bodies. Fails if the body is too long or the budget is used up. The rest of the
+/// body is then still read and discarded, up to [`BODY_READ_MAX`] bytes in all: closing a
+/// connection with unread data could reset it before the client has read the error.
 async fn read_body<B: Buf, E: Display>(
     arriving: impl Stream<Item = Result<B, E>>,
     free_bytes: &Arc<Semaphore>,
@@ -257,10 +258,12 @@ fn parse_query(query: &str) -> Result<BTreeMap<String, String>, HttpError> {
     Ok(parameters)
 }
 
-/// The key that is percent-encoded in a path.
+/// Decodes the percent-encoded key in a path.
 ///
-/// The keys `.` and `..` are accepted for clients of the first release. If a client normalizes
-/// these segments away, its request hits the key listing or an unknown path, and writes nothing.
+/// Many clients and proxies remove the segments `.` and `..` from a path. A key like `a/../b` is
+/// therefore refused: the same URL could write another key. The keys `.` and `..` on their own are
+/// accepted, for clients of the first release. They are harmless: with the segment removed, the
+/// path is the key listing or an unknown path, and nothing is written.
 fn parse_key(encoded: &str) -> Result<Arc<str>, HttpError> {
     if encoded.contains('/') && encoded.split('/').any(is_dot_segment) {
         let message = "the path has a segment . or .., which many clients and proxies remove, so that another key is \

@@ -135,17 +135,18 @@ impl Route {
         }
     }
 
-    /// The metrics label `kind` for an unsupported method on this path. Labels under `/kvstore/`
-    /// name operations, so such a request counts as `other` there. Elsewhere it keeps the path's
-    /// label.
+    /// The value of the metrics label `kind` for a request to this path with an unsupported method.
+    /// Under `/kvstore/` the label depends on the method, so none fits and `other` is used. For all
+    /// other paths, the route's usual label is used.
     fn kind_without_method(&self) -> &'static str {
         if self.path.starts_with("/kvstore/") { OTHER } else { self.kind }
     }
 }
 
-/// Finds the route for `method` and `path`, and the part of the path that matches its braces. On
-/// failure, returns the HTTP error and the metrics label `kind`. `names_key` means that the key is
-/// in a query parameter instead of the path.
+/// Finds the route for `method` and `path`. Also returns the part of `path` that matches the
+/// route's placeholder, such as `{key}`. On failure, returns the HTTP error and the value of the
+/// metrics label `kind`. `names_key` means that the key is in a query parameter instead of the
+/// path.
 fn find<'a>(
     method: &Method,
     path: &'a str,

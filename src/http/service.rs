@@ -44,9 +44,9 @@ use tokio::time::timeout_at;
 pub(super) const BACKUPS_MAX: usize = 2;
 /// Listings that one node builds at a time. Each keeps its body in memory while it grows.
 const LISTINGS_MAX: usize = 4;
-/// The replica answers each operation by its deadline. If there is no answer this long after the
-/// deadline, the node is waiting for its disk or is short of processor time. Then the client gets
-/// an error.
+/// How long a handler keeps waiting for the node after a request's deadline, before it sends the
+/// client an error. The replica normally answers by the deadline, but its answer can be delayed if
+/// the node is waiting for its disk or is short of processor time.
 const GRACE: Duration = Duration::from_millis(250);
 
 /// The HTTP interface of one node: what its handlers need.
@@ -262,9 +262,9 @@ impl Service {
         apart(&self.node, act, |session, act| self.act(request, session, act).boxed()).await
     }
 
-    /// Reads from the state machine. Returns the answer and the slot below which everything was
-    /// applied when it was read. A linearizable read shows every write that was answered before the
-    /// request arrived. A local read shows at least as much as this node has shown before.
+    /// Reads from the state machine. Returns the answer, and the first slot that was not yet
+    /// applied at the time of the read. The read is linearizable unless `local` is set. A local
+    /// read may be stale, but never sees an older state than an earlier read at this node did.
     pub(super) async fn read(
         &self,
         request: &HttpRequest,
@@ -278,9 +278,9 @@ impl Service {
         }
     }
 
-    /// Confirms that this node is up to date: a quorum answers it, and everything that was decided
-    /// by then is applied here. Returns the slot below which everything was applied. With `local`
-    /// the guarantee is that of a local read.
+    /// Confirms with a linearizable read that this node has applied everything that was decided
+    /// before the call. Returns the first slot that was not yet applied at the time of the read.
+    /// With `local`, it does a local read instead: no quorum is asked, so the node may be behind.
     pub(super) async fn confirm(&self, request: &HttpRequest, local: bool) -> Result<Slot, HttpError> {
         let (_, applied) = self.entry_of_users(request, local).await?;
         Ok(applied)

@@ -49,8 +49,9 @@ const KEY_BYTES_MAX: usize = 480;
 
 /// A state machine that nodes run.
 ///
-/// The first two items name the machine, and everything else has a default. The defaults suit a
-/// state of up to some ten thousand items; [`Hosted::changes`] is worth writing for a larger one.
+/// Only `NAME` and `probe` are required. The defaults for the rest suit a state of up to some ten
+/// thousand items. For a larger state, implement [`Hosted::changes`], because its default compares
+/// all items at every snapshot.
 pub trait Hosted: StateMachine {
     /// The name of the machine. A node refuses the stores of another machine, and its nodes.
     const NAME: &'static str;

@@ -5,9 +5,12 @@ use crate::node::NodeHandle;
 use crate::transport::PeerVersions;
 use tokio::sync::watch;
 
-/// Whether to believe peers that report this node as removed. Once membership is in the log, peers
-/// are verified by cluster ID. Before that, the report could come from another cluster of the same
-/// name, so it is believed only if no peer is connected.
+/// Whether to believe a peer's report that this node was removed from the cluster.
+///
+/// If this node has the cluster's settings from the log, it knows the cluster ID and checks peers
+/// against it, so the report is believed. Otherwise the report could come from an unrelated cluster
+/// with the same name. It is then believed only if no peer is connected, since a connected peer
+/// still treats this node as a member.
 pub(crate) fn is_credible<M: Hosted>(node: &NodeHandle<M>, versions: &PeerVersions) -> bool {
     node.common().borrow().settings.is_some() || versions.levels().is_empty()
 }

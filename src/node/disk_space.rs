@@ -28,9 +28,9 @@ pub(super) struct DiskSpace<M: Hosted> {
     usage: Usage,
     /// Set from a commit that found no room until a probe finds some.
     full: Option<Full<M>>,
-    /// The time until the next probe. Doubles after each probe or commit that finds no room, up to
-    /// the longest pause. Falls back to the first pause once the store has had room for as long as
-    /// the longest one.
+    /// The backoff between probes for free space. It doubles whenever a probe or a commit finds the
+    /// store full, up to the maximum in `PROBE_PAUSE`. It is reset to the minimum only if the store
+    /// had room for longer than that maximum before it filled up again.
     pause: Duration,
     /// When a probe last found room, if no commit has failed since.
     room_since: Option<Instant>,

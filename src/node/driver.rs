@@ -142,10 +142,11 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.to_self.clear();
         self.start_replica(stored, now);
         self.router.clients().interrupt_admitted();
-        // A replica saves its new incarnation on its first request. Force that now with a dummy
-        // read, while the save is small enough to fit. A later save would include everything
-        // learned meanwhile, and if it did not fit, the replica could serve no reads. Request
-        // number 0 has no client.
+        // A restarted replica must save a new incarnation number before it answers any request,
+        // even a read. It does so on its first request. Trigger that save now with a dummy read,
+        // while nothing else has changed and the save is small. A later save would also include
+        // everything learned since the restart. It might not fit in the full store, and the replica
+        // could then serve no reads. No client waits for request number 0.
         let request = Request::Read(M::probe());
         self.step(Step::Message(Id::from(CLIENT), Message::Request { number: 0, timeout_ms: 1, request }), now);
     }

@@ -1,9 +1,9 @@
-//! Reads text files as people and their programs save them.
+//! Reads text files in UTF-8 or UTF-16.
 //!
-//! Editors and shells on Windows begin a file with a byte order mark, or write UTF-16. Both name
-//! their encoding, so [`Utf8Reader`] converts them. A file in an older encoding, such as
-//! Windows-1252, doesn't name it. Guessing would change names silently, so [`read`] says which line
-//! isn't UTF-8.
+//! Editors and shells on Windows often begin a file with a byte order mark, or write UTF-16. Both
+//! can be detected from the first bytes, so [`Utf8Reader`] converts these files to plain UTF-8. A
+//! legacy encoding such as Windows-1252 cannot be detected reliably, and a wrong guess would
+//! silently alter the text. So [`read`] fails instead, and says which line is not UTF-8.
 
 use std::fs;
 use std::io::{self, BufReader, Cursor, Read};
@@ -41,10 +41,11 @@ enum Encoding {
     Utf16(fn([u8; 2]) -> u16),
 }
 
-/// Passes on a text in UTF-8 without its byte order mark, and converts UTF-16 to UTF-8.
+/// A reader that yields UTF-8 without a byte order mark, from input in UTF-8 or UTF-16.
 ///
-/// UTF-16 is recognised by its byte order mark, or by a zero byte beside the first character, which
-/// is ASCII in all files of this project.
+/// UTF-16 is recognised by its byte order mark, or by one of the first two bytes being zero. The
+/// second test works because all files of this project begin with an ASCII character, which UTF-16
+/// encodes with one zero byte.
 #[derive(Debug)]
 pub struct Utf8Reader<R> {
     input: BufReader<R>,

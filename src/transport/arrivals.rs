@@ -1,7 +1,9 @@
 //! Tells the task that connects to a peer when that peer has connected to this node.
 //!
-//! This cuts the reconnection backoff short. Otherwise a restarted peer would hear nothing from
-//! this node until the backoff ended, and if asked to lead, would have to wait for promises.
+//! An incoming connection shows that the peer is up, so the task ends its backoff and reconnects.
+//! This matters because a node sends only on connections that it opened. Until it has reconnected,
+//! a restarted peer gets no messages from it, not even the promise that the peer may need to become
+//! leader.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};

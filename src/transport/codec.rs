@@ -41,9 +41,9 @@ const fn elements_max<M: Hosted>() -> usize {
     ELEMENTS_MAX / largest * ELEMENT_MAX + ELEMENTS_MAX % largest * ELEMENT_MAX / largest
 }
 
-/// The size of a frame's header, in bytes: the length of the body, a checksum of this length, and a
-/// checksum of the body. Thanks to the first checksum, a receiver with a damaged length does not
-/// wait for bytes that never come.
+/// The size of a frame's header, in bytes. The header has the length of the body, a checksum of
+/// that length, and a checksum of the body. The length has its own checksum so that the receiver
+/// detects a corrupted length at once, instead of waiting for bytes that were never sent.
 pub const HEADER: usize = 12;
 
 /// How a node introduces itself to a peer.
@@ -87,9 +87,9 @@ pub(super) fn decode_for<M: Hosted>(bytes: &[u8]) -> Option<MessageOf<M>> {
     (bytes.finalize().ok()?.is_empty() && client_limits::lets_in::<M>(&message)).then_some(message)
 }
 
-/// A number that is mixed into the checksums of all frames of a connection. It is computed from the
-/// introduction. So a frame is only accepted if it comes from the node, store, cluster and protocol
-/// version that introduced itself on this connection.
+/// A seed for the checksums of all frames on a connection: the CRC-32 of the sender's `Hello`,
+/// which identifies its node, store, cluster and protocol version. A frame that was written for a
+/// connection with a different `Hello` therefore fails its checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seal(u32);
 

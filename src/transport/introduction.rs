@@ -2,8 +2,8 @@
 //!
 //! Two nodes introduce themselves to each other with a [`Hello`] before they exchange messages.
 //! Each checks that the other is a member of the same cluster, and still has the store that it had
-//! at first contact (see `pins.rs`). Until the log names the members, both configuration files must
-//! have the same number of nodes.
+//! at first contact (see `pins.rs`). While membership still comes from the configuration files and
+//! not from the log, the files of both nodes must also list the same number of nodes.
 
 use super::codec::{Hello, PROTOCOL};
 use super::pins::Pins;

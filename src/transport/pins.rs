@@ -11,8 +11,9 @@
 //! The number of nodes is kept because it decides what a majority is: data that was written with
 //! one number must not be used with another.
 //!
-//! Both facts are stored nowhere else. So the file has a checksum, and a missing file is only
-//! created if the store beside it was never used.
+//! The pins and the number of nodes are kept in a file in the data directory. Losing that file
+//! would disable both checks. So it has a checksum, and a missing file is an error unless this
+//! node's store has never been used.
 
 use super::arrivals::Arrivals;
 use super::refused_stores::{Reason, RefusedStores};
@@ -212,11 +213,13 @@ impl Pins {
         self.lock().stores.get(&node).copied().filter(|store| *store != EXPECTED)
     }
 
-    /// Pins the store registered for `node` in the log. An existing pin is replaced only if
-    /// `is_changed`, which means that this node saw the registration change.
+    /// Pins `store`, which the log has registered as the store of `node`. An existing pin is
+    /// replaced only if `is_changed`: the registration changed while this node was running, as
+    /// opposed to being in the first settings that it saw.
     ///
-    /// This is safe: the registration follows, in the log, every value chosen before the new store
-    /// existed, so this node has applied them all.
+    /// Admitting a new store is safe once this node knows every value that the old store may have
+    /// helped to choose. Those values precede the new store's registration in the log. This node
+    /// has applied the registration, so it has applied them, too.
     pub(super) fn follow_log(&self, node: u64, store: StoreId, is_changed: bool) {
         let mut known = self.lock();
         let pinned = known.stores.get(&node).copied();
@@ -235,8 +238,8 @@ impl Pins {
     /// Makes this node expect a new store of the peer `node`. The peer is refused until
     /// [`Pins::clear`] pins its new store.
     ///
-    /// Returns false if no store of the peer was known here. The new one must wait even then: other
-    /// nodes may have known the old store, and may have counted a vote that was lost with it.
+    /// Returns false if this node had no pin for the peer. The peer is refused even then: it may
+    /// have sent votes to other nodes, and lost those votes with its old store.
     pub fn expect_new(&self, node: u64) -> io::Result<bool> {
         let mut known = self.lock();
         let was = known.stores.insert(node, EXPECTED).is_some();

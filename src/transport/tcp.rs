@@ -33,9 +33,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// The longest time in which a connection must be made and introduced.
 const HELLO_TIME: Duration = Duration::from_secs(5);
-/// The initial timeout for connecting and for the reply to the introduction. It is short in case
-/// the reply is lost, and doubles after each failure, up to [`HELLO_TIME`], in case the peer is
-/// slow.
+/// The initial timeout for connecting and for the reply to the introduction. It is short, so that a
+/// lost reply leads to a quick retry. It doubles after each attempt that times out, up to
+/// [`HELLO_TIME`], so that a slow peer is still reached. Any other outcome resets it.
 const ANSWER_TIME: Duration = Duration::from_millis(500);
 /// The first and the longest pause between two attempts to connect.
 const BACK_OFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
@@ -124,9 +124,10 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
     }
 }
 
-/// Sends the messages in `queue` over `stream`, and lends the connection to the senders while the
-/// queue is empty. Returns `Ok` when the queue is closed, and an error when the connection broke,
-/// or when the peer's certificate no longer counts.
+/// Sends the messages in `queue` over `stream`. While the queue is empty, the threads that produce
+/// messages may write to the connection directly (see `direct_writer.rs`). Returns `Ok` when the
+/// queue is closed. Fails when the connection breaks, or when `still_counts` reports that the
+/// peer's certificate is no longer valid.
 async fn pump(
     stream: Secured<TcpStream>,
     seal: Seal,

@@ -15,9 +15,9 @@ use std::time::Duration;
 use tokio::net::UdpSocket;
 use tokio::time::{Instant, sleep};
 
-/// The largest datagram that is sent, in bytes. A larger one may be cut into fragments on its way,
-/// and some networks drop fragments. Each path of IPv6 carries packets of 1280 bytes with their
-/// headers.
+/// The largest datagram that is sent, in bytes. A larger one may be fragmented, and some networks
+/// drop fragments. With its IP and UDP headers, a datagram of this size fits in 1280 bytes, the
+/// minimum MTU of IPv6.
 const SENT_MAX: usize = 1200;
 /// The largest datagram that is received, in bytes. Nodes of the first release send such ones.
 const RECEIVED_MAX: usize = 65_507;

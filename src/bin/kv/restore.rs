@@ -21,12 +21,13 @@ const ROUNDS: u64 = 10;
 /// The pause between two such rounds.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Writes all entries of the backup in `path` with their versions, and then the floor. Returns a
-/// summary.
+/// Writes all entries of the backup in `path` with their versions, and then restores the version
+/// floor, which is the version reported for keys without an entry. Returns a summary.
 ///
-/// Values are written before tombstones. The cluster may collect tombstones during the restore,
-/// which raises the version floor and blocks entries below it. A blocked value would be lost. A
-/// blocked tombstone is harmless: its key reports the floor, as it would after collection.
+/// Values are written before tombstones (entries of deleted keys). Once the cluster has tombstones,
+/// it may garbage-collect them, even during the restore. That raises the floor, and the cluster
+/// then rejects entries with older versions. A rejected value would be lost. A rejected tombstone
+/// is harmless: the key reads as deleted, just as if its tombstone had been collected.
 pub(crate) fn restore(client: &Client, path: &Path, resume: bool) -> Result<Value, Failure> {
     let bad_file = |why: String| Failure::Refused(format!("nothing was written, since {} {why}", path.display()));
     let mut input = saved::open(path).map_err(|error| bad_file(format!("cannot be read: {error}")))?;

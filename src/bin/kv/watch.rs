@@ -15,9 +15,9 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// The longest pause while no node answers.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Prints the entry of a key now, and whenever its version rises. Each question is a linearizable
-/// read, so the newest entry is shown whichever node answers it. Returns when nobody reads the
-/// output.
+/// Prints the entry of a key now, and whenever its version rises. Each poll is a linearizable read,
+/// so it returns the newest entry whichever node answers. Returns when the reader of the standard
+/// output has closed it.
 pub(crate) fn watch(client: &Client, key: &str) -> Result<(), Failure> {
     let mut entry = client.read(client.key_request("GET", key))?;
     let mut pause = PAUSE;

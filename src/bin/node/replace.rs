@@ -1,9 +1,9 @@
 //! `node replace`: lets a stopped node accept a peer that has lost its disk.
 //!
-//! A node remembers the identity of each peer's store, and refuses a peer that comes with another
-//! one. This command tells the node to expect another store. Before that, it asks the other nodes
-//! whether answered writes could be lost. The node makes sure of it once more when the new store
-//! comes, see [`paxos::replacement`].
+//! A node remembers the identity of each peer's store, and refuses a peer whose store has changed.
+//! This command tells the node to expect a new store from the peer. It first queries the other
+//! nodes to check that no acknowledged write would be lost. The node does a check of its own when
+//! the peer connects with the new store; see [`paxos::replacement`].
 
 use crate::output::print_line;
 use crate::serve::{Seat, open_store};

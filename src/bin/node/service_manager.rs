@@ -1,7 +1,8 @@
 //! Tells systemd, or another service manager with the protocol of `sd_notify`, when the node
 //! serves, when it stops, and which node leads.
 //!
-//! The crates for this protocol know no abstract sockets, which containers use.
+//! The protocol is implemented here because the existing crates do not support abstract Unix
+//! sockets, which containers use.
 
 use std::env;
 use std::ffi::OsStr;
