@@ -113,9 +113,11 @@ pub fn fingerprint(root: &Path) -> Result<Fingerprint, String> {
     })
 }
 
-/// Writes the record after a green run of the default scopes. If `larger`, the further scopes of
-/// `--full`, did not run, their recorded counts stay, provided that the sources are the same. The
-/// error is one line.
+/// Writes the record after the default `scopes` have passed.
+///
+/// `larger` has the reports of the additional scopes of `--full`, or is `None` if they did not run.
+/// In that case their counts are copied from the old record if it has the same fingerprint, and
+/// dropped otherwise. An error is a one-line message.
 pub fn write(
     root: &Path,
     fingerprint: &Fingerprint,

@@ -84,9 +84,12 @@ impl<M: Specified> Walk<M> {
         Walk { system, about }
     }
 
-    /// Takes the steps of a link. Each is `INDEX.CHECKSUM`: the index among the possible actions,
-    /// and the checksum of the action's name. If the index has changed, the checksum finds the
-    /// action. If no action fits, the walk ends there and says so.
+    /// Follows the path encoded in an Explorer URL, and returns the page's data for it.
+    ///
+    /// `steps` is a list of `INDEX.CHECKSUM`, separated by `/`. The index selects one of the
+    /// actions possible in the current state; the checksum is that of the action's name. If they
+    /// disagree, as they may after the sources have changed, the action is looked up by its
+    /// checksum. If no action matches, the path ends there, and the data includes an error message.
     pub fn along(&self, steps: &str) -> Value {
         let mut state = self.system.start().clone();
         let (mut path, mut lost) = (Vec::new(), None);

@@ -17,9 +17,14 @@ pub(super) struct Built {
     pub(super) seconds: f64,
 }
 
-/// Builds all mutants, and returns the result for each, in order. A joined program is used only if
-/// it finds nothing wrong in the scopes `control` while no mutant is selected. The error, one line,
-/// is for failures that no mutant has caused.
+/// Builds all mutants, and returns the result for each, in order.
+///
+/// Where possible, mutants share one program that selects the mutant at run time (`joined.rs`). To
+/// show that joining introduced no bug, that program must pass the scopes in `control` with no
+/// mutant selected.
+///
+/// If a mutant does not apply or build, its own result says so. The function returns `Err`, with a
+/// one-line message, only if the unchanged sources fail too.
 pub(super) fn build(
     workshop: &Workshop,
     mutants: &[&Mutant],

@@ -88,10 +88,12 @@ pub fn overdue<S: Judged>(seen: &Seen<'_, S>, after: &State<S>) -> Option<String
     waits.then(|| format!("keeps request {number} waiting after its deadline"))
 }
 
-/// A node remembers which operations it has handed on, be it to another node or to its own queue as
-/// the leader. Later attempts at the same operation inherit this. The node needs it at the
-/// deadline: an operation that was never handed on is refused for certain, and the outcome of any
-/// other is unknown.
+/// Reports a pending write whose `handed_on` flag is clear although it must be set.
+///
+/// The flag must be set once the node has forwarded the operation or, as the leader, queued it. A
+/// retry of a pending operation inherits the flag. It decides the answer at the deadline: an
+/// operation that was never handed on cannot be chosen, so the node may refuse it. Otherwise the
+/// node must answer that the outcome is unknown.
 pub fn forgets_hand_on<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
     let relays = matches!(seen.delivered(), Some((_, Message::Forward { .. })));
     let sent = seen.sends.iter().filter_map(|(_, message)| match message {
@@ -209,9 +211,10 @@ pub fn misfit<M: Specified>(
                 Outcome::Done(Done::Applied(_)) => {
                     matches!(item.want, WantOf::Command(_) | WantOf::Named(..)) && in_log(None)
                 }
-                // A client may have sent its operation before. Once its session has expired, nobody
-                // can tell whether that attempt was carried out, so the operation must not be
-                // refused. In the node's own session there is no other attempt.
+                // A refusal promises that the operation is never applied. A client with its own
+                // session may have sent the operation before, and once the session has expired, no
+                // node can tell whether that attempt was applied. So this refusal is allowed only
+                // in the node's own session (`by_node`), where no earlier attempt exists.
                 Outcome::Refused(Refusal::SessionExpired) => by_node,
                 Outcome::Refused(Refusal::Busy | Refusal::Deadline) => !handed_on(before, client, attempt),
                 Outcome::Unknown(why) => {

@@ -1,7 +1,8 @@
-//! The effect of a step: the part of it that matters to the record.
+//! The effect of a step: its votes, proposals, decisions and whatever else is needed to update the
+//! record of the scope's history (`record.rs`).
 //!
-//! Most steps of a scope have one of a few effects. The engine judges each pair of record and
-//! effect only once.
+//! Many different steps have the same effect. The engine therefore saves work by judging each pair
+//! of record and effect only once.
 
 use super::audit::{AuditOf, EntryOf};
 use super::participants::{MsgOf, Stored};

@@ -12,7 +12,8 @@
 //! - The contents of the members' messages in flight.
 //! - The proposals and votes in the scope's record.
 //!
-//! Decisions that replicas knew before a crash are missing. The chosen values stand for them.
+//! A replica may forget decisions in a crash, so a state does not show every decision ever made.
+//! The rule uses the chosen values from the record in their place.
 //!
 //! # What is not judged here
 //!

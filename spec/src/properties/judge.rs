@@ -60,9 +60,9 @@ pub struct Judge<M: Specified = Kv> {
 }
 
 impl<M: Specified> Judge<M> {
-    /// The record after a step with this effect, and the rules that the step breaks because of the
-    /// record, each with a sentence that says how. [`Judge::broken_anyway`] gives the other rules
-    /// that it breaks.
+    /// Adds the effect of a step to a copy of `record`, and checks the rules that depend on the
+    /// history. Returns the new record and the violated rules, each with an explanation.
+    /// [`Judge::broken_anyway`] checks the rules that need no history.
     pub fn observe(&self, record: &RecordOf<M>, effect: &Effect<M>) -> (RecordOf<M>, Vec<(Rule, String)>) {
         let mut after = record.clone();
         let mut broken = Vec::new();
@@ -171,11 +171,12 @@ impl<M: Specified> Judge<M> {
         }
     }
 
-    /// Says which values are chosen in one slot, each with its ballot. `None` if there is only one.
+    /// Explains a violation of `agreement`: finds a slot with several chosen values, and lists each
+    /// value with the ballot that chose it. Returns `None` if it finds no such slot.
     ///
-    /// The record of a scope forgets in which ballot a value was chosen, since it would have more
-    /// states otherwise. The votes are therefore counted again here. `effects` are those of all
-    /// steps of the run, from the first one on.
+    /// To keep the number of states small, a scope's record does not keep these ballots. So this
+    /// function counts the votes again from `effects`, which must cover the run from its first
+    /// step.
     pub fn disagreement(&self, effects: impl IntoIterator<Item = Effect<M>>) -> Option<String> {
         let mut record = RecordOf::new(false);
         for effect in effects {

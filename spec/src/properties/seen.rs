@@ -57,8 +57,9 @@ pub enum Extent {
     /// The parts that the step may have changed. The log and the keys of a deployed node are too
     /// many to be examined after each step.
     ///
-    /// `promises-kept` still compares all stored decisions. Two checks of `snapshots` are reduced:
-    /// a state is not cut into pieces and put together again, and the snapshot bytes that a member
-    /// has received are recounted only when something is sent to that member.
+    /// `promises-kept` still compares all stored decisions. The rule `snapshots` saves work in two
+    /// ways. It skips the test that splits the applied state into snapshot items and restores it.
+    /// And it recounts the snapshot bytes that a member has received only in steps that send
+    /// something to that member.
     AtWhatChanges,
 }

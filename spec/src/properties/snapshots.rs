@@ -70,9 +70,9 @@ fn since<S: Judged>(state: &State<S>) -> Slot {
     state.executor.settings.as_ref().map_or(0, |settings| settings.since)
 }
 
-/// If all nodes take snapshots at the same slots, a replica must hold exactly the snapshot that is
-/// due, whether it took or received it. The caller must know the options of all nodes to apply this
-/// check.
+/// Reports a replica whose snapshot is not at the slot where its own latest snapshot was due. This
+/// is a violation only if all nodes take snapshots at the same slots, which the caller must
+/// establish. Otherwise the replica may have received a snapshot of a different slot.
 pub fn not_the_common_one<S: Judged>(options: &Options, state: &State<S>) -> Option<String> {
     let (decided, has) = (state.durable.decided, state.durable.snapshot.applied);
     let Some(slot) = due(options, state) else {
@@ -107,9 +107,12 @@ fn elsewhere<S: Judged>(options: &Options, seen: &Seen<'_, S>, before: &State<S>
     if may_be_later { None } else { not_the_common_one(options, state) }
 }
 
-/// A new snapshot truncates the log, leaving a tail of configured length, in slots and in bytes.
-/// The log before the tail is kept only for members that will ask for it, and only while they need
-/// no more bytes than the configured limit.
+/// Checks where a replica truncates its log when it takes a snapshot.
+///
+/// It must keep the entries just before the snapshot, as many as fit both `tail` slots and
+/// `tail_bytes`. It may keep older entries only for members that are catching up from it. It must
+/// stop serving one of these members exactly if the entries that the member still needs exceed
+/// `kept_bytes` plus the `given` bytes of its transfer.
 fn cut_elsewhere<S: Judged>(
     options: &Options,
     seen: &Seen<'_, S>,
@@ -276,10 +279,13 @@ fn asks_no_more<S: Judged>(seen: &Seen<'_, S>, after: &State<S>) -> Option<Strin
         .then(|| "still waits for an earlier fetch after a resend tick, and does not ask again".into())
 }
 
-/// A fetch is answered with the part that follows the last one received. The part is of the
-/// snapshot that is kept for the asking member, or else of the latest snapshot. A part that was
-/// sent before is repeated only after a pause. A member never gets a snapshot of a slot that it has
-/// passed.
+/// Checks which snapshot chunk (`Part`) a replica sends in answer to a `Fetch` of truncated slots.
+///
+/// - The chunk must follow the last one that the requester has received of that snapshot.
+/// - It must come from the snapshot already being sent to the requester. If there is none, or the
+///   requester is already receiving the latest snapshot, it must come from the latest.
+/// - A chunk that may still be in flight is sent again only after a pause.
+/// - The snapshot must cover more slots than the requester has decided.
 fn not_continued<S: Judged>(seen: &Seen<'_, S>, before: &State<S>) -> Option<String> {
     let passed = match seen.delivered() {
         Some((_, Message::Fetch { from, .. } | Message::Heartbeat { decided: from, .. })) => *from,

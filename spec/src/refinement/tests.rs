@@ -54,9 +54,10 @@ fn each_clause_can_be_broken_alone() {
     let (bounds, _) = scope("clauses");
     let (one, two) = (ballot(1), ballot(2));
     type Change = fn(&mut Protocol<u8>, Ballot, Ballot, fn(usize) -> Id);
-    // Nodes 0 and 1 voted for value 7 in slot 0 and the first ballot, so it is chosen, and it is
-    // decided. Node 1 has promised the second ballot. The members of slot 1 are known as long as
-    // slot 0 is decided.
+    // The valid state that each case below modifies. Nodes 0 and 1 voted for value 7 in slot 0 at
+    // ballot `one`, and the slot is decided. Nodes 1 and 2 have since promised ballot `two`. The
+    // decision of slot 0 determines the members of slot 1, so a case can make them unknown by
+    // removing that decision.
     let chosen = || {
         let mut state = Protocol::default();
         for voter in [0, 1].map(node) {

@@ -227,9 +227,12 @@ fn put_in_order(node: Id, parts: &mut [Part], empty: &BTreeSet<(Id, Number)>) ->
     Ok(if before.is_some_and(|(_, cut)| cut) { Some(Slot::MAX) } else { unseen_below })
 }
 
-/// Whether nothing lies between the files `before` and `number`, apart from empty files. An empty
-/// file does not name the file before it. That was the previous file of the same life, or a file of
-/// the previous life.
+/// Whether the trace file `number` is the file `before`, or leads back to it through empty files
+/// only. If so, no steps are missing between them.
+///
+/// A file is numbered by its life (one run of the node's process) and its position in that life. An
+/// empty file has no header that names its predecessor, so the predecessor is inferred: the
+/// previous file of the same life or, for the first file of a life, any file of the previous life.
 fn follows(number: Number, before: Number, is_empty: &impl Fn(Number) -> bool) -> bool {
     let (life, file) = number;
     number == before

@@ -110,9 +110,10 @@ impl Life {
         Ok(())
     }
 
-    /// Judges the value `stored` from which the next life starts. It must be the value that this
-    /// life made durable, or a later save, which had reached the disk before the node heard of it.
-    /// Votes in such a save count.
+    /// Checks the state `stored` that the node reads from disk at its next start. It must be the
+    /// last save known to be durable, or a later save: the node may have stopped after a write
+    /// reached the disk but before its completion was reported. The votes in that later save are
+    /// then added to `history`.
     pub(super) fn ends_with(&mut self, stored: &Option<Stored>, history: &mut History, broken: &mut Broken) {
         if self.durable.as_ref() == Some(stored) {
             return;

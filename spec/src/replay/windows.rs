@@ -27,12 +27,14 @@ impl<'a> Windows<'a> {
         Windows { replayed, nodes: nodes.into_iter().collect() }
     }
 
-    /// Answers a query of the page with a run of steps, by default the last ones.
+    /// Returns the range of consecutive steps that the page asks for in the URL query string
+    /// `query`. By default these are the last steps. The parameters are:
     ///
-    /// - `around=N`: the steps around step N.
-    /// - `find=TEXT`: those around the next step after N with this time, slot or ballot.
-    /// - `step=LINK`: those around the step that a link names.
-    /// - `size=N`: the number of steps.
+    /// - `around=N`: centre the range on step N.
+    /// - `find=TEXT`: centre it on the next step after `around` whose time, slot or ballot matches
+    ///   TEXT.
+    /// - `step=LINK`: centre it on the step whose `Shown::link` is LINK.
+    /// - `size=N`: the number of steps in the range.
     pub(super) fn answer(&self, query: &str) -> Value {
         let total = self.replayed.shown.len();
         let asked = |name: &str| {

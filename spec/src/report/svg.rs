@@ -221,11 +221,12 @@ fn draw(svg: &mut String, plot: &Plot<'_>, placed: &[Placed<'_>], index: usize) 
     }
 }
 
-/// The row in which the message that a step delivers was sent.
+/// The row where the arrow begins for the message that step `index` delivers. This is the row of
+/// the latest earlier step that sent the message.
 ///
-/// If no step of the diagram sends the message, a node has sent it before the first step. The
-/// request of a client may have been sent at any time. Its arrow begins in the row before the
-/// arrival, since the rules count the request only from then on.
+/// If the diagram has no such step, a node's message was sent before the diagram begins, and its
+/// arrow starts in row 0. The arrow of a client's request starts one row above the delivery,
+/// because the rules treat a request as issued only when it arrives.
 fn sent_in(placed: &[Placed<'_>], index: usize) -> usize {
     let delivery = &placed[index];
     let StepKind::Deliver { src, dst, label } = &delivery.step.kind else { return delivery.row };

@@ -8,10 +8,10 @@ const RED: &str = "\x1b[31m";
 const GREEN: &str = "\x1b[32m";
 const PLAIN: &str = "\x1b[0m";
 
-/// The table and the lines below it; `coloured` on a terminal.
+/// Renders the table of results and the summary below it, with terminal colours if `coloured`.
 ///
-/// If a rule was broken, the table omits two kinds of scope. Those with a violation are listed
-/// elsewhere, and those that passed would crowd out the rest.
+/// If any scope has a violation, only scopes that neither passed nor have a violation get a row.
+/// Violations are reported separately, and rows for all passed scopes would distract from them.
 pub fn table(run: &RunReport, coloured: bool) -> String {
     let any_violated = run.scopes.iter().any(is_violated);
     let shown = |scope: &&ScopeReport| !any_violated || !is_green(scope) && !is_violated(scope);

@@ -77,12 +77,12 @@ fn command(tag: u8, val: &str, nodes: &[usize]) -> Item {
     item(Want::Command(put(tag, "k", val, None)), nodes)
 }
 
-/// A message that gives `node` operations to propose, if it leads. The operations share one
-/// message, so they arrive together; losing an `Accept` has the same effect as if one of them had
-/// not arrived.
+/// A `Forward` message that gives `node` one put for each tag, to propose if it leads. The
+/// operations share one message, so they arrive together. The case in which only some arrive needs
+/// no separate messages: losing the `Accept` of an operation has the same effect.
 ///
-/// Their session does not exist, so the operations are chosen but change nothing when they are
-/// applied.
+/// The operations belong to a session that was never opened. So they can be chosen, but applying
+/// them changes nothing.
 fn for_leader(node: usize, tags: &[u8]) -> (Id, Msg) {
     forwarded::<Kv>(node, tags.iter().map(|tag| put(*tag, "k", "v", None)))
 }

@@ -1,9 +1,9 @@
-//! The scope of replicas whose applied states have diverged, for example through memory corruption.
-//! No run of the protocol leads there, so the other scopes only show that there are no false
-//! alarms.
+//! Checks that a replica stops if its applied state differs from that of a majority, for example
+//! through memory corruption. The protocol itself never makes states diverge, so the other scopes
+//! can only show that no healthy replica stops. This scope starts from diverged states.
 //!
-//! Each replica holds one of two states, or is behind and has none. A leader compares them, and its
-//! messages and the answers arrive in any order, or not at all.
+//! Each replica holds one of two different snapshots, or has none yet. The leader starts one
+//! comparison. Its `Compare` messages and the answers arrive in any order, or not at all.
 
 use super::standalone::scope::{Alone, Found};
 use crate::display;

@@ -1,7 +1,8 @@
 //! The exact inputs and outputs of a counterexample, with which the deployed nodes can repeat it.
 //!
-//! A [`Counterexample`] has only words. Its address in the Explorer names the action of each step,
-//! so [`Replay::of`] takes these actions again and notes what goes in and what comes out.
+//! A [`Counterexample`] describes its steps only as text. But its Explorer URL identifies the
+//! action of each step, so [`Replay::of`] runs these actions again and records their inputs and
+//! outputs.
 
 use super::prefix::{self, Play, Played};
 use super::{ScopeOf, Variation, catalogue, display};
@@ -160,9 +161,10 @@ impl<M: Specified> Replay<M> {
                 steps.extend(scripted(scope, sought));
                 beginning = steps.len();
                 let walked = walked(&system, &actions(&system, &example.explore)?);
-                // The address consists of indexes into each state's list of possible actions.
-                // Reductions change those lists, so an address from a run without them may lead
-                // elsewhere.
+                // The Explorer URL identifies each action by its index among the actions possible
+                // in a state. `system` uses reductions, which change these indexes. If the
+                // counterexample was found without reductions, `walked` may therefore be a
+                // different run.
                 if !tell_the_same(&system, &walked, &example.steps) {
                     return None;
                 }

@@ -153,8 +153,9 @@ pub fn arrives_once<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value>(
     matches!(message, Message::Request { .. } | Message::HandOver { .. })
 }
 
-/// Whether messages of this kind stay dead. A message is dead if its receiver would do nothing with
-/// it. The reduction removes dead messages, but only of these kinds.
+/// Whether a message of this kind, once dead, stays dead forever. A message is *dead* if delivering
+/// it now would have no effect. To reduce the number of states, the search removes dead messages
+/// from the network, but only those for which this function returns true.
 ///
 /// Messages of the other kinds stay in flight, since one that does nothing now may do something
 /// later. For example, a forwarded request may reach a node that leads by then. The property
@@ -253,9 +254,10 @@ impl Losses {
     }
 }
 
-/// As [`dies_for_good`], in scopes where leaders may step down. There a leader forgets which nodes
-/// it has heard and what they said of themselves, so an answer that does nothing now may count
-/// later.
+/// As [`dies_for_good`], for scopes where leaders may step down. There a leader forgets which nodes
+/// it has heard from and which feature levels they reported. A duplicate `HeartbeatAck`, `Accepted`
+/// or `KnownLevel` that has no effect now may restore that knowledge later, so it must stay in
+/// flight.
 fn dies_without_contact<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value>(
     message: &Message<C, R, Q, A, P, I>,
 ) -> bool {

@@ -43,9 +43,10 @@ pub struct ClauseFacts {
     /// If set, these facts are checked separately from the topic's other flagged sets. Sets without
     /// the flag take part in every check of the topic.
     pub alone: bool,
-    /// The hash of a slot and a value. The facts count only if the record has forgotten the votes
-    /// for this value ([`forgotten`]), and only if they can change a verdict. With `None` they
-    /// always count.
+    /// If set, the hash of the slot and value of the proposal or vote that these facts describe.
+    /// The record normally has that proposal or vote itself. So the facts are used only if the
+    /// value is chosen and the record has dropped its votes ([`forgotten`]), and only if they can
+    /// change the verdict (`Facts::bears`). With `None` the facts are always used.
     pub of: Option<u64>,
     /// The facts.
     pub facts: Facts,
@@ -73,9 +74,9 @@ pub(super) type Proposal = (Ballot, Slot, Value);
 pub struct Facts {
     /// The known part of the abstract state.
     pub(super) known: Protocol<Value>,
-    /// Proposals that must have been made, because a leader works on them, an acceptor voted for
-    /// them, or a message names them. They count only for chosen values. The record has all other
-    /// proposals itself.
+    /// Proposals inferred from a leader's state, an acceptor's vote or a message. They are used
+    /// only for chosen values, whose proposals the record may have dropped. The record keeps the
+    /// proposals of all other values.
     pub(super) claimed: BTreeSet<Proposal>,
     /// A node that promised a ballot and reported no votes from a slot on.
     pub(super) silent: Option<(Id, Ballot, Slot)>,
@@ -167,10 +168,11 @@ impl Facts {
             let votes = known.votes.iter().filter(|(.., voter)| *voter == node).cloned().collect();
             all.push(given(Topic::Node(node), facts(Protocol { votes, ..Protocol::default() })));
         }
-        // In a slot without a chosen value, the record has every proposal. So each is judged by
-        // itself, with the votes that may contradict it: those for other values in lower ballots.
-        // In a slot with a chosen value, nodes and messages claim further proposals, each of which
-        // is checked against all of the record's facts on that slot.
+        // While no value is chosen in a slot, the record keeps all its proposals. Each gets a
+        // safety check of its own, against the votes for other values in lower ballots. Once a
+        // value is chosen, the record may drop the proposals of that value, and they are inferred
+        // from nodes and messages instead (`claimed`). They are not known here, so all recorded
+        // proposals and votes of slots with a chosen value go into every safety check.
         let is_open = |slot: &Slot| !record.chosen.contains_key(slot);
         for proposal in known.proposals.iter().filter(|(_, slot, _)| is_open(slot)) {
             let (ballot, slot, value) = proposal;
@@ -192,9 +194,8 @@ impl Facts {
     /// when combined with the record's facts on the same topic.
     pub fn bears(&self, topic: Topic, alone: bool, record: &Facts) -> bool {
         let proposed = &record.known.proposals;
-        // Whether the record has a proposal of another value in the same slot as a claimed one.
-        // `compares` says which ballots count: its arguments are the recorded ballot and the
-        // claimed ballot.
+        // Whether a proposal in the record conflicts with one in `self.claimed`: the slots are
+        // equal, the values differ, and `compares(recorded_ballot, claimed_ballot)` holds.
         let contests = |compares: fn(&Ballot, &Ballot) -> bool| {
             let of_slot =
                 |(b, s, v): &Proposal, claim: &Proposal| *s == claim.1 && *v != claim.2 && compares(b, &claim.0);

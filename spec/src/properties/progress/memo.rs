@@ -1,9 +1,9 @@
-//! Remembers what schedules have in common, so that it is worked out once.
+//! Caches results across the many similar schedules that the `progress` rule runs.
 //!
-//! Schedules differ little. Most of their steps were taken in another schedule before, and most of
-//! them reach a situation that another one has been in. A handler depends only on its node, its
-//! state and its input, and the rest of a schedule depends only on its situation. So both results
-//! can be reused.
+//! - Steps: a handler's result depends only on the node, its state and the input.
+//! - Successes: the rest of a schedule depends only on its `Situation`, which holds the nodes'
+//!   states and timers, the working links and the open requests. A schedule can stop early in a
+//!   situation from which another schedule has succeeded, if it has at least as many rounds left.
 
 use super::links::Links;
 use super::schedule::Timeouts;
@@ -96,7 +96,8 @@ impl<M: Specified> Memo<M> {
         self.inputs.intern(input)
     }
 
-    /// The step of a node in a state on an input, both given by their numbers.
+    /// Runs the handler of `node`, or returns the cached result. `state` and `input` are the
+    /// indexes that `number_of` and `number_of_input` returned.
     ///
     /// # Panics
     ///

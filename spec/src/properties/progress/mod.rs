@@ -7,14 +7,14 @@
 //! the scope names, and with each node as the one with the shortest election timeout. `settled.rs`
 //! says what must come of it.
 //!
-//! The requests that were already waiting must be answered first, without new requests that might
-//! help them on. Then each node is given a write and a read. A refused request is sent again, as a
-//! client would do.
+//! The requests that were already waiting must be answered first, because a new request could get a
+//! stuck one moving and so hide a bug. Then each node is given a write and a read. A refused
+//! request is sent again, as a client would do.
 //!
-//! *What it assumes.* One node's election timeout lasts four resend intervals, and is shorter than
-//! all others by three. Timeouts are drawn at random, so that happens sooner or later. The other
-//! nodes have equal timeouts. When node 0 has the shortest, a second run gives every node a
-//! different timeout.
+//! *What it assumes.* One node times out well before the others: its election timeout is four
+//! resend intervals, and theirs is seven. Deployed nodes draw their timeouts at random, so a gap
+//! like this occurs sooner or later. When node 0 has the shortest timeout and there are at least
+//! three nodes, a second run gives every node a different one.
 //!
 //! *What it does not see.* Only this kind of schedule is run, with fixed timeouts. Deadlines of
 //! requests never run out in it.

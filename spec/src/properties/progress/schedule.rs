@@ -3,11 +3,12 @@
 //! Time passes in rounds of one resend interval. In each round the timers that are due run out
 //! first, and then messages are delivered until none is left.
 //!
-//! The schedule assumes that election timeouts last [`ELECTION_ROUNDS`] rounds or more, and that
-//! one node's is [`SPREAD`] rounds shorter than those of the others. The other nodes have equal
-//! timeouts. When node 0 has the shortest, a second run gives every node a different timeout.
-//! Timeouts are drawn anew each time, so this comes about sooner or later if their range is that
-//! wide.
+//! One node has an election timeout of [`ELECTION_ROUNDS`] rounds. The timeouts of all other nodes
+//! are [`SPREAD`] rounds longer. Deployed nodes draw each timeout at random, so a gap like this
+//! occurs sooner or later, provided that the configured range is wide enough.
+//!
+//! When node 0 has the shortest timeout and there are at least three nodes, a second run gives
+//! every node a different one.
 
 use super::links::Links;
 use super::memo::{Memo, Output, Situation};

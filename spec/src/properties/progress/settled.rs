@@ -63,9 +63,9 @@ impl<M: Specified> Schedule<'_, M> {
         self.settle(watch).map(|_| ())
     }
 
-    /// Runs rounds until a leader has answered every request and then remained for long enough. If
-    /// all nodes and timers are once more as they were some rounds before, they will repeat this
-    /// forever, so the schedule can end there.
+    /// Runs rounds until a leader has answered every request and then stayed the leader for
+    /// `STABLE_ROUNDS` rounds. That wait ends early if all nodes and timers return to the state in
+    /// which it began: the schedule is deterministic, so it would repeat this cycle forever.
     fn settle(&mut self, watch: &mut impl FnMut(&Self)) -> Result<Settled, String> {
         let answered_by = self.round + self.timeouts.rounds_to_answer(self.memo.replicas().len());
         let mut first_to_serve: Option<(Id, Ballot)> = None;

@@ -8,9 +8,9 @@ use crate::refinement::protocol::{Action, Domain};
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::message::Message;
 
-/// Takes the actions that the step consists of, each under its guards, and returns them in order.
-/// `known` then holds the abstract state after the step. The error says which action its guards
-/// forbid.
+/// Translates the replica's step into actions of the abstract protocol, applies them to the
+/// abstract state `known`, and returns them in order. If the precondition of an action does not
+/// hold, the error names the action and the reason.
 pub(super) fn take_actions<S: Judged>(
     domain: &Domain,
     known: &mut Known<S>,

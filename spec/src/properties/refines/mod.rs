@@ -12,16 +12,18 @@
 //! 3. Everything that the replica stores, sends and knows after the step must follow from the
 //!    result (`outcome.rs`).
 //!
-//! By induction over its steps, everything that a replica knows is true of the history: what it
-//! knew before was true, the message was sent, and the step adds nothing else.
+//! By induction over the steps, a replica knows only facts that hold in the abstract state: its
+//! earlier knowledge held, the message that arrived was really sent, and point 3 admits only what
+//! follows from these and from the step's actions.
 //!
 //! *Guards on everything that was sent.* A leader may propose a value only if no other value was
-//! proposed in the same slot and ballot. The replica can judge this alone for three reasons. A
-//! ballot belongs to one node, and that node begins it only once, in the step that promises it. A
-//! leader remembers what it has proposed in its ballot. A candidate has proposed nothing yet.
+//! ever proposed in the same slot and ballot. This guard refers to the whole history, yet the state
+//! of one replica is enough to check it. Only the ballot's owner proposes in a ballot, and it
+//! begins the ballot only once, in the step that promises it. As a candidate it proposes nothing,
+//! and as the leader it remembers its proposals.
 //!
-//! *Reads* are not actions of the abstract protocol. A theorem about it says when a read misses
-//! nothing, and `reads.rs` judges that its premises hold.
+//! *Reads* are not actions of the abstract protocol. The theorem `ReadMissesNothing` gives the
+//! conditions under which a read sees every value chosen before it, and `reads.rs` checks them.
 //!
 //! *Not judged here.* A truncated slot is represented by `None`, since its value is no longer
 //! known. The contents of snapshots are judged by `prefix` and `snapshots`. That storage and memory

@@ -142,9 +142,9 @@ fn is_begun_once<S: Judged>(
     }
 }
 
-/// A leader remembers everything that it proposed in its ballot, except for decided slots, which it
-/// has marked as decided. A candidate has proposed nothing. So no node proposes twice in a slot of
-/// one ballot.
+/// Checks that a node has not forgotten a proposal of its current ballot, since it could then
+/// propose a second value in the same slot. A leader must still hold each proposal of that ballot
+/// in `known`, unless it knows the slot to be decided. A candidate must not have proposed at all.
 pub(crate) fn remembers<S: Judged>(known: &Known<S>, state: &State<S>) -> Result<(), String> {
     let Some(ballot) = begun(state) else { return Ok(()) };
     let is_remembered = |slot: &Slot, value: &Value<S>| match &state.role {

@@ -2,10 +2,11 @@
 //! read was requested.
 //!
 //! The theorem `ReadMissesNothing` in `spec/tla/MultiPaxos.tla` says when this holds (compare D.
-//! Ongaro's thesis, section 6.4). The leader confirms reads in *rounds*. A round has a slot; its
-//! reads are served once everything below this slot is applied. They miss nothing if the leader had
-//! proposed in no later slot when the round began, and if a quorum of the members of that slot has
-//! promised no higher ballot since. So a step must keep these rules:
+//! Ongaro's thesis, section 6.4). The leader confirms reads in *rounds*. Each round has a slot, its
+//! read index, and its reads are served once all slots below that one are applied. The theorem has
+//! two conditions. First, the read index is above all slots in which the leader had proposed when
+//! the round began. Second, after the round began, a quorum of that slot's members had still
+//! promised no higher ballot. So a step must keep these rules:
 //!
 //! 1. Each read-index request of a node has a new number, and covers only reads that have already
 //!    arrived.

@@ -1,6 +1,7 @@
-//! Checks that [`super::states`] and [`super::messages`] leave nothing out. A step from a listed
-//! state must lead to another listed state and send listed messages, or leave the bounds in one of
-//! the ways that this file names. So no kind of vote, promise, decision or proposal is forgotten.
+//! Checks that the enumerations in [`super::states`] and [`super::messages`] are complete. After a
+//! step from an enumerated state, the new state and each message sent must either be enumerated
+//! too, or exceed the bounds as `is_beyond` and `is_told_beyond` define them. Anything else shows
+//! that the enumeration misses a kind of vote, promise, decision or proposal.
 //!
 //! Only the parts of a state that occur in the clauses of the invariant are compared. Handlers also
 //! read other parts, which [`super::work`] varies.
@@ -98,11 +99,14 @@ impl<'a> Closed<'a> {
         digest(&(State { durable, role, following: state.following, ..self.begun.clone() }, lasting(stored)))
     }
 
-    /// Whether a state lies beyond the bounds. It does if
+    /// Whether a state exceeds the bounds, and so need not be among the enumerated states. It does
+    /// if
     ///
-    /// - it has a ballot or a value that the bounds do not list,
-    /// - it has a decision, a vote or a proposal in a later slot than the bounds allow, or
-    /// - a leader that has heard no quorum has two proposals.
+    /// - it has promised a ballot, or holds a value, that the bounds do not list,
+    /// - it has a decision or a vote in a later slot than the bounds allow,
+    /// - it leads and has more than two undecided proposals (more than one, if it has not heard
+    ///   from a quorum), or
+    /// - it leads and has counted its own vote in a slot after the first undecided one.
     fn is_beyond(&self, state: &State<Audit>, stored: &Durable<Audit>) -> bool {
         let durables = [stored, &state.durable];
         let mut logged = durables.iter().flat_map(|durable| durable.log.iter());

@@ -1,24 +1,25 @@
-//! One step from anywhere: this scope visits every state of one replica that the proved invariant
-//! allows, within small bounds, whether the state can be reached or not. In each state the replica
-//! takes every step that elections, votes and decisions may ask of it. The step must be a few steps
-//! of the abstract protocol, or none. Afterwards the invariant must again allow the state of the
-//! replica.
+//! One step from anywhere: this scope enumerates, within small bounds, every state of one replica
+//! that satisfies the proved invariant, whether or not a run can reach it. In each state it gives
+//! the replica every input that concerns elections, votes or decisions. The resulting step must
+//! correspond to zero or more steps of the abstract protocol, and the new state must satisfy the
+//! invariant again.
 //!
-//! Steps of the abstract protocol keep the invariant, whatever the bounds (`spec/proof/`). So a
-//! handler that breaks the protocol is found here, however long a run it would take to trigger the
-//! bug.
+//! This is the step of an induction: `spec/proof/` proves that abstract steps preserve the
+//! invariant. Since the scope does not have to reach a state by a run, it also finds bugs in
+//! handlers that only a very long run would trigger.
 //!
-//! The states consist of:
+//! The enumeration covers:
 //!
-//! - The first slot, with votes, proposals and a decision.
+//! - Votes, proposals and a decision in the first slot.
 //! - Proposals, promises and messages for the second slot. In [`SCOPE_OF_TWO_SLOTS`] a replica that
 //!   does not lead may also have voted there.
-//! - Of a snapshot, only the truncated log that it leaves behind.
-//! - All fields that the invariant does not mention have their initial values, except that a leader
-//!   may have heard no other node, or may have an operation to propose. In [`SCOPE_AT_WORK`] one
-//!   more detail differs.
+//! - Logs that a snapshot has truncated. The contents of the snapshot are not varied.
 //!
-//! A step may lead out of these states only in the ways that `closed.rs` lists.
+//! Fields that the invariant does not mention have their initial values, except that a leader may
+//! have heard from no other node, or may have an operation to propose. [`SCOPE_AT_WORK`] varies
+//! more of these fields: see `work.rs`.
+//!
+//! `closed.rs` checks that each step ends in an enumerated state or exceeds the bounds.
 
 mod closed;
 mod messages;
@@ -124,9 +125,12 @@ const OF_TWO: Ballots = [(1, 0), (2, 0), (2, 1)];
 /// Options, and whether the replica is busy with something that the invariant says nothing about.
 type Way = (Options, bool);
 
-/// Two sets of options. With the first, leaders ask for no pre-votes, and each operation exceeds
-/// the byte limits of a message and of the window. With the second, leaders ask for pre-votes, and
-/// a replica votes in one slot at a time.
+/// The two sets of options under which an idle replica is checked. Neither takes snapshots.
+///
+/// - `wide`: pre-votes are off. The byte limits of a message and of the leader's window are 1 byte,
+///   so every operation exceeds them.
+/// - `narrow`: pre-votes are on. The window and the horizon are one slot, so a replica proposes and
+///   votes only in its first undecided slot.
 fn at_rest() -> [Way; 2] {
     let shipped = Options { snapshot_every: 0, ..Options::default() };
     let narrow = Options { window: 1, horizon: 1, ..shipped.clone() };

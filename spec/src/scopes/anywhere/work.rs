@@ -17,10 +17,16 @@ use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-/// For each state in `at_rest`, all states that differ from it in one such detail: whether the
-/// replica is fetching, the ballot that it was outbid by, the part of a snapshot that has arrived,
-/// the nodes that a leader has heard, whether a leader has an operation to propose, and the
-/// requests that the replica serves.
+/// Returns variants of the idle states `at_rest` in which the replica is busy. The invariant does
+/// not mention these activities, but handlers read their fields, so a bug may depend on them. Each
+/// variant makes one of the following changes to one idle state:
+///
+/// - The replica has received requests (see `asked`).
+/// - It waits for the answer to a `Fetch`.
+/// - It remembers that it was outbid by one of the ballots in `bounds`.
+/// - It is receiving a snapshot.
+/// - If it leads: it has heard from no node, from one other node, or from all nodes.
+/// - If it leads: it has an operation in its queue.
 pub(super) fn at_work(replica: &Replica<Audit>, bounds: &Bounds, node: Id, at_rest: &[Local]) -> Vec<Local> {
     let others: BTreeSet<Id> = (0..NODES).map(Id::from).filter(|other| *other != node).collect();
     let other = *others.first().expect("it is not alone");
@@ -46,9 +52,10 @@ pub(super) fn at_work(replica: &Replica<Audit>, bounds: &Bounds, node: Id, at_re
             let memory = Durable { arriving: arriving.clone(), ..(*state.durable).clone() };
             let state = State { durable: Arc::new(memory), ..state.clone() };
             let stored = Durable { arriving, ..stored.clone() };
-            // After a restart the replica no longer knows which node sends the snapshot. Without a
-            // restart, it asks that node on every other resend tick, until the node has been silent
-            // for too long.
+            // Two variants: the replica knows the sender of the snapshot (`source`), or has
+            // forgotten it in a restart. `stalled` counts resend ticks since the last chunk. At 1
+            // the replica asks the sender again; at `source_patience` it has given up on the sender
+            // and asks the leader. The slot selects the value, so that both cases occur.
             let stalled = if slot == bounds.first + 1 { replica.options.source_patience } else { 1 };
             all.push((State { source: Some(other), stalled, ..state.clone() }, stored.clone()));
             all.push((state, stored));
@@ -57,9 +64,14 @@ pub(super) fn at_work(replica: &Replica<Audit>, bounds: &Bounds, node: Id, at_re
     all
 }
 
-/// The states that follow when requests arrive: two writes and a read of a client, a read that
-/// another member forwards, or a fetch of truncated entries. Requests that leave the state
-/// unchanged add none.
+/// Returns up to three states, each the result of delivering requests to the given state and then
+/// firing the flush timer. The requests are:
+///
+/// - two writes and a read from a client,
+/// - a `ReadIndex` from the member `other`, or
+/// - a `Fetch` from `other` for the log from slot 0 on.
+///
+/// A result that equals the given state is omitted.
 fn asked(
     replica: &Replica<Audit>,
     node: Id,

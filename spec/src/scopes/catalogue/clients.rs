@@ -66,10 +66,10 @@ pub(super) fn scopes() -> Vec<Scope> {
             progress: vec![Links::among(&[0, 1])],
             ..base("two-replicas", "A client writes through the follower of two replicas, and reads at the leader.")
         },
-        // Two clients have two operations each, through nodes 0 and 1: among them a conflict, a
-        // delete and a read. The script carries out the first put. Each of these scopes combines
-        // two of a restart, a retry and a change of leader. The scopes of `--full` have all three
-        // at once.
+        // In the `two-clients` scopes, clients send operations through nodes 0 and 1. The scripted
+        // beginning carries out a first put. A delete, a conflicting put and a read follow. The
+        // first scope adds a restart, and the second a retry and a change of leader. The third has
+        // all three events, but omits the conflicting put.
         Scope {
             restarts: Some(1),
             witnesses: vec![Witness::CommandDone, Witness::ReadAnswered, Witness::Conflict],

@@ -36,9 +36,10 @@ pub(super) fn scopes() -> Vec<Scope> {
                 "A new leader keeps its own vote, though a promise that begins later reports none.",
             )
         },
-        // Node 2 led with node 1, and its operation was chosen. Node 1 has restarted since: it no
-        // longer knows the decision, but still has its vote. It tells node 0, which still leads,
-        // which ballot it promised.
+        // Node 2 was elected with the promise of node 1, and their votes chose its operation. Node
+        // 0 heard none of this and still acts as the leader. Node 1 has since restarted, so it has
+        // forgotten the decision but still has its vote. Node 0 then learns from node 1 that a
+        // higher ballot was promised.
         Scope {
             elections: vec![1, 1, 0],
             slots: 9,

@@ -1,7 +1,8 @@
 //! Scopes about the feature level and the settings in the log, and about a leader that hands over.
 //!
-//! Clients of these scopes put operations of an open session into the network, where they may
-//! arrive any number of times. So a leader is asked again without a timer.
+//! Clients of these scopes send their operations as `Forward` messages in a session that is already
+//! open. The network may deliver these messages any number of times, so the scopes cover retries
+//! without needing a client timer.
 
 use super::{CORE, base, command, elect, item, options, put};
 use crate::properties::audit::Tagged;
