@@ -1,6 +1,6 @@
-//! Tells the build scripts of dependent packages where the sources of the protocol lie: those of
-//! this package and those of `actor-step`. A node's build compares the digest of both with the
-//! record of the last check.
+//! Exports the source directories of this package and of `actor-step` to the build scripts of
+//! dependent packages. The node's build hashes these sources and compares the digest with the one
+//! that the last model check recorded.
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");

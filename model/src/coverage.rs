@@ -310,9 +310,9 @@ thread_local! {
     static UNSEEN: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Calls `run` without recording the coverage points that it reaches. The check of progress uses
-/// this: the steps that it takes are not judged by the other properties, so they must not count as
-/// tested.
+/// Calls `run` without recording the coverage points that it hits. The checker uses this while it
+/// tests for progress (liveness). It does not check the other properties on the steps that it takes
+/// there, so those steps must not count as tested.
 pub fn unseen<T>(run: impl FnOnce() -> T) -> T {
     let before = UNSEEN.replace(true);
     let done = run();

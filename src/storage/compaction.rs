@@ -1,18 +1,18 @@
-//! Moves decided entries from the stored log into the stored snapshot, a part with each
-//! transaction.
+//! Advances the stored snapshot in small steps, by applying decided entries of the stored log to
+//! it.
 //!
-//! A replica takes a snapshot once in some hundred slots. The commit of a snapshot writes all
-//! values since the one before, and the log keeps many of them as well. This has two drawbacks, and
-//! in both cases the store advances its own snapshot instead, by applying entries of its log:
+//! A replica takes a snapshot every few hundred slots. Normally the store writes everything that
+//! changed since the previous snapshot in one transaction. In two cases it instead keeps the older
+//! snapshot and applies some log entries to it with each transaction:
 //!
-//! - *A snapshot with many changes* takes long to write. Meanwhile no message leaves the node, and
-//!   its peers may take it for dead. The store writes such a snapshot in several transactions.
-//! - *A disk with little room* has no place for a log and a whole snapshot beside each other. There
-//!   the store also drops the log before its snapshot. See [`super::space_budget`].
+//! - *The snapshot has many changes.* One transaction would take long. Meanwhile no message would
+//!   leave the node, and its peers might consider it dead.
+//! - *The disk has little room.* The new data might not fit twice, in the log and in the snapshot.
+//!   Here the store also drops the entries that it has applied. See [`super::space_budget`].
 //!
-//! A replica that starts does the same: it applies the decided entries after its snapshot. So a
-//! start from what is stored leads to the same state as one from the value that the replica saved.
-//! Nothing else of that value changes: promises, votes and undecided entries stay.
+//! The stored snapshot may therefore be of a different slot than the one that the replica saved.
+//! This is safe because a starting replica applies all decided entries after its snapshot, and so
+//! reaches the same state from either one. Promises, votes and undecided entries are not affected.
 
 use super::delta::changes;
 use crate::StoredOf;
@@ -28,9 +28,9 @@ const GRADUAL_BYTES_MIN: u64 = 16 << 20;
 /// The number of transactions over which a large snapshot is spread. More than this many occur
 /// between snapshots, because the journal is much smaller than that stretch of log.
 const PARTS: u64 = 8;
-/// If operations average less than [`GRADUAL_BYTES_MIN`] divided by this number (16 KiB), the
-/// snapshot is written at once. Reapplying many small operations would cost more time than it
-/// saves.
+/// [`GRADUAL_BYTES_MIN`] divided by this number gives 16 KiB, the smallest average operation size
+/// for which a snapshot is written in parts. Writing in parts applies every operation a second
+/// time, which takes too long if there are many small ones.
 const OPERATION_PART: u64 = 1024;
 
 /// How a store writes the snapshots of its replica.
@@ -75,14 +75,15 @@ impl<M: Hosted> Compaction<M> {
 
     /// The value to write when the replica saves `value` and the store holds `stored`.
     ///
-    /// This is `value` itself, unless the store has a snapshot of its own or begins one now. In
-    /// that case the stored snapshot stays, and [`Self::advanced`] moves it on. Entries that were
-    /// dropped are not written again.
+    /// Usually this is `value` itself. But the result keeps the snapshot of `stored` if that is
+    /// newer than the replica's, or if the store is to catch up with the replica's in steps,
+    /// through [`Self::advanced`]. The result also omits log entries that the store has already
+    /// dropped.
     pub(super) fn continued(&mut self, stored: &StoredOf<M>, value: &StoredOf<M>, pace: Pace) -> StoredOf<M> {
         let Some(saved) = self.saved.clone() else { return value.clone() };
-        // The stored log covers every slot decided at the last save. If the log of `value` starts
-        // later, the replica has installed a peer's snapshot, and the slots in between are
-        // unavailable.
+        // The store can advance its snapshot only through a log without gaps, and its decided
+        // entries end at `saved.decided`. If the log of `value` starts later, as after the replica
+        // has installed a peer's snapshot, there is a gap. So `value` is written as it is.
         if value.first() > saved.decided {
             return value.clone();
         }

@@ -53,7 +53,8 @@ pub(super) fn sync(path: &Path) -> io::Result<()> {
 
 /// Whether a process holds the lock of the directory `path`, and so may write there.
 ///
-/// The question itself takes a shared lock for a moment; [`lock`] waits for its end.
+/// To find out, this function briefly takes a shared lock. A concurrent call of [`lock`] waits for
+/// the shared lock to be released, and does not mistake it for a writer.
 pub(super) fn is_in_use(path: &Path) -> bool {
     let Ok(file) = fs::File::open(path.join(LOCK)) else { return false };
     let asked = file.try_lock_shared();

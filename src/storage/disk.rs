@@ -104,9 +104,9 @@ impl<M: Hosted> DiskStore<M> {
         self.lmdb.names_members()
     }
 
-    /// Whether the store is less than nine tenths full with a further record of `record` bytes.
-    /// Only then may the commit go to the journal, because the room that its records will take in
-    /// LMDB is only estimated.
+    /// Whether the store would still be less than 90% full after a journal record of `record`
+    /// bytes. If not, the commit goes to LMDB. The space that journal records will later take in
+    /// LMDB is only an estimate, which is not accurate enough near the limit.
     fn is_far_from_full(&self, record: usize) -> bool {
         let Usage { used, limit } = self.usage();
         !Usage { used: used + bytes_in_lmdb(record), limit }.is_nearly_full()
@@ -217,11 +217,13 @@ impl<M: Hosted> DiskStore<M> {
         }
     }
 
-    /// Moves all decided entries of the stored log into the stored snapshot, because a commit found
-    /// no room. Returns whether there is more room now.
+    /// Frees space after a commit found no room: applies the decided entries of the stored log to
+    /// the stored snapshot and drops them, as far as space allows. Returns whether any were
+    /// dropped.
     ///
-    /// The first commit only drops the log before the snapshot, and needs next to no room. Later
-    /// ones move more and more.
+    /// This takes several transactions, each of which needs free space itself. So the first one
+    /// only drops the entries that the snapshot already covers, which needs almost none. The
+    /// following ones apply entries, and the number of bytes doubles after each success.
     fn compact(&mut self) -> Result<bool, CommitError> {
         let (mut bytes, mut has_failed, mut has_dropped) = (0, false, false);
         while let (Some(compaction), Some(stored)) = (&self.compaction, self.committed.clone())
@@ -246,9 +248,13 @@ impl<M: Hosted> DiskStore<M> {
         Ok(has_dropped)
     }
 
-    /// Tries to settle the store, and returns the error for the current commit. The commit fails
-    /// even if settling succeeds, because its value may not follow from the stored one. The node
-    /// then reloads the stored value.
+    /// Handles a commit while it is unknown whether an earlier, failed commit is on the disk. Tries
+    /// to resolve that by reopening and syncing the files, and returns the error for the new
+    /// commit.
+    ///
+    /// The new commit fails even if this succeeds, because the replica may have computed its value
+    /// from a state other than the one that turns out to be stored. The node then reloads the
+    /// stored value.
     fn settle(&mut self) -> CommitError {
         match self.read() {
             Ok(_) => CommitError::Full("it was not certain whether the disk has the last commit".into()),

@@ -140,9 +140,10 @@ pub(super) fn read_bytes(directory: &Path) -> io::Result<Vec<u8>> {
 
 /// Finds the records that continue `base` in `bytes`, the content of a journal.
 ///
-/// If another process may be writing the journal, `later` is its content read a second time. A
-/// wrong checksum is then no error in a sector that differs between both readings. The records end
-/// at the first one that is not complete.
+/// If another process may be writing the journal, the caller reads the file twice and passes the
+/// second copy as `later`. A sector that has a wrong checksum and differs between the copies was
+/// read during a write, so it counts as unwritten and not as damaged. The result ends before the
+/// first incomplete record.
 pub(super) fn parse(bytes: &[u8], store: StoreId, base: u64, later: Option<&[u8]>) -> Result<JournalContents, String> {
     if bytes.len() != BYTES {
         return Err(format!("it has {} bytes, and should have {BYTES}", bytes.len()));
@@ -229,10 +230,13 @@ impl Journal {
     /// Opens the journal in `directory`, whose content is `bytes`. `contents` are the records in it
     /// that continue `base`.
     ///
-    /// This drops a torn record, writes the whole file anew and syncs it. The records may have been
-    /// in memory only, because the process that wrote them died or failed before its sync. If the
-    /// disk has no room for this, the journal still opens if it has no records, or if this process
-    /// has `synced` them before. It then takes no further record on this base.
+    /// Erases a partly written last record, then rewrites the whole file and syncs it. This is
+    /// needed because the records may exist only in the page cache, if their writer died before its
+    /// sync or the sync failed.
+    ///
+    /// If the disk is too full for the rewrite, the journal still opens provided that no record is
+    /// at risk: there are none, or `synced` says that this process has already synced them. It then
+    /// refuses appends until the next LMDB commit.
     pub(super) fn open(
         directory: &Path,
         (store, base): (StoreId, u64),

@@ -104,8 +104,9 @@ impl<M: Hosted> LmdbStore<M> {
 
     /// Whether the environment must be opened anew before the next transaction.
     ///
-    /// After a failed write of a meta page LMDB refuses reads as well. A read would then call a
-    /// sound store damaged.
+    /// This is so if it is closed, or if LMDB failed to write a meta page. After that failure LMDB
+    /// refuses even read transactions, and a caller that tried to read would report an intact store
+    /// as damaged.
     pub(super) fn is_unusable(&self) -> bool {
         let refused = |Environment { env, .. }: &_| matches!(env.read_txn(), Err(heed::Error::Mdb(MdbError::Panic)));
         self.environment.as_ref().is_none_or(refused)
@@ -168,8 +169,9 @@ impl<M: Hosted> LmdbStore<M> {
 
     /// Makes all of `value` durable, or nothing of it.
     ///
-    /// `class` describes the newly durable data in `value`, and determines the space limit. Entries
-    /// in the journal are already durable and do not count.
+    /// `class` selects the space limit for this commit. The caller derives it from what `value`
+    /// adds to LMDB and the journal together. Entries that only move from the journal to LMDB are
+    /// already durable, and do not affect the class.
     pub(super) fn commit_of_class(&mut self, class: SpaceClass, value: &StoredOf<M>) -> Result<(), CommitError> {
         self.measure_disk();
         let mut bytes = 0;
@@ -211,11 +213,13 @@ impl<M: Hosted> LmdbStore<M> {
         Shortage::Disk { free_in_file: self.free_in_file(), needed: 2 * bytes + reserve::BYTES as u64 }
     }
 
-    /// Closes the environment and opens it again, unless [`Self::reopen`] must do that.
+    /// Closes and reopens the environment to get new file descriptors. Does nothing if the
+    /// environment is unusable, which requires [`Self::reopen`].
     ///
-    /// When the volume under the file system is full, a sync fails, and each descriptor of the file
-    /// reports that error once. LMDB writes meta pages through a second descriptor, so without
-    /// reopening, the next commit would fail even if space were free.
+    /// When a sync fails because the volume under the file system is full, the kernel reports the
+    /// error once on every open descriptor of the file. LMDB has a second descriptor for meta
+    /// pages, on which the error is still pending. It would fail the next commit even if space were
+    /// free by then.
     fn renew_descriptors(&mut self) {
         if !self.is_unusable() {
             self.environment = None;
@@ -321,8 +325,9 @@ fn open_verified<M: Hosted>(
 
 /// Verifies the store in `path`. Returns its identity, and the number of its last transaction.
 ///
-/// If the last commit lacks only its number, this function writes the number, provided that the
-/// store belongs to node `node` of `cluster`.
+/// A failed write of a meta page can leave the last commit complete except for its transaction
+/// number. This function then writes the number, provided that the store belongs to node `node` of
+/// `cluster`.
 fn verify_or_complete(path: &Path, cluster: &str, node: u64) -> Result<(Identity, u64), OpenError> {
     verify(path).or_else(|error| {
         let (commit, owner) = find_unnumbered(path).ok_or(error)?;

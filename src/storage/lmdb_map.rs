@@ -1,8 +1,9 @@
 //! Maps the file of a store with LMDB, which `heed` wraps.
 //!
-//! LMDB has a table of readers, by which a writer knows the pages that other processes read. On
-//! copy-on-write file systems it does without the table, because a write to the table could end the
-//! process there, see [`super::file_system`]. Other processes then read a clone of the data file.
+//! Readers normally register in LMDB's memory-mapped reader table, so that the writer does not
+//! reuse pages that they are reading. On copy-on-write file systems the table is turned off,
+//! because writing to it on a full disk could kill the process with SIGBUS; see
+//! [`super::file_system`]. There, other processes read a clone (reflink) of the data file.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
@@ -19,12 +20,13 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-/// The size of the map, as a multiple of the bytes that a store may hold.
+/// The size of LMDB's memory map, as a multiple of the store's configured size limit.
 ///
-/// LMDB writes new pages beside those that they replace, and a commit that puts a snapshot in the
-/// place of the log may write the whole state anew. Pages that an earlier commit gave up may lie
-/// scattered. The larger map gives such a commit room, so that a replica whose log is at its limit
-/// can still raise its marks and go on.
+/// The data file cannot grow beyond the map, and needs more room than the data in it. LMDB keeps
+/// the old copy of every changed page until after the commit, and the commit of a snapshot may
+/// rewrite the whole state. Free pages may also be too scattered to hold a large record. With the
+/// extra room, a store at its limit can still save promises, the number of decided slots, and the
+/// snapshot that lets it truncate its log.
 pub(super) const MAP_SIZE_FACTOR: usize = 4;
 const MAP_BYTES_MIN: usize = 2 << 20;
 /// More tables than any format has.
@@ -51,9 +53,9 @@ pub(super) fn map(path: &Path, bytes_max: Option<usize>) -> heed::Result<Env<Wit
     if copies_on_write(path) {
         flags |= EnvFlags::NO_LOCK;
     }
-    // SAFETY: the first flag only takes away the right to write. The second one takes away LMDB's
-    // lock of the writer and its table of readers. A store has one writer, which holds the lock
-    // file, and reads only between its own transactions. Other processes read a clone.
+    // SAFETY: `READ_ONLY` only forbids writes. `NO_LOCK` turns off LMDB's writer lock and reader
+    // table, and neither is needed: our own lock file admits one writing process, which reads only
+    // between its write transactions, and other processes read a clone of the file.
     unsafe { options.flags(flags) };
     // SAFETY: only the process that holds the lock file changes the data file, through this
     // environment. Processes that read the file enter LMDB's table of readers, so no page that they
@@ -84,10 +86,10 @@ fn clone(path: &Path) -> io::Result<tempfile::TempDir> {
     Ok(directory)
 }
 
-/// Gives LMDB's table of readers its blocks on the disk, and keeps its content.
+/// Allocates disk blocks for the file of LMDB's reader table, and keeps its content.
 ///
-/// LMDB maps the table and writes to the map. On a full disk such a write to a missing block would
-/// end the process with SIGBUS.
+/// LMDB writes to this file through a memory map. If the block were not allocated yet and the disk
+/// were full, the write would kill the process with SIGBUS.
 pub(super) fn allocate_reader_table(path: &Path) -> io::Result<()> {
     const BYTES: usize = 8192;
     let mut options = fs::File::options();

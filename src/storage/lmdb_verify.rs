@@ -73,11 +73,12 @@ pub(super) struct UnnumberedCommit {
 /// transaction number and the old last page. This keeps readers from using the commit, in case the
 /// first write reached the disk after all.
 ///
-/// The result is indistinguishable from a successful commit with a corrupted number, so this commit
-/// must win over the one in the other meta page. The number must also be repaired, or the next
-/// commit would overwrite this one.
+/// On disk, this looks the same as a successful commit whose number was corrupted later. Discarding
+/// it could therefore lose acknowledged votes, so it is treated as the newest commit. Its number
+/// must be repaired, or LMDB would use the previous commit and overwrite this one.
 ///
-/// The caller must compare the stamp of the commit, which shows that the trees are its own.
+/// The caller must check that the commit's stamp record holds the repaired transaction number. That
+/// shows that the trees were written by this transaction and not by an older one.
 pub(super) fn find_unnumbered(file: &File) -> Checked<UnnumberedCommit> {
     let [newest, older] = meta_pages(file)?;
     if older.last_page > newest.last_page {

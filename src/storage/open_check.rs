@@ -31,11 +31,12 @@ pub(super) fn verify(path: &Path) -> Result<(Identity, u64), OpenError> {
     Ok((identity, newest.transaction))
 }
 
-/// Like [`verify`], for a store that another process may be writing. Returns none if the file
-/// seemed damaged, but a commit happened meanwhile.
+/// Like [`verify`], for a store that another process may be writing. Returns `None` if the file
+/// seemed damaged but its meta pages changed during the check: the writer may have reused pages
+/// while they were being read. The writer itself verified the store when it opened it.
 ///
-/// A process verifies a store before it writes to it, and never writes over pages of the last two
-/// commits. So if no commit happened, the damage is real.
+/// If the meta pages did not change, the damage is real, because LMDB never overwrites the pages of
+/// the two commits that they point to.
 pub(super) fn verify_beside_writer(path: &Path) -> Result<Option<(Identity, u64)>, OpenError> {
     let metas = || metas(&fs::File::open(path.join(FILE)).ok()?).ok();
     let before = metas();
@@ -91,9 +92,10 @@ pub(super) fn complete(path: &Path, commit: &UnnumberedCommit) -> std::io::Resul
 /// Syncs the data file before it is used: the last process may have died, or failed, before its own
 /// sync.
 ///
-/// LMDB syncs all other pages of a commit before it writes a meta page. So only the meta pages may
-/// be in memory alone. After a failed sync the kernel may treat them as written all the same. So
-/// this function writes both again, as they are, and then syncs the file.
+/// LMDB syncs all other pages of a commit before it writes a meta page, so only the two meta pages
+/// can be missing from the disk. Syncing alone is not enough: after a failed sync the kernel may
+/// consider them clean and skip them. So this function first rewrites both with their current
+/// content.
 pub(super) fn sync_before_use(path: &Path) -> std::io::Result<()> {
     let file = fs::File::options().read(true).write(true).open(path.join(FILE))?;
     for (place, meta) in metas(&file)? {

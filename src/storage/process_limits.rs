@@ -16,11 +16,13 @@ pub struct SmallerStore {
 /// the heap. With less, any allocation could abort the process.
 const REST_BYTES: u64 = 512 << 20;
 
-/// The largest size that each of `stores` stores in this process can have. None if nothing limits
-/// it.
+/// The largest store size that the resource limits of this process allow, if it runs `stores`
+/// stores. `None` if neither the address space nor the file size is limited.
 ///
-/// LMDB's map is larger than the store, and the file can grow to the size of the map. Maps may use
-/// at most half of the address space, and must leave `REST_BYTES` for each node.
+/// Each store needs a memory map of `MAP_SIZE_FACTOR` times its size. The data file can grow as
+/// large as the map, so the map must be within the file size limit. The unused address space is
+/// divided equally among the stores. A map may take at most half of its store's share, and must
+/// leave at least `REST_BYTES` of that share free.
 pub fn store_mib_max(stores: usize) -> Option<SmallerStore> {
     let limit_of = |resource: Resource| resource.get().map_or(rlimit::INFINITY, |(soft, _)| soft);
     largest(limit_of(Resource::AS), in_use(), limit_of(Resource::FSIZE), stores as u64)

@@ -1,9 +1,9 @@
 //! The reserve: a file that occupies room on the disk and is deleted when the disk is full.
 //!
-//! The deleted file leaves room for small commits: those of marks, of entries without values, and
-//! those that move an entry from the log into the snapshot (see [`super::compaction`]). Such
-//! commits make room for further ones. So the node still takes deletes on a disk that other
-//! programs have filled.
+//! Deleting it frees enough space for small commits: changes of ballots and counters, log entries
+//! that write no values (such as deletes), and moving an entry from the log into the snapshot (see
+//! [`super::compaction`]). The last kind frees space for further commits. So the node still accepts
+//! deletes on a disk that other programs have filled.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
@@ -19,9 +19,9 @@ use std::path::Path;
 pub(super) const FILE: &str = "reserve";
 /// A commit of a few pages takes no more room than this.
 pub(super) const SMALL_COMMIT_BYTES: usize = 256 << 10;
-/// The part of the reserve that is actually written, so that it takes space on thin-provisioned
-/// volumes too. It covers a small commit plus the journal's content, which may double in size in
-/// LMDB.
+/// How much of the reserve is filled with data. The rest is only allocated with `fallocate`, which
+/// takes no space on a thin-provisioned volume. This much is enough for one small commit that also
+/// moves a full journal into LMDB, where the records may take twice as many bytes.
 const WRITTEN_BYTES: usize = 2 * journal::BYTES + SMALL_COMMIT_BYTES;
 /// Room for two maximal entries, since LMDB reuses freed log pages only two commits later. Each
 /// takes 1 MiB in the snapshot and 1 MiB as the result cached in its session.

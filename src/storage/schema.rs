@@ -12,10 +12,10 @@
 //! | `items1`, `sessions1` | see [`super::state_tables`] | another snapshot |
 //! | `log-rests`, `items0-rests`, `items1-rests` | as in the table of that name | the ends of its long records, see [`super::split_table`] |
 //!
-//! Each snapshot has a pair of tables. One pair holds the snapshot of this replica, and the marks
-//! say which one. The other pair holds what has arrived of another replica's snapshot. A snapshot
-//! that has arrived completely becomes this replica's own in its place, so it is not written a
-//! second time. The tables of the old snapshot are then cleared.
+//! Each snapshot has a pair of tables. One pair holds this replica's snapshot, and the `marks`
+//! record says which. The other pair collects the chunks of a snapshot that is arriving from a
+//! peer. When that snapshot is complete, the pairs swap roles, so it need not be written a second
+//! time. The tables of the old snapshot are then cleared.
 //!
 //! Format 1 has no snapshots. Formats before 4 do not split long records, and those up to 4 have no
 //! settings.
@@ -344,11 +344,13 @@ fn snapshot_first(states: &[StateTables; 2], in_second: bool) -> [&StateTables; 
     if in_second { [last, first] } else { [first, last] }
 }
 
-/// Whether the arriving snapshot of `before` became the snapshot of `value`, and so stays where it
-/// lies.
+/// Whether the two pairs of state tables should swap roles, so that the pair with the partly
+/// received snapshot of `before` is updated to hold the snapshot of `value`.
 ///
-/// The replica may also have taken a snapshot itself before the other one had arrived. Then the new
-/// snapshot differs less from the old one than from the one that was arriving.
+/// `value` does not say whether its snapshot came from that transfer, or whether the replica caught
+/// up through the log and took the snapshot itself. So this function picks the pair that needs
+/// fewer writes. It returns true if the new snapshot is at least as recent as the received one, and
+/// differs from it in fewer items than from the replica's old snapshot.
 fn arrived_becomes_snapshot<M: Hosted>(before: &Durable<M>, value: &Durable<M>) -> bool {
     let Some(arrived) = before.arriving.as_ref().map(|arriving| &arriving.executor) else { return false };
     if value.snapshot.applied < arrived.applied {

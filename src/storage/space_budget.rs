@@ -7,13 +7,15 @@
 //! |---|---|
 //! | entries with values | 95 % of its limit, or the *capacity* of its disk, less an eighth of the *margin* |
 //! | a snapshot, or entries without values | twice its limit |
-//! | marks only | the map of LMDB, which is four times the limit |
+//! | only ballots, slot numbers and counters | the map of LMDB, which is four times the limit |
 //!
-//! A disk's capacity is the size of the data file plus the free space. The margin is a tenth of
-//! that, up to 64 MiB. When only the margin is left, the node refuses new values. Most of the
-//! margin is for values in flight: a leader cannot withdraw a proposal, and later slots wait for
-//! it. The rest is for commits without values. The capacity is measured before each LMDB
-//! transaction, once in a few hundred commits, at little extra cost.
+//! A disk's *capacity* is the size of the data file plus the free space. It is measured before each
+//! LMDB transaction, which is cheap because most commits go to the journal.
+//!
+//! The *margin* is a tenth of the capacity, at most 64 MiB. When only the margin is left, the node
+//! refuses new client requests that write values. Values that are already in flight may still use
+//! seven eighths of the margin: a leader cannot withdraw a proposal, and no later slot is decided
+//! before it. The last eighth is kept for commits without values.
 //!
 //! Other programs may fill the disk all the same. When a commit then finds no room, the store
 //! deletes its reserve, so that smaller commits still succeed. The node asks

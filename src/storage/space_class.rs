@@ -26,8 +26,9 @@ pub(crate) enum SpaceClass {
 impl SpaceClass {
     /// The class of a commit of `value` to a store that holds `before`.
     ///
-    /// The store may have dropped a part of the log that `value` still has, and have moved its own
-    /// snapshot on (see `compaction.rs`). It does not write these again, so they do not count.
+    /// After compaction (see `compaction.rs`), `value` may have log entries that the store has
+    /// already dropped, and an older snapshot than the stored one. The store writes neither, so
+    /// these differences do not affect the class.
     pub(crate) fn of<M: Hosted>(before: &Durable<M>, value: &Durable<M>) -> SpaceClass {
         let first = before.first();
         let entries = || {

@@ -7,8 +7,9 @@
 //! | sessions | slot and position of a session, big-endian | the session |
 //! | sessions | slot, position and sequence number, big-endian | the result of one operation in this session |
 //!
-//! So the results of a session come right after it. The marks hold the rest of the applied state,
-//! see [`StateHeader`].
+//! With these keys, the results of a session sort directly after the session. The slot of the
+//! applied state and the version of absent keys are stored in the `marks` record of the `meta`
+//! table; see [`StateHeader`].
 
 use super::codec::{decode, encode, encode_by, value_in};
 use super::split_table::{SplitTable, write_changes};

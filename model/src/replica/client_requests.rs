@@ -1,12 +1,14 @@
 //! The requests of this node's clients, from their arrival to their one answer. The node that takes
 //! a request from a client is the *origin* of the request.
 //!
-//! A write is an act that is performed in a session, under a number. A client may open a session
-//! and number its acts itself, and can then safely repeat them. The acts of all other clients run
-//! in the session of the origin, which opens it through the log when it is first needed.
-//! [`super::forwarding`] brings writes to the leader, and asks it for the read index: the slot up
-//! to which the log must be applied before a read is served. The origin applies the log itself and
-//! answers from there.
+//! Every write runs in a session and has a sequence number there. Together they form its operation
+//! id, by which duplicates are recognised. A client may open its own session and number its writes,
+//! and can then safely retry them. The writes of all other clients run in the origin's session,
+//! which the origin opens with an operation in the log when it first needs it.
+//!
+//! [`super::forwarding`] sends writes to the leader, and asks the leader for the read index: the
+//! slot up to which the log must be applied before a read is served. The origin applies the log
+//! itself and answers from its own applied state.
 //!
 //! A write is *handed on* when this node forwards it to the leader, or queues it as the leader
 //! itself. Before that, the node can refuse the write: it was not carried out and never will be.
@@ -105,18 +107,20 @@ pub struct ClientRequests<S: StateMachine> {
     pub requests: u64,
     /// The writes that are not answered yet, by their number at this node.
     pub writes: BTreeMap<u64, PendingWrite<S>>,
-    /// The request numbers of the writes that have an operation id, keyed by that id and
-    /// [`PendingWrite::by_node`]. The flag tells the node's own writes from those of a client that
-    /// uses the id of the node's session.
+    /// An index into `writes`, for the writes that already have an operation id. It maps the id and
+    /// [`PendingWrite::by_node`] to the request number. The flag is part of the key because a
+    /// client could send an id from this node's own session, and its write must not be confused
+    /// with the one to which the node assigned that id.
     #[serde(with = "pairs")]
     pub named: BTreeMap<(OperationId, bool), u64>,
     /// The reads that are not answered yet, by their number at this node.
     pub reads: BTreeMap<u64, PendingRead<S>>,
     /// How many rounds of reads this node has asked for since its start.
     pub read_rounds: u64,
-    /// Whether this node has served a confirmed read since its start. Its applied state is then at
-    /// least as recent as every answer that it gave before the start, so local reads can be served
-    /// at once.
+    /// Whether this node has served a linearizable read since it started. A restart can set the
+    /// applied state back, so until then a local read could return older data than the node
+    /// returned before the restart. Local reads are therefore handled as linearizable reads while
+    /// this is false, and answered at once when it is true.
     pub current: bool,
 }
 
@@ -166,9 +170,12 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// Takes a write. If the client named the operation and it was applied before, the session has
-    /// the answer. If the same operation already waits here, this request takes the place of the
-    /// earlier one.
+    /// Adds a client's write to the pending writes, unless the node is too busy.
+    ///
+    /// If the client supplied an operation id in `session`, the request may be a retry. If the
+    /// session still has the operation's result, the client gets that result at once. If an earlier
+    /// request with the same id is pending here, this one replaces it, and the earlier one is
+    /// answered with an unknown outcome.
     fn take_write(
         &mut self,
         client: Client,
@@ -234,9 +241,11 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// The incarnation that owns this node's session, if it is higher than the current one. This
-    /// happens when the node's previous store had reached a higher number. No session can then be
-    /// opened for the current incarnation.
+    /// The incarnation number under which the applied state has a session for this node, if that
+    /// number is higher than the node's own. This can happen after the node's store was replaced,
+    /// because a new store starts counting at an arbitrary number. The executor does not let a
+    /// lower incarnation replace the session, so the node must move to a number above the returned
+    /// one.
     pub(super) fn counted_further(&self) -> Option<u64> {
         let (_, life) = self.state.executor.session_of(self.id)?;
         (life > self.state.durable.incarnation).then_some(life)
@@ -304,12 +313,13 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// An operation was reached in the log. If a client waits for it here, the client is answered.
-    /// **A write is answered as done here and nowhere earlier**: its entry is decided, and this
-    /// node has applied it.
+    /// Handles the result of a decided operation, after this node has applied its entry or
+    /// installed a snapshot that covers it. If a client waits for the operation here, it gets its
+    /// answer. **A write is never answered as done before this point**: its entry is decided, and
+    /// this node's state includes it.
     ///
-    /// When the opening of this node's session is reached, the writes that waited for it can be
-    /// named.
+    /// If the operation opened this node's own session, a flush is scheduled. The flush assigns
+    /// operation ids to the writes that waited for the session, and sends them to the leader.
     pub(super) fn complete(&mut self, key: OperationKey, verdict: Verdict<S>) {
         match key {
             OperationKey::Open { node, incarnation } => {

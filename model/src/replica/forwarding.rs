@@ -26,13 +26,14 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// Hands on the unanswered requests again: the oldest first, and operations of at most
-    /// [`super::Options::bytes_max`] at a time. They go to the leader and, in case it cannot be
-    /// reached from here, to all other members.
+    /// Resends the unanswered requests. A leader puts them into its own queue. Any other replica
+    /// sends them to the leader and to all other members, which relay them in case the leader
+    /// cannot be reached from here. It sends the oldest operations first, up to
+    /// [`super::Options::bytes_max`] bytes in one call.
     ///
-    /// This node also fetches decided entries from every member, because the answers lie in the
-    /// log. The leader may be heard here and yet not hear this node. Then another member sends the
-    /// entries.
+    /// It also asks each of these nodes for decided entries, because it must apply the log before
+    /// it can answer its clients. Asking only the leader would not be enough: the link may fail in
+    /// one direction, so that heartbeats arrive here but no `Fetch` reaches the leader.
     pub(super) fn resend_requests(&mut self) {
         if self.state.gateway.idle() {
             return;
@@ -83,9 +84,13 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// The operations to hand on: those that were not handed on yet or, if `again`, all unanswered
-    /// ones. It returns as many as fit into `bytes_max`, but at least one, and marks them as handed
-    /// on. Before that, the acts in this node's session get their names.
+    /// Returns the operations to send to the leader, and sets `handed_on` for their writes. These
+    /// are the writes that were not sent yet or, if `again`, all unanswered ones. The list is cut
+    /// off at `bytes_max` bytes, but its first operation may be of any size.
+    ///
+    /// Writes in this node's session are first assigned operation ids; those that cannot get one
+    /// yet are left out. If they wait for the session to open, the list begins with the operation
+    /// that opens it.
     fn operations(&mut self, again: bool, bytes_max: usize) -> Vec<Operation<S::Command>> {
         self.number_acts();
         let mut operations = Vec::new();
@@ -165,12 +170,14 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// The rounds of reads to ask the leader for. All reads that wait form one new round. If
-    /// `again`, the earlier rounds whose reads are not served yet are asked for again.
+    /// Returns the rounds for which to request a read index from the leader. A round is a group of
+    /// reads that share one request. All reads that are not in a round yet form one new round. If
+    /// `again`, the earlier rounds that still have unanswered reads are returned too.
     ///
-    /// That includes confirmed reads. Such a read may wait for a slot in which only a deposed
-    /// leader proposed, and which may stay empty. A new leader may answer with a lower slot, and
-    /// each answer is valid by itself.
+    /// That includes rounds that already have a read index. The leader that gave it may have been
+    /// deposed with proposals below the index undecided, and an idle cluster may never fill those
+    /// slots. The new leader may give a lower index. Either index is safe, so the reads use the
+    /// lower one.
     fn read_rounds(&mut self, again: bool) -> Vec<ReadId> {
         if self.state.gateway.reads.is_empty() {
             return Vec::new();

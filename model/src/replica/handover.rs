@@ -14,8 +14,12 @@ use stateright::actor::Id;
 use std::cmp::Reverse;
 
 impl<S: StateMachine> Handler<'_, '_, S> {
-    /// Asks `to` to take over the leadership or, if `to` is `None`, the most up-to-date voter. Does
-    /// nothing at feature level 0, where some members may not know the message.
+    /// Asks the voter `to` to take over the leadership. If `to` is `None`, the leader chooses among
+    /// the other voters. It prefers those that it counts as heard since its election timer last
+    /// fired, then the one that has voted for the most undecided proposals, then the lowest node
+    /// number. It does not compare how far their logs are decided.
+    ///
+    /// Does nothing at feature level 0, where some members may not know the message.
     pub(super) fn on_hand_over(&mut self, to: Option<Id>) {
         let Role::Leading(leader) = &self.state.role else { return };
         if self.state.executor.level() == 0 {

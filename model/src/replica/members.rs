@@ -1,17 +1,19 @@
 //! How the members change while the cluster serves (L. Lamport and others, *Reconfiguring a State
 //! Machine*).
 //!
-//! The members of a slot are a function of the log. An entry in slot s names the new members, and
-//! takes effect at slot s + `horizon` + 1. No acceptor votes further than `horizon` slots beyond
-//! what it has decided. So a candidate that has caught up with its acceptors knows the members of
-//! every slot in which they voted, and of the next slot.
+//! The log determines the members of each slot. A membership change in slot s takes effect at slot
+//! s + `horizon` + 1. So a replica whose first undecided slot is d knows the members of all slots
+//! up to and including d + `horizon`. As an acceptor, it votes only in slots below d + `horizon`. A
+//! candidate that has decided as much as its acceptors therefore knows the members of every slot in
+//! which they voted, and of the next slot.
 //!
 //! - A leader that learns of a membership change begins a new ballot, and a candidate needs a
 //!   quorum of both the old and the new members. So a leader has promises from the members of every
 //!   slot in which it may propose.
-//! - A change is *complete* once another `horizon` slots are decided by the new members. An
-//!   acceptor that votes in the last of these slots has stored every slot of the old configuration.
-//!   So no old member is needed any more, and a node that was removed may be switched off.
+//! - A change is *complete* once the new members have decided their first `horizon` slots. To vote
+//!   in the last of these slots, an acceptor must have decided every slot of the old configuration.
+//!   So a quorum of the new members has stored all those slots, and a node that was removed may be
+//!   switched off.
 //! - An idle cluster completes the change with no-ops.
 //! - The next change is refused until the one before is complete.
 //! - A node joins as a learner, and must catch up before it becomes a voter.
@@ -94,9 +96,11 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.all_configurations().over(slots).any(|configuration| configuration.is_voter(self.id))
     }
 
-    /// Whether `node` could be a member. From level 1 on, any node could: this replica may lack the
-    /// entry that added it, and a removed node must be able to learn of its removal. A joining
-    /// replica knows no members yet, so it accepts any node, too.
+    /// Whether to accept messages from `node` as coming from a member. At feature level 0 it must
+    /// be in the configuration file, unless this replica is joining and knows no members yet.
+    ///
+    /// From level 1 on the membership can change, and every node is accepted: this replica may lack
+    /// the entry that added the node, and a removed node must be able to learn of its removal.
     pub(super) fn may_be_member(&self, node: Id) -> bool {
         let file = &self.replica.configurations.at(0).members;
         self.state.executor.level() > 0 || file.is_empty() || file.contains_key(&node)

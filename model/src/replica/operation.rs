@@ -1,5 +1,5 @@
-//! The contents of the log: each slot holds an [`Entry`], an entry holds [`Operation`]s, and an
-//! operation has a name by which a duplicate of it is recognised.
+//! The contents of the log: each slot holds an [`Entry`], an entry holds [`Operation`]s, and each
+//! operation has a key by which its duplicates are recognised.
 //!
 //! Limits in bytes are computed from the approximate sizes of entries and operations, which are
 //! defined here too.

@@ -57,17 +57,22 @@ pub struct Options {
     pub tail: u64,
     /// The most bytes of operations in those entries.
     pub tail_bytes: usize,
-    /// The most bytes of the log that are kept for one member that is being sent a snapshot. The
-    /// limit grows by the bytes of the snapshot that the member has received, so that a large
-    /// transfer can end although writes go on.
+    /// While a member is being sent a snapshot, the sender keeps the log after that snapshot for
+    /// it. This limits the bytes of log kept for one member; beyond the limit, the transfer is
+    /// abandoned. The snapshot bytes that the member has received are added to the limit, so that a
+    /// large transfer can finish while writes continue.
     pub kept_bytes: usize,
     /// A transfer of a snapshot, or of the log after it, is abandoned when the receiver makes no
     /// progress for more than this many resend ticks; at least 1. The sender then keeps nothing for
     /// that member.
     pub patience: u32,
-    /// A replica abandons an incoming snapshot for another node's later one only after this many
-    /// resend ticks without a chunk; at least 1. The replica is too far behind to vote, so a system
-    /// that needs its vote may stand still for this long.
+    /// How many resend ticks a replica waits for the next chunk of an incoming snapshot before it
+    /// accepts a different snapshot from any node instead; at least 1. A replica that needs a
+    /// snapshot may be too far behind to vote, so a cluster that needs its vote may stall for this
+    /// long.
+    ///
+    /// A later snapshot is accepted without this wait if it comes from the same sender, or if the
+    /// replica does not know the sender of the partial snapshot, as after a restart.
     pub source_patience: u32,
 }
 

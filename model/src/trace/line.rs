@@ -223,9 +223,11 @@ where
     }
 }
 
-/// A digest of the difference between two saved states. It takes little time when little has
-/// changed. It covers only the slot of a snapshot, and the slot and last key of an incoming
-/// snapshot. The contents of snapshots are compared where a file begins.
+/// A digest of the change between two saved states. It is cheap when little has changed.
+///
+/// The contents of snapshots are not hashed: only the slot of the replica's snapshot, and the slot
+/// and last key of an incoming one. The replay compares the contents at the start of a trace file
+/// instead.
 fn change<S: StateMachine>(before: Option<&Durable<S>>, after: &Durable<S>) -> Digest {
     let empty = Durable::default();
     let before = before.unwrap_or(&empty);
