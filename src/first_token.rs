@@ -1,11 +1,12 @@
 //! Creates a cluster's first admin token, or replaces a lost one.
 //!
 //! This requires write access to a node's data directory, where `node token` leaves the token's
-//! hash in a file. The node commits the hash to the log and deletes the file. The user becomes an
-//! administrator, and the user's previous token is revoked.
+//! hash in a file. The node commits the hash to the log and deletes the file. The user for whom the
+//! token was made becomes an administrator, and that user's previous token is revoked.
 //!
-//! Access control is enforced from then on. Nodes of the first release would not enforce it, so the
-//! feature level is raised first to exclude them.
+//! Access control is enforced from then on. Nodes of the first release would not enforce it. To
+//! exclude them, the node first raises the cluster's feature level, the protocol version that all
+//! members must support.
 
 use crate::http::{hash_of_token, new_token, set_first_token};
 use crate::level::{behind, first_settings};

@@ -1,7 +1,7 @@
-//! Public names of the first release that are called something else today.
+//! Aliases for public items that have been renamed since the first release.
 //!
-//! A program that was written against them still compiles. The items behind them are the present
-//! ones, so both names may be mixed.
+//! Programs that use the old names still compile. An old name and its new name refer to the same
+//! item, so a program may use both.
 
 /// Now [`crate::maintenance`].
 #[deprecated(note = "now `maintenance`")]

@@ -1,7 +1,7 @@
-//! How long clients wait while a cluster moves to other nodes.
+//! Tests how long clients wait while a cluster's members are replaced by new nodes.
 //!
-//! Other tests fill disks and keep both processors busy. Cargo runs one test program after another,
-//! so nothing runs beside this one.
+//! This test has its own program because it measures time, and other tests load the disks and
+//! processors. Cargo runs test programs one at a time, so no other test can disturb this one.
 
 use paxos_harness::fire::moving;
 use paxos_harness::programs;

@@ -1,7 +1,8 @@
-//! Runs the benchmarks of a plan.
+//! Runs the benchmarks that a `Plan` selects, on our nodes and on etcd.
 //!
-//! Our nodes and etcd's are measured shortly after each other, on fresh clusters, and the order
-//! changes with each round. So a disturbance of the machine does not always hit the same system.
+//! The systems are measured one right after the other, each on a fresh cluster. Their order changes
+//! with each round, so that background load on the machine does not always slow down the same
+//! system.
 
 use crate::api::{Api, Caller, Operation, callers};
 use crate::cluster::{Cluster, System};

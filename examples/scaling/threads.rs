@@ -16,9 +16,11 @@ pub(crate) struct Hop {
     pub(crate) cpu: f64,
 }
 
-/// The cost of waking a sleeping thread. `pairs` pairs of threads do this at the same time. With
-/// more pairs than processors, no processor is ever idle. Then waking costs less, because no
-/// processor has to be woken itself.
+/// Measures the cost of waking a sleeping thread. Two threads wake each other in turns for `time`,
+/// and `pairs` such pairs run concurrently.
+///
+/// With more pairs than processors, waking is cheaper: no processor is ever idle, so none has to be
+/// woken first.
 pub(crate) fn wake(pairs: usize, time: Duration) -> Result<Hop, Failure> {
     let before = cpu::of_process()?;
     let hops: f64 = thread::scope(|scope| {

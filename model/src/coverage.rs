@@ -1,7 +1,8 @@
-//! Coverage points: a [`CoveragePoint`] is a point in the replica's code that the check must have
-//! reached. Each one marks a branch that implements a rule of the protocol. A run of `check` over
-//! the default scopes fails if none of them reached the point, because then nothing has tested that
-//! rule.
+//! Coverage points show that the model checker has exercised every rule of the protocol.
+//!
+//! A [`CoveragePoint`] marks a branch of the replica's code that implements a rule. By default,
+//! `check` explores a set of small, bounded systems, called scopes. It fails if any point is left
+//! unreached after all of them, because that point's rule was never tested.
 //!
 //! The replica only records that it reached a point. It never reads the record, so coverage cannot
 //! change what a handler does.

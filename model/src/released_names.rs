@@ -1,8 +1,8 @@
 //! Aliases for public items that had another name in the first release, so that programs written
 //! against it still compile.
 //!
-//! An alias and the present name stand for the same item, and a program may use both. A module that
-//! lost a name re-exports the alias from here.
+//! An alias and the present name stand for the same item, and a program may use both. Each alias is
+//! re-exported by the module that used to define the old name.
 
 /// Now [`crate::coverage`].
 #[deprecated(note = "now `coverage`")]

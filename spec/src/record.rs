@@ -1,18 +1,19 @@
-//! The record of the last green check: the digest of its sources, and the number of states of each
-//! scope.
+//! Records which sources last passed the model check (a *green* run). The record holds digests of
+//! the sources, and the number of states found in each scope.
 //!
-//! The record is committed. The build of a node compares the model with it, and so the node can say
-//! whether its protocol was checked. The record guards against drift, not against tampering: anyone
-//! who can change the sources can change the record.
+//! The record is committed to git. When a node is built, the digest of the model's sources is
+//! compared with the recorded one. So the node can report whether its protocol was checked. The
+//! record guards against drift, not against tampering: anyone who can change the sources can change
+//! the record.
 //!
 //! There are two digests ([`Fingerprint`]). One covers everything that a check depends on: the
 //! model, the engine and the spec, their dependencies and features, the build profiles and the
 //! compiler. The other covers the model alone. Comments and layout count in neither.
 //!
 //! Some sources of the spec are left out of the first digest, because they cannot change a verdict
-//! or a count: the reports and the Explorer only show what was found, and trace replay and the
-//! mutant runner judge something else. The command line is included, since it decides which runs
-//! count as green.
+//! or a count. The reports and the Explorer only display results. Trace replay and the mutant
+//! runner are separate checks. The code of the command line is included, since it decides which
+//! runs count as green.
 
 use crate::report::{ScopeReport, files};
 use serde::{Deserialize, Serialize};

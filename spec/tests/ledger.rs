@@ -1,8 +1,9 @@
 //! Compares the documentation with the programs.
 //!
-//! Every scope, property, mutant and command of Cargo that a page names must exist. The ledger,
-//! `spec/README.md`, must also list every scope, property, mutant and message, with the present
-//! figures. `tests/node/pages.rs` sees to the rest of what pages name.
+//! Every scope, property, mutant and Cargo command that the documentation mentions must exist. In
+//! addition, `spec/README.md` (the *ledger*) must list every scope, property, mutant and message,
+//! with up-to-date figures. `tests/node/pages.rs` checks the other references in the documentation,
+//! such as files, links and routes.
 //!
 //! `LEDGER=write cargo test -p paxos-spec --test spec ledger` writes the ledger's table of scopes
 //! anew.

@@ -1,8 +1,8 @@
 //! Embeds nodes in your program, with your own state machine.
 //!
 //! The machine implements [`StateMachine`](crate::model::machine::StateMachine) and [`Hosted`].
-//! Each node keeps it on its disk and exchanges messages with the others, as the programs of this
-//! package do for the key-value store:
+//! Each node stores its copy of the machine on disk and replicates commands with the other nodes,
+//! just as the nodes of this package's key-value store do:
 //!
 //! ```
 //! # use paxos::model::machine::StateMachine;
@@ -54,8 +54,8 @@
 //! ```
 //!
 //! The members are those of the [`Config`]. A node that lost its data directory must not start
-//! again under its number: the others refuse it, its requests then find no leader, and its log says
-//! why.
+//! again with its old node number. The other nodes would refuse it, so its requests would find no
+//! leader. Its log output would give the reason.
 
 mod node;
 mod session;

@@ -1,4 +1,5 @@
-//! What the cluster remembers of writes that have an `Idempotency-Key`.
+//! Remembers the writes that have an `Idempotency-Key`, so that a retry at any node is not applied
+//! a second time.
 //!
 //! A *ledger* is an ordinary client session that all nodes share. Its operations are called
 //! *pages*: page N is the operation with sequence number N, and holds one write and the hash of
@@ -12,10 +13,10 @@
 //! # Form of a page
 //!
 //! A page is one write command with several puts. The last put is the client's write. The others
-//! are *notes*, which store text in the session without changing any data. A note has its text as
-//! the key, and version 0. It is always rejected, because a put needs a version higher than the
-//! key's current one. But the command's result includes the rejected key, and the session caches
-//! that result, where every node can read it.
+//! are *notes*, which store text in the session without changing any data. A note is a put with
+//! version 0 whose key is the text to store. This put is always rejected, because a put needs a
+//! version higher than the key's current one. But the command's result includes the rejected key,
+//! and the session caches that result, where every node can read it.
 //!
 //! The first note identifies the ledger and has the hash of the idempotency key. A session caches
 //! only a limited number of results, so further notes copy the records of old pages whose results

@@ -1,8 +1,9 @@
-//! The table of routes, and how each request gets from there to its response.
+//! The routing table, and the dispatch of each request to its handler.
 //!
 //! To add a route, write its handler as a method of [`Service`] and add a row to [`ROUTES`]. The
-//! status 404 for unknown paths, 405 with the `Allow` header for other methods, `HEAD` for every
-//! `GET`, and the labels of the metrics follow from the table.
+//! rest is derived from the table. Unknown paths get 404. Unsupported methods get 405 with an
+//! `Allow` header. Every `GET` route also answers `HEAD`. The metrics take their labels from the
+//! table, too.
 
 use super::browsers::refuse_foreign_page;
 use super::conditions::refuse_unsupported;

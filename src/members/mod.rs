@@ -9,8 +9,8 @@
 //! | When does a learner come to vote? | `promote.rs` |
 //! | What does a node do that was removed? | `removal.rs` |
 //!
-//! Membership comes from the configuration file until the feature level is raised, and from the log
-//! afterwards.
+//! At first, membership comes from the configuration file. It comes from the log once the cluster
+//! has raised its feature level, the replicated version number that enables newer features.
 
 pub(crate) mod promote;
 pub(crate) mod register;

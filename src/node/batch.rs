@@ -1,9 +1,10 @@
-//! The outputs of several steps, until they may leave the node.
+//! Holds back the outputs of the replica's steps until they may leave the node. A step handles one
+//! input, and may save the durable state and send messages.
 //!
 //! **No output of a step leaves before the save of that step, and of every earlier step, is synced
-//! to disk.** [`Batch`] keeps this rule by the order in which it is filled: a message that follows
-//! a save waits in `after_save`. The answer to a client's PUT waits there in the same way as a vote
-//! for another node.
+//! to disk.** [`Batch`] enforces this rule: once it holds a save, every message added to it waits
+//! in `after_save`. The answer to a client's PUT waits there in the same way as a vote for another
+//! node.
 //!
 //! The disk commits one batch at a time. Meanwhile the driver fills the next one, so the saves of
 //! several steps share one sync.

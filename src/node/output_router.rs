@@ -1,7 +1,7 @@
-//! Sends released messages on their way: to clients, to other nodes, or back to this node.
+//! Routes the replica's outgoing messages: to clients, to other nodes, or back to this node.
 //!
-//! A message may only be released once the saves before it are synced. `batch.rs` and `disk.rs` see
-//! to that.
+//! A message may be sent only after all state saved before it is synced to disk. This file does not
+//! check that: `batch.rs` and `disk.rs` hold each message back until then.
 
 use super::pending_requests::{ClientAnswer, PendingRequests};
 use super::round_trips::RoundTrips;

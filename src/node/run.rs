@@ -1,8 +1,9 @@
 //! The two threads of a running node.
 //!
 //! The *actor* thread takes inputs from the queues of [`NodeHandle`] and hands them to the
-//! [`ReplicaDriver`]. The *disk* thread carries out the driver's orders. While the disk thread
-//! commits one batch, the actor thread fills the next.
+//! [`ReplicaDriver`]. The *disk* thread does the driver's storage work: mainly, it commits the
+//! replica's state changes in batches. While the disk thread commits one batch, the actor thread
+//! fills the next.
 
 use super::disk::{self, Order, Report};
 use super::driver::{ReplicaDriver, Settings};

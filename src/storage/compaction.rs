@@ -28,9 +28,11 @@ const GRADUAL_BYTES_MIN: u64 = 16 << 20;
 /// The number of transactions over which a large snapshot is spread. More than this many occur
 /// between snapshots, because the journal is much smaller than that stretch of log.
 const PARTS: u64 = 8;
-/// [`GRADUAL_BYTES_MIN`] divided by this number gives 16 KiB, the smallest average operation size
-/// for which a snapshot is written in parts. Writing in parts applies every operation a second
-/// time, which takes too long if there are many small ones.
+/// Keeps a snapshot from being written in parts if it results from many small operations. Writing
+/// in parts applies every operation a second time, which would then take too long.
+///
+/// Parts are used only if the operations average at least 16 KiB. That threshold is
+/// [`GRADUAL_BYTES_MIN`] divided by this constant.
 const OPERATION_PART: u64 = 1024;
 
 /// How a store writes the snapshots of its replica.
@@ -75,10 +77,10 @@ impl<M: Hosted> Compaction<M> {
 
     /// The value to write when the replica saves `value` and the store holds `stored`.
     ///
-    /// Usually this is `value` itself. But the result keeps the snapshot of `stored` if that is
-    /// newer than the replica's, or if the store is to catch up with the replica's in steps,
-    /// through [`Self::advanced`]. The result also omits log entries that the store has already
-    /// dropped.
+    /// Usually this is `value` itself. But the result keeps the stored snapshot in two cases.
+    /// Either that snapshot is newer than the one in `value`, or it is older and [`Self::advanced`]
+    /// will bring it up to date in steps. The result also omits log entries that the store has
+    /// already dropped.
     pub(super) fn continued(&mut self, stored: &StoredOf<M>, value: &StoredOf<M>, pace: Pace) -> StoredOf<M> {
         let Some(saved) = self.saved.clone() else { return value.clone() };
         // The store can advance its snapshot only through a log without gaps, and its decided

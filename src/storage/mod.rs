@@ -5,13 +5,15 @@
 //! the process and of the machine. A crash during a commit leaves the value before it or the value
 //! after it, whole.
 //!
-//! A commit that finds no room fails with [`CommitError::Full`], and [`Store::load`] tells what is
-//! stored: the value before it, or, after some failed syncs, the new one. A store that reaches its
-//! configured limit, or has nearly filled its disk, refuses values, and still takes deletes and
-//! snapshots, because they make room. Where the disk has little room, the store moves the log into
-//! the snapshot step by step. If other programs fill the disk, the store deletes its *reserve*, a
-//! file that only occupies room there. This leaves room for small commits, such as promises and
-//! deletes. Any other failed commit stops the node, because nobody knows what is on the disk.
+//! A commit that runs out of space fails with [`CommitError::Full`]. The store then usually holds
+//! the old state, but after some failed syncs it holds the new one. [`Store::load`] tells which.
+//! Any other failed commit stops the node, because the contents of the disk are then unknown.
+//!
+//! A store that reaches its configured limit, or has nearly filled its disk, refuses log entries
+//! that write client data. It still accepts deletes and snapshots, because they free space. Where
+//! the disk has little room, the store moves the log into the snapshot step by step. If other
+//! programs fill the disk, the store deletes its *reserve*, a file that only occupies room there.
+//! This leaves room for small commits, such as promises and deletes.
 //!
 //! | question | files |
 //! |---|---|
@@ -93,9 +95,11 @@ pub trait Store<M: Hosted = Machine>: Send + 'static {
     /// Whether a commit like the last one that found no room may succeed now.
     fn has_room(&mut self) -> bool;
 
-    /// Allows the store to apply decided entries of the log to a snapshot of its own. Then
-    /// [`Store::load`] may return another snapshot and a longer or shorter log than the value that
-    /// was committed. A replica that starts from it comes to the same state.
+    /// Allows the store to compact its log by itself, by applying decided entries to the stored
+    /// snapshot.
+    ///
+    /// The snapshot and log that [`Store::load`] returns may then differ from the committed ones. A
+    /// replica reaches the same state from either pair, once it has applied the decided entries.
     fn allow_compaction(&mut self, _configurations: Configurations) {}
 }
 

@@ -2,9 +2,10 @@
 //! commit, and every release of messages. The module [`paxos_model::trace::line`] describes the
 //! lines.
 //!
-//! Each event is written before its effects become visible: a step before its save goes to disk,
-//! and commits and releases before any message leaves. So the trace of a killed node covers
-//! everything that others observed. The trace is not synced, so a power failure may lose more.
+//! Each event is written to the trace before its effects become visible. A step is written before
+//! the state that it saved goes to disk. A commit, and the release of the messages that waited for
+//! it, are written before those messages are sent. So the trace of a killed node covers everything
+//! that others observed. The trace is not synced, so a power failure may lose more.
 //!
 //! The node waits until a line is written. If its trace cannot be written, the node goes on without
 //! one.

@@ -1,7 +1,8 @@
-//! Keeps account of the messages that wait for one peer.
+//! Tracks the messages in the send queue for one peer, to limit their total size and drop
+//! duplicates.
 //!
-//! A message that waits already is not queued again. The replica resends what is not answered, and
-//! a slow peer would otherwise have to read many copies before anything new.
+//! A message that is already in the queue is not added again. The replica resends unanswered
+//! messages, and a slow peer would otherwise have to read many copies before anything new.
 
 use super::codec::MESSAGE_MAX;
 use std::collections::BTreeSet;

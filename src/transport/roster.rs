@@ -1,8 +1,10 @@
 //! Tracks this node's peers and their addresses.
 //!
-//! These come from the configuration file until the feature level is raised, and from the log
-//! afterwards. The local log may be stale: a joining node knows no members, and a partitioned node
-//! misses changes. So each peer announces its address in its introduction, and that address is
+//! At first, both come from the configuration file. They come from the log once the cluster has
+//! raised its feature level, the replicated version number that enables newer features.
+//!
+//! The local log may be stale: a joining node knows no members, and a partitioned node misses
+//! changes. So each peer announces its address in the connection handshake, and that address is
 //! preferred until the local log catches up. The peer's other known addresses are fallbacks.
 
 use super::introduction::AddressBook;

@@ -1,6 +1,6 @@
-//! Replays counterexamples on the loops of real nodes. `check` found each of them in a mutant, a
-//! copy of the code with a deliberate bug. The real nodes must reproduce every step except the
-//! last, in which the mutant misbehaved.
+//! Replays the model checker's counterexamples on the event loops of real nodes. `check` found each
+//! of them in a mutant, a copy of the code with a deliberate bug. The real nodes must reproduce
+//! every step except the last, in which the mutant misbehaved.
 //!
 //! `tests/fire/must_fail --by round-trip` writes new counterexamples below `target/fire/`, and
 //! shows that nodes built from the mutants do reproduce the last step.

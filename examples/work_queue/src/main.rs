@@ -1,4 +1,5 @@
-//! Three nodes that run the queue, and two of its users.
+//! Runs the work queue on three nodes, with two clients: one adds jobs and the other processes
+//! them.
 //!
 //! The nodes run in this process and communicate over sockets. In production each runs on its own
 //! host, and all are given the same list of addresses.

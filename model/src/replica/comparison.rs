@@ -1,10 +1,12 @@
 //! Finds a replica whose applied state has diverged from the others', for example through memory
 //! corruption.
 //!
-//! All replicas take snapshots at the same slots, so they can compare them. Once for each snapshot,
-//! the leader asks all members for a digest of some of its items, and goes on with the next items
-//! at the next snapshot. If a quorum agrees on a digest, any replica with a different digest stops:
-//! it ignores every input from then on, and its node says why. Its votes are not in doubt.
+//! All replicas take snapshots at the same slots, so they can compare them. After each snapshot,
+//! the leader asks all members for a digest of one range of the snapshot's items. The next
+//! snapshot's comparison covers the next range.
+//!
+//! If a quorum agrees on a digest, any replica with a different digest stops. It ignores all
+//! further input, and its node reports the reason. Its earlier votes remain valid.
 //!
 //! A replica that no longer has, or does not yet have, a snapshot of that slot gives no answer.
 
@@ -74,9 +76,11 @@ impl Write for Fnv {
 }
 
 impl<S: StateMachine> Handler<'_, '_, S> {
-    /// Begins a comparison, if this replica leads and has taken a snapshot since the last one. At
-    /// feature level 0 nothing is compared: different configuration files can legitimately lead to
-    /// different states.
+    /// Begins to compare the members' snapshots, if this replica leads and has not yet compared its
+    /// latest snapshot.
+    ///
+    /// Nothing is compared at feature level 0, where each node takes its settings from its own
+    /// configuration file. Different files can legitimately lead to different states.
     pub(super) fn compare_states(&mut self) {
         let snapshot = &self.state.durable.snapshot;
         let before = self.state.comparison.as_ref();

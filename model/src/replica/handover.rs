@@ -2,8 +2,8 @@
 //! another node to lead.
 //!
 //! The leader asks another voter to take over, and that voter begins a ballot at once. Nobody waits
-//! for an election timeout. Otherwise this is an election like any other, so it needs no rule of
-//! its own to be safe, and the leader leads on until it has promised the higher ballot.
+//! for an election timeout. In all other respects this is a normal election, so it needs no extra
+//! safety rule. The old leader keeps leading until it promises the higher ballot.
 
 use super::ballot::{Ballot, Slot};
 use super::message::Message;
@@ -15,11 +15,12 @@ use std::cmp::Reverse;
 
 impl<S: StateMachine> Handler<'_, '_, S> {
     /// Asks the voter `to` to take over the leadership. If `to` is `None`, the leader chooses among
-    /// the other voters. It prefers those that it counts as heard since its election timer last
-    /// fired, then the one that has voted for the most undecided proposals, then the lowest node
+    /// the other voters. It prefers voters in its `contacts`, those recently heard from. Ties go to
+    /// the voter that has voted for the most undecided proposals, and then to the lowest node
     /// number. It does not compare how far their logs are decided.
     ///
-    /// Does nothing at feature level 0, where some members may not know the message.
+    /// Does nothing at feature level 0, where some members may run an older release that does not
+    /// know `TakeOver`.
     pub(super) fn on_hand_over(&mut self, to: Option<Id>) {
         let Role::Leading(leader) = &self.state.role else { return };
         if self.state.executor.level() == 0 {

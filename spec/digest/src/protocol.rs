@@ -1,5 +1,5 @@
-//! Computes the digest of the protocol's sources and compares it with the digest that the last
-//! green check recorded.
+//! Tells whether the protocol being built has passed the model check. It compares a digest of the
+//! protocol's sources with the digest that the last successful check recorded.
 //!
 //! The digest is computed at build time. Equal sources give the same digest whether they are built
 //! in this workspace, in a git checkout made by cargo, or from packages whose manifests cargo has
@@ -8,8 +8,8 @@
 //! `Cargo.lock` is excluded, because it can vary between builds: `cargo install` without `--locked`
 //! resolves all versions anew, and a program that embeds the node has a lock file of its own. This
 //! package's manifest pins exact versions instead, and cargo obeys them everywhere. Build profiles
-//! are excluded for the same reason. Their only relevant setting is overflow checks, which the
-//! program detects by itself.
+//! are excluded too, since they also vary between builds. Their only relevant setting is overflow
+//! checks, which the program detects by itself.
 
 use super::{Parts, compiler, sha256, sources, toml_file};
 use std::collections::BTreeSet;

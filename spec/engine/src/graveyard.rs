@@ -1,13 +1,17 @@
-//! Checks the property `dead-stays-dead`: once the reduction has removed a message as dead, its
-//! delivery would never again have an effect.
+//! Checks that the search drops only messages that can never matter again. This is the property
+//! `dead-stays-dead`.
 //!
-//! The [`reduction`](crate::reduction) is sound only if this holds. It defines *dead* and *quiet*.
+//! To save states, the [`reduction`](crate::reduction) removes dead messages from the network.
+//! Roughly, a message is *quiet* if its delivery changes nothing at the receiver. It is *dead* if,
+//! in addition, the receiver's replies add nothing new to the network. Removing it is sound only if
+//! it stays dead in all later states.
 //!
 //! For each local state of a node, the graveyard keeps the messages that were dead there. A node
 //! may still reply to a dead message, as long as the reply adds nothing new to the network. So each
 //! dead message has a set of harmless replies, its *known outputs*. At first these are the messages
 //! that its delivery would send, all of which are in flight or dead. Messages that the node sends
-//! in later steps join the set, unless they are delivered at most once.
+//! in later steps join the set, because the network can duplicate them anyway. Messages that
+//! are delivered at most once do not join.
 //!
 //! Whenever the node steps from one local state to another, every message that was dead before the
 //! step must be quiet after it, and its delivery must send known outputs only. If several steps

@@ -12,8 +12,8 @@ pub(crate) type Key = (SmallVec<[u32; 8]>, u32);
 /// A state of the whole system.
 ///
 /// The `Hash` implementation writes the length of each collection before its items, so different
-/// states cannot be hashed as the same sequence. It also writes a salt: two runs with different
-/// salts expose accidental collisions of fingerprints.
+/// states cannot be hashed as the same sequence. It also writes a salt. Different states may still
+/// get the same hash by accident, but a second run with another salt would expose that collision.
 #[derive(PartialEq, Eq)]
 pub struct State {
     pub(crate) universe: u32,

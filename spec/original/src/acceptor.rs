@@ -1,8 +1,9 @@
-//! The acceptor of the Go original for one slot, transcribed from `paxos/simple_acceptor.go`, and
-//! the ballots of its proposer, from `paxos/proposer.go`.
+//! The acceptor and the ballots of the *original*, a faulty Paxos written in Go. The acceptor is
+//! transcribed from `paxos/simple_acceptor.go`, for one slot. The ballots come from
+//! `paxos/proposer.go`.
 //!
-//! Names with "Go" before them are those of the original. A ballot is one number there: the round
-//! in the upper 32 bits, the node in the lower ones.
+//! In the comments below, "Go `name`" gives an item's name in the original. The original packs a
+//! ballot into one number: the round in the upper 32 bits, the node in the lower ones.
 
 use std::fmt;
 

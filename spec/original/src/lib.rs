@@ -1,9 +1,9 @@
-//! A Paxos written in Go that is known to be wrong, called the original. `check original` must
-//! refute it: a check that never fails proves nothing.
+//! Shows that the model checker can find a real bug. This crate models the *original*, a Paxos
+//! written in Go that is known to be wrong. `check original` must find a counterexample in it.
 //!
-//! Two files transcribe the original for one slot of the log: `acceptor` its acceptor, and `actor`
-//! the function `Write` of its proposer. This module bounds the runs, searches for the shortest one
-//! in which two values are chosen, and `trace` puts that run into words.
+//! The model covers one slot of the log. `acceptor` transcribes the original's acceptor, and
+//! `actor` transcribes its proposer's function `Write`. This module searches within bounds for the
+//! shortest run in which two values are chosen. `trace` describes that run in words.
 //!
 //! # The mistake
 //!
@@ -13,8 +13,9 @@
 //! answers. Paxos requires the value that was accepted at the highest ballot (Lamport, *Paxos Made
 //! Simple*, section 2.2, P2c). Two values can be chosen in two ways, one [`Mechanism`] each.
 //!
-//! A repaired twin keeps the two ballots apart ([`Repair::AcceptedBallotKeptApart`]) and differs in
-//! nothing else. It is exhausted in the same scopes without a violation.
+//! A fixed version, the *repaired twin*, keeps the two ballots apart
+//! ([`Repair::AcceptedBallotKeptApart`]) and differs in nothing else. An exhaustive search of the
+//! twin within the same bounds finds no violation.
 //!
 //! # The network
 //!
@@ -32,9 +33,10 @@
 //!
 //! # The reduction
 //!
-//! After each step, messages that can never have an effect again are removed from the network. The
-//! receiver's own handler decides: it must leave the state as it is, and send no answer that would
-//! have an effect. Such a message stays without effect, for three reasons:
+//! To reduce the number of states, messages that can never have an effect again are removed from
+//! the network after each step. Each message is tested by running its receiver's handler. The
+//! message is removed if the handler changes no state and sends no answer that would have an
+//! effect. Such a message stays without effect, for three reasons:
 //!
 //! - The ballot of an acceptor only grows, so a refused request would be refused later as well.
 //! - A proposer never returns to an earlier attempt.
@@ -114,7 +116,8 @@ impl Scope {
     }
 }
 
-/// The scopes in which [`exhibits`] searches, each with the mechanism found there.
+/// The bounded configurations in which [`exhibits`] searches for two chosen values. Each is paired
+/// with the way in which the bug shows up in it.
 ///
 /// The first ballot of a node is round 0 with the node's number. For node 0 this equals
 /// [`INITIAL`], which every acceptor refuses. So node 0 needs two attempts to reach its first
@@ -307,9 +310,9 @@ pub fn exhibits() -> Vec<Exhibit> {
         .collect()
 }
 
-/// Exhausts each of [`SCOPES`] with the repaired twin. Returns the scope's name, the number of its
-/// distinct states, and whether all were visited without a violation of [`AGREEMENT`] or
-/// [`ONE_COMMITTED`].
+/// Checks the fixed version of the Go original by an exhaustive search of each of [`SCOPES`].
+/// Returns for each scope its name, the number of its distinct states, and whether all were visited
+/// without a violation of [`AGREEMENT`] or [`ONE_COMMITTED`].
 pub fn repaired() -> Vec<(String, usize, bool)> {
     let exhaust = |scope: Scope| {
         // The search has no limit on states, depth or time, so it ends with an empty queue or at a

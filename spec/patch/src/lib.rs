@@ -1,19 +1,20 @@
 //! Applies a patch to sources whose comments have changed since the patch was written.
 //!
-//! `git apply` fails if any line around a change is different. A mutant should survive more changes
-//! than that, so these differences are allowed here:
+//! `git apply` fails if any line around a change is different. Our patches insert deliberate bugs
+//! (mutants), and should keep applying as the code evolves. So these differences are allowed:
 //!
 //! - *Comments and blank lines*: a hunk is placed by its lines of code alone.
 //! - *Old names*: a patch may use the names that files and identifiers had in the first release
-//!   (`names.rs`). Lines may have been broken because the present names are longer.
+//!   (`names.rs`). A line also matches if it has since been wrapped to fit the longer names.
 //! - *Imports*: if the imports that a hunk changes are gone, the hunk only adds its new ones.
 //! - *Code that moved*: a hunk that does not fit in its own file may fit in another file of the
 //!   same crate.
-//! - *Changed code nearby*: the first and last lines of a hunk may have changed, if it keeps them.
+//! - *Changed code nearby*: the context lines at the start and end of a hunk may differ from the
+//!   source.
 //!
 //! If a hunk fits at several places of its file, the place nearest to its line number is taken, as
-//! `git apply` does. If it fits only with one of the last two differences, the place must be
-//! unique.
+//! `git apply` does. A hunk that fits only in another file, or only with changed context, must fit
+//! at exactly one place.
 
 #![forbid(unsafe_code)]
 

@@ -143,10 +143,10 @@ fn extent(tasks: &[Task], reports: &[ScopeReport]) -> String {
     )
 }
 
-/// The comparison of a run with the record of the last green check.
+/// Compares this run's sources and state counts with those recorded by the last successful check.
 ///
-/// It is made if `--record` or `--verify` asks for it, and after every run of all default scopes
-/// with reductions.
+/// The comparison is made with `--record` or `--verify`. It is also made after every run of all
+/// default scopes, unless `--no-reductions` is given.
 struct Comparison {
     /// The sources before the run. The error, one line, says why they could not be read.
     before: Result<Fingerprint, String>,
@@ -201,9 +201,9 @@ impl Comparison {
 
 /// The exit status. The first of these that applies decides:
 ///
-/// - 1 if a property is violated, or an exhausted scope never showed an expected event;
-/// - 2 if a scope was not exhausted;
-/// - 1 if no scope reached one of the replica's coverage points;
+/// - 1 if a property is violated, or a fully explored scope never showed an expected event;
+/// - 2 if a scope was not fully explored;
+/// - 1 if the replica has a coverage point that no scope reached;
 /// - 0.
 fn judge(scopes: &[ScopeReport], marks: Option<&MarksReport>) -> u8 {
     let any = |wanted: Verdict| scopes.iter().any(|scope| scope.properties.iter().any(|p| p.verdict == wanted));

@@ -88,12 +88,13 @@ pub fn overdue<S: Judged>(seen: &Seen<'_, S>, after: &State<S>) -> Option<String
     waits.then(|| format!("keeps request {number} waiting after its deadline"))
 }
 
-/// Reports a pending write whose `handed_on` flag is clear although it must be set.
+/// Reports a node that has forgotten that it passed a pending write on to be proposed. The write's
+/// `handed_on` flag records this fact.
 ///
 /// The flag must be set once the node has forwarded the operation or, as the leader, queued it. A
-/// retry of a pending operation inherits the flag. It decides the answer at the deadline: an
-/// operation that was never handed on cannot be chosen, so the node may refuse it. Otherwise the
-/// node must answer that the outcome is unknown.
+/// retry of a pending operation inherits the flag. The flag decides the answer when the request
+/// times out. An operation that was never handed on cannot be chosen, so the node may refuse it.
+/// Otherwise the node must answer that the outcome is unknown.
 pub fn forgets_hand_on<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
     let relays = matches!(seen.delivered(), Some((_, Message::Forward { .. })));
     let sent = seen.sends.iter().filter_map(|(_, message)| match message {

@@ -1,9 +1,11 @@
 //! `bounded`: everything that has a configured limit stays within it.
 //!
-//! The rule judges the queues, sessions, replies and proposals in a replica's state after each
-//! step, and the size and number of the messages that it sends. It counts bytes as the replica
-//! estimates them, but at least the length of the keys and values. It does not judge anything
-//! outside of the replica: connections, files and the node's own queues.
+//! After each step, the rule checks the queues, sessions, replies and proposals in the replica's
+//! state. It also checks the size and number of the messages sent. Sizes in bytes use the replica's
+//! own estimate, or the length of the keys and values if that is larger.
+//!
+//! The rule does not check anything outside of the replica: connections, files and the node's own
+//! queues.
 
 pub use crate::released_names::bounds::beyond_window;
 
@@ -218,7 +220,9 @@ fn beyond_window_bytes<S: Judged>(
         .then(|| format!("proposes a further entry while {earlier} bytes are undecided"))
 }
 
-/// A leader may propose a partial batch only if that empties its queue and leaves at most
+/// Reports a leader that proposes a batch too early, before it is full.
+///
+/// A leader may propose such a partial batch only if that empties its queue and leaves at most
 /// `pipeline` slots undecided. No-ops are exempt from the `pipeline` limit, because the leader
 /// needs them to complete a membership change.
 fn too_eager<S: Judged>(options: &Options, seen: &Seen<'_, S>, state: &State<S>) -> Option<String> {

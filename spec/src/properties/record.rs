@@ -1,7 +1,8 @@
-//! The record of a scope's history: what an observer of all nodes would write down, and no replica
-//! can see.
+//! The history of a run, kept as ghost state for checking properties. It holds facts about all
+//! nodes, such as the votes cast so far. Replicas cannot read it.
 //!
-//! The record is a part of every state. It therefore keeps no more than the rules need.
+//! This record is part of every state of the search, so extra detail would multiply the states. It
+//! keeps only the facts that the properties need.
 
 use super::audit::{EntryOf, Tagged};
 use super::sequential::{OpOf, RetOf};

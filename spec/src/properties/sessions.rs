@@ -1,9 +1,10 @@
 //! `sessions`: the open sessions, and the operations done in each, are exactly those that the log
 //! implies.
 //!
-//! A second, simpler implementation reads the decided log from its beginning and keeps plain lists.
-//! The rule compares these, and the settings, with those of the replica whenever a replica is the
-//! first to have applied a given number of slots. `prefix` compares the replicas with each other.
+//! A simple reference implementation replays the decided log from its beginning, and computes the
+//! expected sessions and cluster settings. For each length of the log, the rule compares them with
+//! the state of the first replica to apply that many slots. The property `prefix` then checks that
+//! the other replicas agree with that one.
 
 use super::audit::{AuditOf, EntryOf, Tagged};
 use super::logged_settings::LoggedSettings;

@@ -227,8 +227,9 @@ fn put_in_order(node: Id, parts: &mut [Part], empty: &BTreeSet<(Id, Number)>) ->
     Ok(if before.is_some_and(|(_, cut)| cut) { Some(Slot::MAX) } else { unseen_below })
 }
 
-/// Whether the trace file `number` is the file `before`, or leads back to it through empty files
-/// only. If so, no steps are missing between them.
+/// Checks that no steps are missing between two trace files. Returns true if `number` equals
+/// `before`. Also returns true if `number` comes after `before`, and it and all files between the
+/// two are empty.
 ///
 /// A file is numbered by its life (one run of the node's process) and its position in that life. An
 /// empty file has no header that names its predecessor, so the predecessor is inferred: the

@@ -1,10 +1,10 @@
-//! Tests that follow whole runs of the scopes as runs of the abstract protocol, with one abstract
-//! state for all nodes.
+//! Tests that whole runs of the replicas are also runs of the abstract protocol in
+//! `spec/tla/MultiPaxos.tla`.
 //!
-//! The rule `refines-spec` judges each step from its premises alone, without the history
-//! ([`crate::properties::refines`]). These tests do keep the history, as a state of the abstract
-//! protocol. They require that the history allows each abstract action, that all clauses of the
-//! proved invariant hold in it, and that it contains everything that is stored, sent and known.
+//! The rule `refines-spec` judges each step from one replica's state and input alone, without the
+//! history of the run ([`crate::properties::refines`]). These tests do keep the history, as one
+//! abstract state for all nodes. This state must allow each abstract action taken, and must satisfy
+//! the proved invariant. It must also contain everything that the replicas store, send and know.
 
 use super::referee::Referee;
 use super::{Scope, Variation, catalogue};

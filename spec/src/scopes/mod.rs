@@ -358,11 +358,13 @@ impl<M: Specified> ScopeOf<M> {
         judge
     }
 
-    /// Plays the scripted beginning. If `sought` is given, only violations of that property end it.
+    /// Runs the scope's `prefix`: the scripted steps that lead to the state where the search
+    /// starts. A violation of any property stops the script. If `sought` names a property,
+    /// violations of the others are ignored.
     ///
     /// # Errors
     ///
-    /// The violation with which the beginning ended.
+    /// Returns the violation that stopped the script.
     pub fn begin(&self, sought: Option<&str>) -> Result<Beginning<M>, Box<Broken<M>>> {
         prefix::play(&self.parties(), &self.judge(), sought, &self.prefix)
     }
@@ -371,7 +373,8 @@ impl<M: Specified> ScopeOf<M> {
     ///
     /// # Errors
     ///
-    /// The violation with which the scripted beginning ended: see [`Scope::begin`].
+    /// Returns the violation if the scripted steps before the search already break a property: see
+    /// [`Scope::begin`].
     pub fn system(&self, variation: Variation<'_>) -> Result<SystemOf<M>, Box<Broken<M>>> {
         let beginning = self.begin(variation.sought)?;
         let mut nodes = self.nodes();

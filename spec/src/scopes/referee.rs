@@ -148,9 +148,12 @@ impl<M: Specified> Referee<M> {
         })
     }
 
-    /// Whether a leader emerges over each set of links, whichever node's election timer fires
-    /// first. The verdict depends only on the replicas that the links connect, so it is remembered
-    /// for their states.
+    /// Checks liveness from the state `view`: whether a leader emerges once faults end. The check
+    /// is repeated for each set of working network links that the scope lists, and with each linked
+    /// node as the first to time out.
+    ///
+    /// The result depends only on the links and on the states of the linked replicas, so it is
+    /// cached under that key.
     fn makes_progress(&self, view: &View<'_, ParticipantOf<M>, Referee<M>>) -> bool {
         let frozen = OnceCell::new();
         self.scope.progress.iter().enumerate().all(|(index, links)| {

@@ -1,11 +1,12 @@
-//! `progress`: whatever state the replicas are in, once faults end and some node can exchange
-//! messages with a quorum, a leader emerges, answers every request, and remains the leader.
+//! `progress`: the cluster recovers from any state. Suppose that faults have ended and that some
+//! node can exchange messages with a quorum. Then a leader must emerge, answer every request, and
+//! remain the leader.
 //!
 //! *How it is judged.* From each state of the scope, a fair schedule is run (`schedule.rs`). All
 //! messages in flight are lost first. Then every message over a working link is delivered, and
 //! every timer runs out when it is due. The schedule is repeated for each set of working links that
 //! the scope names, and with each node as the one with the shortest election timeout. `settled.rs`
-//! says what must come of it.
+//! defines the outcome that each run must reach.
 //!
 //! The requests that were already waiting must be answered first, because a new request could get a
 //! stuck one moving and so hide a bug. Then each node is given a write and a read. A refused
@@ -14,7 +15,7 @@
 //! *What it assumes.* One node times out well before the others: its election timeout is four
 //! resend intervals, and theirs is seven. Deployed nodes draw their timeouts at random, so a gap
 //! like this occurs sooner or later. When node 0 has the shortest timeout and there are at least
-//! three nodes, a second run gives every node a different one.
+//! three nodes, a second run gives every node a different timeout.
 //!
 //! *What it does not see.* Only this kind of schedule is run, with fixed timeouts. Deadlines of
 //! requests never run out in it.

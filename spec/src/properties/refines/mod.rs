@@ -1,10 +1,11 @@
 //! `refines-spec`: every step of a replica is a sequence of steps of the abstract protocol in
 //! `spec/tla/MultiPaxos.tla`, or no step at all.
 //!
-//! *The abstract state* holds what every node has stored and every message that was ever sent. A
-//! scope's states do not contain it. The rule therefore judges a step from its *premises*: what the
-//! replica had stored, what it knew, and the message that arrived. All of them are true of the
-//! history:
+//! *The abstract state* holds what every node has stored and every message that was ever sent. The
+//! model checker's states do not include this history. So the rule judges each step from local
+//! facts, called its *premises*: the replica's stored state, its knowledge in memory, and the
+//! message that arrived. The premises are taken to be true of the history. A step is checked in
+//! three stages:
 //!
 //! 1. The premises are translated into a part of the abstract state (`premises.rs`).
 //! 2. The step is translated into actions of the abstract protocol. Each must be allowed by the
@@ -12,9 +13,10 @@
 //! 3. Everything that the replica stores, sends and knows after the step must follow from the
 //!    result (`outcome.rs`).
 //!
-//! By induction over the steps, a replica knows only facts that hold in the abstract state: its
-//! earlier knowledge held, the message that arrived was really sent, and point 3 admits only what
-//! follows from these and from the step's actions.
+//! Relying on the premises is sound, by induction over the steps. Suppose that the replica's
+//! knowledge holds in the abstract state before a step. The message that arrives was really sent.
+//! Stage 3 admits only facts that follow from that knowledge, that message and the step's actions.
+//! So the replica's knowledge holds after the step, too.
 //!
 //! *Guards on everything that was sent.* A leader may propose a value only if no other value was
 //! ever proposed in the same slot and ballot. This guard refers to the whole history, yet the state

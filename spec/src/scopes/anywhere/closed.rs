@@ -1,10 +1,12 @@
-//! Checks that the enumerations in [`super::states`] and [`super::messages`] are complete. After a
-//! step from an enumerated state, the new state and each message sent must either be enumerated
-//! too, or exceed the bounds as `is_beyond` and `is_told_beyond` define them. Anything else shows
-//! that the enumeration misses a kind of vote, promise, decision or proposal.
+//! Checks that no case is missing from the replica states and messages that [`super::states`] and
+//! [`super::messages`] enumerate.
 //!
-//! Only the parts of a state that occur in the clauses of the invariant are compared. Handlers also
-//! read other parts, which [`super::work`] varies.
+//! After a step from an enumerated state, the new state and each message sent must either be
+//! enumerated too, or exceed the bounds as `is_beyond` and `is_told_beyond` define them. Anything
+//! else shows that the enumeration misses a kind of vote, promise, decision or proposal.
+//!
+//! States are compared only in the fields that the proved invariant (`spec/proof/`) mentions.
+//! Handlers read other fields, too; [`super::work`] tries different values for those.
 
 use super::messages::messages;
 use super::states::{Bounds, Local};
@@ -62,10 +64,12 @@ impl<'a> Closed<'a> {
         Some(format!("{message} is within the bounds, but not among the messages that may come"))
     }
 
-    /// The fingerprint of the parts of a state that occur in the clauses of the invariant. These
-    /// are left out: the applied state, fetches, transfers of snapshots, clients' requests, the
-    /// ballot that outbid this replica, and the queue of a leader. A leader's contacts are reduced
-    /// to whether they form a quorum.
+    /// Hashes a state, to look it up among the enumerated states. Only the fields that the proved
+    /// invariant mentions are hashed.
+    ///
+    /// The hash leaves out the applied state, fetches, transfers of snapshots, clients' requests,
+    /// the ballot that outbid this replica, and the queue of a leader. It includes whether a leader
+    /// has heard from a quorum, but not from which nodes.
     fn state(&self, state: &State<Audit>, stored: &Durable<Audit>) -> u64 {
         let mut role = state.role.clone();
         match &mut role {

@@ -22,9 +22,9 @@ pub(super) fn scopes() -> Vec<Scope> {
         clients: vec![Client::Source(vec![for_leader(0, &[1, 2])])],
         ..votes(name, description)
     };
-    // Nodes 0 and 1 lead one after the other, and the accepts of each reach no other node. So node
-    // 0 alone votes in both slots of the first ballot, and node 1 alone in the first slot of the
-    // second.
+    // Node 0 leads in the first ballot, then node 1 in the second. Their `Accept` messages reach no
+    // other node, so each proposal has only its leader's vote. Node 0 has voted in both slots, and
+    // node 1 in the first slot only.
     let half_voted = |name, description, elections: Vec<u8>| Scope {
         elections,
         prefix: vec![

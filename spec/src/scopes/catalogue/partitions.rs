@@ -1,6 +1,6 @@
-//! Scopes about partial partitions, in which some pairs of nodes cannot reach each other. From
-//! every state a leader must emerge over the links that are left, if they connect some node to a
-//! quorum in both directions.
+//! Scopes about partial partitions, in which some pairs of nodes cannot reach each other. As long
+//! as some node can still exchange messages with a quorum in both directions, a leader must emerge,
+//! whatever state the replicas are in.
 
 use super::{CORE, base, elect, item, options, put};
 use crate::properties::participants::{Client, Want};

@@ -6,15 +6,15 @@
 //! 1. *Faults.* The schedule is carried out step by step. After each step, clients must be answered
 //!    again, and every node must serve.
 //! 2. *Recovery.* All faults end, and every node must do a write in time.
-//! 3. *Judgement.* The nodes must have the same state at the same slot and the same log, their
-//!    traces must replay, and the history of the clients must keep every promise in
-//!    [`crate::judge`].
+//! 3. *Judgement.* All nodes must have the same log, and the same state at the same slot. Their
+//!    traces must replay on the model. The clients' history must satisfy every guarantee that
+//!    [`crate::judge`] checks.
 //!
 //! All processes end with the run. All traffic stays on the loopback interface, or between network
 //! namespaces.
 //!
-//! The seed determines the schedule, the settings of the nodes, and what the clients draw. It does
-//! not determine how the system schedules threads, so two runs of one seed are similar and not
+//! The seed determines the schedule, the settings of the nodes, and the clients' random choices. It
+//! does not determine how the system schedules threads, so two runs of one seed are similar and not
 //! equal.
 
 #![allow(clippy::disallowed_methods, reason = "real nodes take real time")]

@@ -1,14 +1,15 @@
-//! Links between nodes that the kernel carries. Each node has a network namespace of its own, and a
-//! bridge joins them. Only a privileged user can make namespaces.
+//! Connects test nodes through a virtual network in the kernel, where faults can be injected. Each
+//! node has a network namespace of its own, and a bridge joins them. Only a privileged user can
+//! make namespaces.
 //!
 //! A link is cut by adding a blackhole route to the peer. Connections stay open but carry no data.
 //! The sender's kernel sees that sending failed, so TCP keeps retrying at short intervals. When the
 //! bridge fails instead ([`Namespaces::switch`]), packets vanish without a local error, so TCP
 //! waits longer and longer between retransmissions.
 //!
-//! The command `tc` delays, loses, repeats and alters packets, by the kernel module netem. It does
-//! so for all peers of a node alike. Where the kernel has no netem, the schedule leaves out such
-//! faults.
+//! Packets are delayed, dropped, duplicated and corrupted by the kernel module netem, set up with
+//! `tc`. Such a fault affects a node's traffic to all its peers alike. Where the kernel has no
+//! netem, the schedule leaves out such faults.
 
 use super::proxy::{State, Weather};
 use std::collections::BTreeSet;

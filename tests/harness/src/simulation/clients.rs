@@ -190,12 +190,12 @@ impl Client {
     }
 
     /// Builds a request that gives each member a random role, voter or learner, with at least one
-    /// voter. Changing the members needs a raised feature level, so until the level is raised this
-    /// builds the request that raises it.
+    /// voter. Membership can change only after the cluster has raised its feature level (its
+    /// protocol version). Until then, this function builds a `RaiseLevel` request instead.
     ///
     /// Returns `None` if the client has no session. Without one, the request would run in the
     /// session that the node shares among its clients. There it could block their writes, because
-    /// the leader delays both kinds of request until other nodes have responded.
+    /// the leader delays a membership change or a `RaiseLevel` until other nodes have responded.
     fn change_members(&mut self, seen: &Seen) -> Option<(Doing, Request)> {
         let (session, sequence) = self.session.as_mut()?;
         *sequence += 1;

@@ -1,5 +1,6 @@
-//! Shows that the judges find bugs. It builds nodes with one known bug each, called mutants, puts
-//! them under fire or simulates them, and requires that each is found.
+//! Shows that the fault tests can find bugs. This program builds nodes with one known bug each,
+//! called mutants. It runs them in the simulator, or as real processes with injected faults ("under
+//! fire"). Each bug must be detected.
 //!
 //! ```bash
 //! tests/fire/must_fail                        # all mutants, in about half an hour
@@ -8,10 +9,10 @@
 //! tests/fire/must_fail --by round-trip        # `check` refutes some mutants, and their loops repeat its counterexamples
 //! ```
 //!
-//! A mutant is a patch. Those in `tests/fire/mutants/` name the verdict that must refute them; some
-//! of `spec/mutants/` are used too. The workspace is copied below `target/fire/`, and a patch
-//! changes only the copy. Under fire, each mutant has several runs in which it can be found. The
-//! exit status is 1 if a mutant is not found, does not apply, or does not build.
+//! A mutant is a patch. Those in `tests/fire/mutants/` name the check that must catch them. Some of
+//! `spec/mutants/` are used too. The workspace is copied below `target/fire/`, and a patch changes
+//! only the copy. Under fire, each mutant has several runs in which it can be found. The exit
+//! status is 1 if a mutant is not found, does not apply, or does not build.
 
 #![allow(clippy::disallowed_methods, reason = "how long it takes is printed")]
 
