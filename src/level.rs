@@ -1,9 +1,10 @@
-//! Raises the feature level automatically, if `raise_level_after_ms` is set.
+//! Raises the feature level automatically after an upgrade, if `raise_level_after_ms` is set. The
+//! feature level is a cluster-wide number that enables the features of newer releases. Until it is
+//! raised, any node can still be downgraded to the previous release.
 //!
-//! The leader raises the level once all peers have been connected, and have supported the new
-//! level, for that long without interruption. Until then, any node can still be downgraded to the
-//! previous release. Before the replica proposes the change, it asks every member again whether it
-//! supports the level.
+//! The leader waits until all peers are connected and support the new level. Once that has been
+//! true for `raise_level_after_ms` without interruption, it requests the change. Its replica then
+//! asks every member to confirm its support, and only then proposes the change.
 
 use crate::machine::Hosted;
 use crate::maintenance::submit_apart;

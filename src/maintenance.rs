@@ -23,13 +23,14 @@ use tokio::time::{Instant, sleep};
 
 /// How often the node looks for work. It looks more often if [`Limits::session_timeout`] is short.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// How many progress samples the node takes per session timeout, at most. The timeout divided by
-/// this number is the *step*: the minimum time between two samples.
+/// Sets how precisely unused sessions expire: a higher number ends them closer to their timeout.
 ///
-/// A session records the slot of its last use, not the time. The samples tell which slots were
-/// already applied one timeout ago, and sessions last used in those slots are ended. Two delays
-/// make a session end late: the wait for the first sample after its last use (about one step), and
-/// the wait for the next check once that sample is old enough (up to [`INTERVAL`]).
+/// A session records the slot of its last use, not the time. To relate slots to time, the node
+/// regularly samples how far it has applied the log. A session is ended if its last use precedes a
+/// sample that is at least one session timeout old.
+///
+/// The minimum time between two samples is the *step*: the session timeout divided by `STEPS`. A
+/// session can outlive its timeout by about one step, plus up to [`INTERVAL`] until the next check.
 const STEPS: u32 = 16;
 /// The shortest step.
 const STEP_MIN: Duration = Duration::from_millis(50);

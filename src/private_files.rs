@@ -50,11 +50,12 @@ pub fn open(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-/// Restricts the files in `path` that match `ours` to their owner. If there are no other files,
-/// restricts the directory too, unless it is a shared one such as `/tmp`.
+/// Makes existing files in the directory `path` private: only the owner of the directory may use
+/// them. `ours` selects the files by name. If the directory contains nothing else, it is made
+/// private too, unless it is a shared one such as `/tmp`.
 ///
-/// This is for directories of earlier versions, and for files that another user left there. Files
-/// that this process may not change stay as they are.
+/// This repairs files that an earlier release or another user created. Files that this process may
+/// not change stay as they are.
 pub fn adopt(path: &Path, ours: impl Fn(&str) -> bool) -> io::Result<()> {
     let mut is_alone = true;
     for entry in fs::read_dir(path)? {

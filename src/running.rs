@@ -123,10 +123,11 @@ pub(crate) struct Running<M: Hosted> {
 }
 
 impl<M: Hosted> Running<M> {
-    /// Starts a node with the state in `store` and the options in `config.nodes[index]`. `seat` has
-    /// the node's number and the members from the configuration file. `token` extracts from the
-    /// state machine the access token, if any, that this node sends with HTTP requests to its
-    /// peers.
+    /// Starts a node from the state in `store`, with the options in `config.nodes[index]`.
+    ///
+    /// - `seat` has the node's number, and the members that the configuration file lists.
+    /// - `token` looks up this node's access token in the state machine. If there is one, the node
+    ///   sends it with its HTTP requests to peers.
     pub(crate) fn start(
         (config, index): (&Config, usize),
         seat: Seat,

@@ -1,5 +1,6 @@
-//! Traces: what a node writes down while it runs, so that `check replay` can judge it
-//! ([`mod@line`]), and the names of the files ([`mod@file`]).
+//! The format of traces. A running node can record its steps in a trace, so that `check replay` can
+//! verify them later. [`mod@line`] defines the lines of a trace file, and [`mod@file`] the file
+//! names.
 //!
 //! A trace consists of steps. Their types are those of the crate `actor-step`, which knows no
 //! Paxos.

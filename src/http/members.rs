@@ -1,7 +1,7 @@
 //! `/members`: who the members are, and how an operator changes them.
 //!
-//! Each request specifies a target state ([`crate::members::wish`]), so it is always safe to retry
-//! at any node.
+//! A request describes the membership that should result, not the steps to get there
+//! ([`crate::members::wish`]). So it is always safe to retry a request, at any node.
 
 use super::errors::{ErrorCode, HttpError};
 use super::request::HttpRequest;

@@ -1,11 +1,11 @@
-//! Tracks the `connections_max` places for client connections, and chooses a connection to evict
-//! when all are taken.
+//! Limits the number of client connections. Each connection takes one of `connections_max`
+//! *places*. When all places are taken, this module chooses a connection to evict.
 //!
-//! A connection may be evicted after [`UNUSED_MIN`] in one of these states:
+//! A connection may be evicted once it has spent [`UNUSED_MIN`] in one of these states:
 //!
-//! - nothing arrives, and no request is being answered;
-//! - a read is pending and the client has half-closed the connection. Usually that client has died;
-//!   if not, it gets an error.
+//! - It is idle: nothing arrives, and no request is being answered.
+//! - A read request is pending, and the client has half-closed the connection. Usually that client
+//!   has died. If it is still waiting, the eviction gives it an error.
 //!
 //! No connection is evicted while a place is free.
 

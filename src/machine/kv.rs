@@ -1,7 +1,8 @@
-//! How a node keeps and sends the key-value store.
+//! Implements `Hosted` for the key-value store: how a node encodes, sizes and validates its
+//! commands and entries.
 //!
-//! Each `match` is complete: a new command does not compile before somebody decides here how large
-//! it can be, and what must be checked in it.
+//! No `match` on a command has a wildcard arm. So a new kind of command does not compile until its
+//! size and its validation are defined here.
 
 use super::{Hosted, in_bytes, of_bytes};
 use crate::http::are_users;

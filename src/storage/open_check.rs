@@ -76,11 +76,13 @@ pub(super) fn find_unnumbered(path: &Path) -> Option<(UnnumberedCommit, Identity
     Some((commit, owner))
 }
 
-/// Completes a commit by writing its missing transaction number to the meta page.
+/// Repairs a store whose last commit failed while LMDB was writing the meta page. All data of that
+/// commit is in the file, and only its transaction number is missing. This function writes the
+/// number, so the commit takes effect.
 ///
-/// This is safe: the writer saw the commit fail and made no further commits, so nothing depends on
-/// its outcome. Once completed, it is equivalent to a successful commit whose acknowledgement was
-/// lost.
+/// That is safe although the writer saw the commit fail. The writer made no further commits, so
+/// nothing depends on the failure. The result is the same as a successful commit whose
+/// acknowledgement was lost.
 pub(super) fn complete(path: &Path, commit: &UnnumberedCommit) -> std::io::Result<()> {
     let [after, _] = &commit.summaries;
     tracing::warn!(commit = after.transaction, "a commit whose meta page could not be written is completed");

@@ -1,12 +1,13 @@
-//! A table whose long records are split in two.
+//! An LMDB table that splits long records in two, to avoid writing nearly empty pages.
 //!
-//! LMDB gives a long record pages of its own, which no other record shares. A value of 4 KiB
-//! becomes a record that is a few bytes longer. It would take two pages, and each write would write
-//! both. So if a long record needs at most a quarter of its last page, that end is cut off. It lies
-//! under the same key in a second table, where many such *rests* share a page.
+//! LMDB gives a long record pages of its own, which no other record shares. For example, the record
+//! for a 4 KiB value is a few bytes longer than one page, so it would take two.
 //!
-//! The checksum of a record covers both parts. So a rest that is missing, or that belongs to
-//! another record, is found.
+//! If a long record would fill at most a quarter of its last page, the bytes on that page are cut
+//! off. This *rest* is stored under the same key in a second table, where many rests share a page.
+//!
+//! The checksum of a record covers both parts. So it detects a rest that is missing or that belongs
+//! to another record.
 
 use heed::types::Bytes;
 use heed::{Database, RoTxn, RwTxn, WithoutTls};

@@ -1,6 +1,7 @@
-//! Reads and writes frames on a TCP connection. `codec.rs` has their form.
+//! Reads and writes frames on a TCP connection. `codec.rs` defines the frame format.
 //!
-//! The first frame of each side is an introduction. Each further one has a message.
+//! The first frame in each direction is the handshake, called the *introduction*. Each later frame
+//! carries one message.
 
 use super::codec::{self, HEADER, Hello, Seal};
 use super::introduction::Rejection;

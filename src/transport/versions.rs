@@ -1,12 +1,17 @@
-//! Which versions of the protocol two nodes speak with each other, and which feature levels a peer
-//! supports.
+//! Negotiates the version of the wire protocol with each peer, so that nodes of different releases
+//! can work together.
 //!
-//! Every introduction states [`PROTOCOL`], the only version that the first release accepts. Later
-//! releases append [`Versions`], which the first release ignores. Two nodes use their highest
-//! common version. New versions only add messages, and these are sent only to peers that support
-//! them.
+//! A connection begins with a handshake message from each side, the *introduction*. Its version
+//! field is always [`PROTOCOL`], because nodes of the first release refuse any other value. Newer
+//! nodes append the range of versions that they really speak ([`Versions`]). Nodes of the first
+//! release ignore these extra bytes.
 //!
-//! Once the cluster has a feature level, peers that do not support it are refused.
+//! Two nodes use their highest common version. A new version only adds message types, and a node
+//! sends those only to peers that can read them.
+//!
+//! The extra bytes also give the highest *feature level* that the node supports. The feature level
+//! is a cluster-wide number that enables the features of newer releases. A peer is refused if it
+//! does not support the cluster's current level.
 
 use super::codec::PROTOCOL;
 use super::introduction::Rejection;

@@ -96,9 +96,9 @@ pub struct PendingRead<S: StateMachine> {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(bound = "S: StateMachine")]
 pub struct ClientRequests<S: StateMachine> {
-    /// The incarnation number that tags this node's session and reads; see
-    /// [`super::durable::Durable::incarnation`]. `None` until a request needs one: after a start,
-    /// and after the session was lost.
+    /// The incarnation number, which tells this node's current session and reads from its earlier
+    /// ones; see [`super::durable::Durable::incarnation`]. It is `None` after a start and after the
+    /// node has lost its session. The next request that needs a number then takes a new one.
     pub incarnation: Option<u64>,
     /// The node's session.
     pub session: NodeSession,
@@ -107,10 +107,12 @@ pub struct ClientRequests<S: StateMachine> {
     pub requests: u64,
     /// The writes that are not answered yet, by their number at this node.
     pub writes: BTreeMap<u64, PendingWrite<S>>,
-    /// An index into `writes`, for the writes that already have an operation id. It maps the id and
-    /// [`PendingWrite::by_node`] to the request number. The flag is part of the key because a
-    /// client could send an id from this node's own session, and its write must not be confused
-    /// with the one to which the node assigned that id.
+    /// Finds a pending write by its operation id. The value is the write's key in `writes`. Writes
+    /// that have no id yet are not listed.
+    ///
+    /// The `bool` is [`PendingWrite::by_node`]: true if this node assigned the id, false if the
+    /// client supplied it. It keeps two writes apart if a client supplies an id that this node has
+    /// also assigned.
     #[serde(with = "pairs")]
     pub named: BTreeMap<(OperationId, bool), u64>,
     /// The reads that are not answered yet, by their number at this node.
@@ -241,11 +243,12 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// The incarnation number under which the applied state has a session for this node, if that
-    /// number is higher than the node's own. This can happen after the node's store was replaced,
-    /// because a new store starts counting at an arbitrary number. The executor does not let a
-    /// lower incarnation replace the session, so the node must move to a number above the returned
-    /// one.
+    /// Detects that this node's incarnation number is too low to open a new session. Returns the
+    /// number that the node must exceed, or `None` if its own is high enough.
+    ///
+    /// The applied state records which incarnation opened the node's session, and a lower
+    /// incarnation cannot replace that session. The node's number can be the lower one after its
+    /// store was replaced, because a new store starts counting at an arbitrary number.
     pub(super) fn counted_further(&self) -> Option<u64> {
         let (_, life) = self.state.executor.session_of(self.id)?;
         (life > self.state.durable.incarnation).then_some(life)
@@ -356,9 +359,11 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// The deadline of a request has passed. A read is refused, and so is a write that was not
-    /// handed on: neither was carried out, and neither will be. The outcome of a write that was
-    /// handed on is unknown.
+    /// Answers a request whose deadline has passed.
+    ///
+    /// A read is refused. A write is refused if it was never handed on to a leader, since it can
+    /// then never be carried out. Any other write may still be applied, so its client is told that
+    /// the outcome is unknown.
     pub(super) fn on_deadline(&mut self, number: u64) {
         if let Some(read) = self.state.gateway.reads.get(&number) {
             CoveragePoint::DeadlineOfRead.hit();

@@ -1,25 +1,29 @@
 //! How the members change while the cluster serves (L. Lamport and others, *Reconfiguring a State
 //! Machine*).
 //!
-//! The log determines the members of each slot. A membership change in slot s takes effect at slot
-//! s + `horizon` + 1. So a replica whose first undecided slot is d knows the members of all slots
-//! up to and including d + `horizon`. As an acceptor, it votes only in slots below d + `horizon`. A
-//! candidate that has decided as much as its acceptors therefore knows the members of every slot in
-//! which they voted, and of the next slot.
+//! Membership changes are entries in the log. A change takes effect after a delay, so that replicas
+//! know the members of a slot before they vote in it. The delay comes from the setting `horizon`,
+//! which limits how far an acceptor may vote ahead of its decided slots.
+//!
+//! A change in slot s takes effect at slot s + `horizon` + 1. So a replica whose first undecided
+//! slot is d knows the members of all slots up to and including d + `horizon`. As an acceptor, it
+//! votes only in slots below d + `horizon`. A candidate that has decided as much as its acceptors
+//! therefore knows the members of every slot in which they voted, and of the next slot.
 //!
 //! - A leader that learns of a membership change begins a new ballot, and a candidate needs a
 //!   quorum of both the old and the new members. So a leader has promises from the members of every
 //!   slot in which it may propose.
-//! - A change is *complete* once the new members have decided their first `horizon` slots. To vote
-//!   in the last of these slots, an acceptor must have decided every slot of the old configuration.
-//!   So a quorum of the new members has stored all those slots, and a node that was removed may be
-//!   switched off.
+//! - A removed node may be switched off once the change is *complete*: the new members have decided
+//!   their first `horizon` slots. To vote in the last of these slots, an acceptor must have decided
+//!   every slot of the old configuration. So by then a quorum of the new members has stored all the
+//!   old slots.
 //! - An idle cluster completes the change with no-ops.
 //! - The next change is refused until the one before is complete.
 //! - A node joins as a learner, and must catch up before it becomes a voter.
 //! - A node number is never used again. So a replica knows which nodes were removed.
-//! - A non-voter that hears no leader tells the voters how far it has decided, and fetches the rest
-//!   from them. Either side may lack the entry that gave the other its current role.
+//! - A non-voter that hears no leader tells the voters how far it has decided, and fetches any
+//!   later entries from them. It does both because either it or a voter may have missed a
+//!   membership change.
 
 use super::ballot::Slot;
 use super::configuration::{Configuration, Role as MemberRole};
@@ -96,8 +100,10 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.all_configurations().over(slots).any(|configuration| configuration.is_voter(self.id))
     }
 
-    /// Whether to accept messages from `node` as coming from a member. At feature level 0 it must
-    /// be in the configuration file, unless this replica is joining and knows no members yet.
+    /// Whether to accept messages from `node` as coming from a member.
+    ///
+    /// At feature level 0 the membership is fixed, so `node` must be in the configuration file. The
+    /// exception is a replica that is joining and knows no members yet: it accepts every node.
     ///
     /// From level 1 on the membership can change, and every node is accepted: this replica may lack
     /// the entry that added the node, and a removed node must be able to learn of its removal.

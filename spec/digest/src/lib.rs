@@ -3,8 +3,8 @@
 //! - [`digest`] covers packages of a workspace: the code of their sources, the versions of their
 //!   dependencies in `Cargo.lock`, the dependencies and features that their manifests declare, the
 //!   build profiles and the compiler. `check` computes it for its own sources.
-//! - [`protocol::protocol`] covers the model alone. The build script of the node computes it and
-//!   compares it with the record.
+//! - [`protocol::protocol`] covers the model alone. The build script of the node compares this
+//!   digest with the one that the last successful check recorded.
 //!
 //! Comments and layout don't count ([`code`]), so a comment can be corrected without a new check.
 

@@ -25,12 +25,13 @@ pub(crate) enum Fate {
     Unknown,
     /// The message is live.
     Live,
-    /// Delivering the message leaves the node unchanged and sends nothing, and the
-    /// [`graveyard`](crate::graveyard) found no later local state in which the node reacts to it.
+    /// The node ignores the message, now and later. Delivering it leaves the node unchanged and
+    /// sends nothing. The [`graveyard`](crate::graveyard) also found no later local state in which
+    /// the node reacts to it.
     ///
-    /// The delivery may still affect the judge's record of history. The field is the number of that
-    /// effect, if there is one. The message can be removed from any state in which the effect
-    /// leaves the record unchanged and breaks no rule.
+    /// The delivery may still matter to the history that the check records (`Ghost::Record`). If
+    /// so, the field identifies its effect on that history. The message can then be removed only
+    /// from states in which this effect changes nothing and breaks no rule.
     Buried(Option<u32>),
 }
 

@@ -36,18 +36,18 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
     /// because of one.
     fn effect(&self, step: &StepView<'_, A>) -> Option<Self::Effect>;
 
-    /// The record after a step with this effect, and the rules that the step breaks because of what
-    /// is recorded.
+    /// Adds a step to the recorded history, by applying the step's `effect` to `record`. Returns
+    /// the new record, if it changed, and the rules that the step breaks given this history.
     ///
     /// A step that changes no node and sends nothing new should leave the record alone, since the
     /// engine skips such steps.
     fn observe(&self, record: &Self::Record, effect: &Self::Effect) -> Observed<Self::Record>;
 
-    /// The rules that this step breaks by itself, regardless of the recorded history, as a bit
-    /// mask.
+    /// Checks the rules that need only this one step, and no history. Returns the broken rules as a
+    /// bit mask.
     ///
-    /// If delivering a message breaks one of these rules, the reduction keeps the message in the
-    /// network, so that the search finds the violation.
+    /// The engine normally removes messages that have no effect from the network. It keeps a
+    /// message whose delivery breaks one of these rules, so that the search finds the violation.
     fn breaks(&self, step: &StepView<'_, A>) -> u32 {
         let _ = step;
         0
@@ -106,22 +106,28 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Whether the facts `shown`, which come from a node or a message, can affect the result of a
-    /// predicate. `given` holds the facts of the record on the same topic. If the answer is false,
-    /// the engine leaves `shown` out when it evaluates the predicates.
+    /// Lets the engine skip irrelevant facts when it evaluates predicates. Returns false if `shown`
+    /// cannot affect the result of any predicate.
     ///
-    /// Called only for facts that have a condition (`TopicFacts::hinge`) which the record meets.
+    /// `shown` holds facts extracted from a node or a message. `given` holds the facts on the same
+    /// topic that were extracted from the recorded history.
+    ///
+    /// The engine asks only about conditional facts (see `TopicFacts::hinge`), and only when their
+    /// condition holds.
     fn bears(&self, shown: &TopicFactsOf<A, Self>, given: &Self::Facts) -> bool {
         let _ = (shown, given);
         true
     }
 
-    /// Evaluates the predicate at `index`, which depends on [`Depends::Facts`], for one topic.
-    /// `facts` yields all [`Part::Given`] facts of the topic and at most one [`Part::Asked`] fact,
-    /// in any order and without duplicates.
+    /// Whether the predicate at `index` holds for these facts on one topic. Used for predicates
+    /// that declare [`Depends::Facts`]. Such a predicate holds in a state if all calls for that
+    /// state return true.
     ///
-    /// For each topic, the engine makes one call per `Asked` fact, or a single call if the topic
-    /// has none. The predicate holds in a state if all calls return true.
+    /// A topic has two kinds of facts. [`Part::Asked`] facts are checked one at a time, each in a
+    /// call of its own. [`Part::Given`] facts are the context, and every call gets all of them. A
+    /// topic without `Asked` facts gets a single call.
+    ///
+    /// `facts` has no duplicates and no particular order.
     fn evaluate_facts<'a>(
         &self,
         index: usize,
@@ -182,10 +188,13 @@ pub struct TopicFacts<T, F> {
     pub topic: T,
     /// How these facts are combined with others on the topic.
     pub part: Part,
-    /// Makes these facts conditional. The number is chosen by the judge and identifies a condition
-    /// on the record of history. Predicates see the facts only if [`Ghost::hinges`] returns this
-    /// number for the state's record, and [`Ghost::bears`] does not rule them out. Leaving out
-    /// irrelevant facts lets more states share one cached result.
+    /// Hides these facts from predicates in states where they are irrelevant, so that more states
+    /// share one cached result.
+    ///
+    /// The number stands for a condition on the recorded history; the implementation of `Ghost`
+    /// chooses the numbering. [`Ghost::hinges`] lists the conditions that hold in a state.
+    /// Predicates see these facts only if their condition is listed and [`Ghost::bears`] does not
+    /// rule them out.
     ///
     /// With `None`, predicates always see the facts. The field is ignored for facts that come from
     /// the record itself.
@@ -266,9 +275,12 @@ pub enum Depends {
     /// Each local state by itself, through [`Ghost::evaluate_at`]: evaluated once for each local
     /// state. The predicate holds in a state if it holds at each node.
     Each,
-    /// The predicate depends on the facts that the judge extracts from the nodes, the messages in
-    /// flight and the record. [`Ghost::evaluate_facts`] evaluates it once for each distinct set of
-    /// facts on a topic. Messages that the reduction has removed contribute no facts.
+    /// The predicate looks only at *facts*: small extracts of a state, such as the votes of one
+    /// acceptor. Many states have the same facts, and so share one cached result.
+    ///
+    /// The `Ghost` extracts facts from the nodes, the messages in flight and the recorded history,
+    /// and groups them by topic. [`Ghost::evaluate_facts`] checks each topic separately. A message
+    /// that the engine has removed because it can have no more effect yields no facts.
     Facts,
     /// The whole state, with the messages in flight: evaluated in each state. The reduction has
     /// removed dead messages from it.

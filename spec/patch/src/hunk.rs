@@ -69,10 +69,13 @@ impl Hunk {
         begins.filter_map(place).collect()
     }
 
-    /// The indices of the old lines that must be found in the text for the hunk to fit. These are
-    /// the lines that the filter `counts` accepts, without up to `dropped` context lines at each
-    /// end of the hunk. If there are only context lines, the innermost one on each side is always
-    /// required, since nothing else would show where the added lines belong.
+    /// Selects the lines that must be found in the text for the hunk to fit. Returns indices into
+    /// the hunk's old lines, which are its context lines and its removed lines.
+    ///
+    /// Only lines for which `counts` returns true are required. Up to `dropped` context lines at
+    /// each end are exempt, as with the fuzz factor of `patch`. If the hunk only adds lines, the
+    /// nearest context line on each side stays required: nothing else shows where the added lines
+    /// belong.
     fn wanted(&self, dropped: usize, counts: fn(&str) -> bool) -> Vec<usize> {
         let old: Vec<(Kind, &str)> = self.old().collect();
         let wanted: Vec<usize> = (0..old.len()).filter(|line| counts(old[*line].1)).collect();

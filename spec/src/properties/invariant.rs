@@ -17,10 +17,13 @@
 //!
 //! # What is not judged here
 //!
-//! Once a value is chosen, the record of most scopes forgets the votes for it and its proposals.
-//! The rule then only knows the votes that an acceptor still stores or reports, and the proposals
-//! to which a leader, a vote or a message refers. `refines-spec` covers the others: it judges at
-//! each vote that the value was proposed in that ballot.
+//! The record of a scope is the history that each of its states carries. In most scopes it forgets
+//! the proposals and votes for a value once that value is chosen. This rule then sees a vote only
+//! if an acceptor still stores or reports it. It sees a proposal only if a leader, a vote or a
+//! message still refers to it.
+//!
+//! The rule `refines-spec` covers the forgotten votes and proposals. Whenever an acceptor votes,
+//! that rule checks that the value was proposed in that ballot.
 //!
 //! # How it is made fast
 //!

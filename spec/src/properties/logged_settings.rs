@@ -1,8 +1,8 @@
 //! A simple reference implementation that derives the settings and the members from a log. Unlike
 //! the replica, it uses plain lists and keeps the members of every slot.
 //!
-//! `members`: a replica that proposes in a slot uses the membership that the log defines for that
-//! slot.
+//! The rule `members` compares replicas with this reference. A replica that proposes in a slot must
+//! use the membership that the log defines for that slot.
 
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::{Configuration, Role};

@@ -1,11 +1,14 @@
-//! `snapshots`: every snapshot is taken at the slot where it is due, holds exactly the state
-//! applied there, and is kept, with the log after it, as long as another member needs it.
+//! `snapshots`: replicas take, keep and transfer snapshots correctly.
 //!
-//! The rule is judged on each step of a replica, and covers both sides of a transfer: the replica
-//! that sends a snapshot in parts, and the one that receives it. A *part* is the chunk that one
-//! `Part` message carries. The rule also compares what the replica notes about each receiver (what
-//! it still needs, and how many bytes that is) with the log and the snapshots themselves. That all
-//! replicas have the same state at the same slot is the guarantee of `prefix`.
+//! - A snapshot is taken at the slot where it is due, and holds exactly the state applied there.
+//! - A snapshot and the log after it are kept as long as another member needs them.
+//! - A sender tracks what each receiver still needs, and how many bytes that is. These figures must
+//!   match the actual log and snapshots.
+//!
+//! The rule is judged on each step of a replica, and covers both the sender and the receiver of a
+//! transfer. A *part* is the chunk of a snapshot that one `Part` message carries.
+//!
+//! Another rule, `prefix`, checks that all replicas have the same state at the same slot.
 
 use super::judged::Judged;
 use super::seen::{Extent, Seen};
@@ -70,9 +73,12 @@ fn since<S: Judged>(state: &State<S>) -> Slot {
     state.executor.settings.as_ref().map_or(0, |settings| settings.since)
 }
 
-/// Reports a replica whose snapshot is not at the slot where its own latest snapshot was due. This
-/// is a violation only if all nodes take snapshots at the same slots, which the caller must
-/// establish. Otherwise the replica may have received a snapshot of a different slot.
+/// Checks that a replica's snapshot is at the last multiple of `snapshot_every` that the replica
+/// has reached, and describes any mismatch. If the settings have changed since that slot, the
+/// snapshot only has to be older than the change.
+///
+/// The caller must rule out that the snapshot came from a node with a different snapshot interval.
+/// Such a snapshot may rightly be at another slot.
 pub fn not_the_common_one<S: Judged>(options: &Options, state: &State<S>) -> Option<String> {
     let (decided, has) = (state.durable.decided, state.durable.snapshot.applied);
     let Some(slot) = due(options, state) else {
@@ -107,12 +113,16 @@ fn elsewhere<S: Judged>(options: &Options, seen: &Seen<'_, S>, before: &State<S>
     if may_be_later { None } else { not_the_common_one(options, state) }
 }
 
-/// Checks where a replica truncates its log when it takes a snapshot.
+/// Checks that a replica truncates neither too much nor too little of its log when it takes a
+/// snapshot.
 ///
-/// It must keep the entries just before the snapshot, as many as fit both `tail` slots and
-/// `tail_bytes`. It may keep older entries only for members that are catching up from it. It must
-/// stop serving one of these members exactly if the entries that the member still needs exceed
-/// `kept_bytes` plus the `given` bytes of its transfer.
+/// - It must keep a tail of entries just before the snapshot. The tail is as long as two limits
+///   allow: `tail` slots, and `tail_bytes` bytes.
+/// - It may keep older entries only for members that are catching up from this replica.
+/// - It must end the transfer to a member that is too far behind, and continue all other transfers.
+///
+/// A member is too far behind if the log entries that it still needs exceed its byte budget. The
+/// budget is the option `kept_bytes` plus the snapshot bytes that the member has already received.
 fn cut_elsewhere<S: Judged>(
     options: &Options,
     seen: &Seen<'_, S>,

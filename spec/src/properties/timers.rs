@@ -1,9 +1,10 @@
-//! The timers of a replica.
+//! Two rules about the timers of a replica.
 //!
-//! - `timers-set`: a replica always has its timers for elections and for resending, and exactly the
-//!   waiting requests have a deadline. It is judged in each state.
-//! - `timers-as-long`: every timer lasts as long as the options, or the client's request, say. It
-//!   is judged on each step.
+//! - `timers-set` is checked in each state. The election timer and the resend timer must always be
+//!   set. Each pending client request must have a deadline timer, and no other request may have
+//!   one.
+//! - `timers-as-long` is checked on each step. A timer must be set to the right duration: the
+//!   client's timeout for a deadline, zero for a flush, and otherwise what the options say.
 //!
 //! Time itself does not pass in a scope: a timer that is set may run out at any moment.
 

@@ -161,10 +161,10 @@ impl<M: Specified> Replay<M> {
                 steps.extend(scripted(scope, sought));
                 beginning = steps.len();
                 let walked = walked(&system, &actions(&system, &example.explore)?);
-                // The Explorer URL identifies each action by its index among the actions possible
-                // in a state. `system` uses reductions, which change these indexes. If the
-                // counterexample was found without reductions, `walked` may therefore be a
-                // different run.
+                // Make sure that `walked` is really the run of the counterexample. The Explorer URL
+                // identifies each action by its index among the actions possible in a state.
+                // State-space reductions change these indexes, and `system` uses reductions. So the
+                // URL of a counterexample that was found without them may lead to another run.
                 if !tell_the_same(&system, &walked, &example.steps) {
                     return None;
                 }

@@ -1,9 +1,14 @@
-//! The scope of the key-value machine alone. It visits every state that a small set of commands
-//! leads to, and compares the machine with a naive store in each.
+//! Checks the key-value state machine by itself, without replicas, against a simple reference
+//! store. The check tries every command of a fixed list in every reachable state, within bounds on
+//! keys and versions. The machine and the reference store must give the same answers.
 //!
-//! The scopes of replicas use few commands, because each one multiplies their states. Here every
-//! state is tried with many: commands of several puts, commands that apply all puts or none,
-//! missing and given versions up to the highest, deletes, and the collection of tombstones.
+//! Checks with replicas can afford only a few commands, because each command multiplies their
+//! states. This check can afford many:
+//!
+//! - writes of up to two puts, atomic or not;
+//! - puts without a version, with a small version, and with a version around the upper limits;
+//! - deletes, and garbage collection of the tombstones that they leave;
+//! - raising the floor, which is the version reported for absent keys.
 
 use super::standalone::scope::{Alone, Found};
 use crate::display::{self, Words, listed};

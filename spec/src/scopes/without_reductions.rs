@@ -1,9 +1,9 @@
-//! Visits small scopes with and without the reductions, and requires the same verdicts and the same
-//! *projections*.
+//! Tests that the checker's state-space reductions hide nothing. The reductions remove messages
+//! that can no longer have any effect, and must change nothing else.
 //!
-//! The projection of a state is everything in it except the messages in flight: the local states of
-//! the nodes, with their storage and timers, and the record. The reductions remove dead messages,
-//! and must change nothing else.
+//! Small scopes are explored twice, with and without the reductions. Both runs must give the same
+//! verdicts and reach the same *projections*. The projection of a state is everything except the
+//! messages in flight: each node's state, storage and timers, and the recorded history.
 
 use crate::engine::Ghost;
 use crate::scopes::{Scope, Variation, catalogue};

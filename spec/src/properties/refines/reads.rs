@@ -1,19 +1,25 @@
 //! Judges that linearizable reads miss nothing: a read sees every value that was chosen before the
 //! read was requested.
 //!
-//! The theorem `ReadMissesNothing` in `spec/tla/MultiPaxos.tla` says when this holds (compare D.
-//! Ongaro's thesis, section 6.4). The leader confirms reads in *rounds*. Each round has a slot, its
-//! read index, and its reads are served once all slots below that one are applied. The theorem has
-//! two conditions. First, the read index is above all slots in which the leader had proposed when
-//! the round began. Second, after the round began, a quorum of that slot's members had still
-//! promised no higher ballot. So a step must keep these rules:
+//! The leader confirms reads in *rounds*. Each round has a slot, its *read index*. The reads of a
+//! round are served once all slots below the read index are applied (compare D. Ongaro's thesis,
+//! section 6.4).
+//!
+//! The theorem `ReadMissesNothing` in `spec/tla/MultiPaxos.tla` says that this is safe under two
+//! conditions:
+//!
+//! - The read index is above all slots in which the leader had proposed when the round began.
+//! - After the round began, a quorum had still promised no higher ballot. The quorum is one of the
+//!   membership in effect at the read index.
+//!
+//! So a step must keep these rules:
 //!
 //! 1. Each read-index request of a node has a new number, and covers only reads that have already
 //!    arrived.
-//! 2. A leader begins a round at a slot after all its proposals, and only with reads that were
-//!    asked for before.
-//! 3. A round counts as acknowledged only by members that acknowledged it.
-//! 4. A node is told a slot, and a read is answered, only after a quorum has acknowledged the
+//! 2. The read index of a new round is above all of the leader's proposals. The round covers only
+//!    requests that the leader has already received.
+//! 3. The leader counts a member's acknowledgement of a round only if it has received one.
+//! 4. A node is told a read index, and a read is answered, only after a quorum has acknowledged the
 //!    round.
 
 use super::known::{is_member, leader, left};

@@ -1,6 +1,9 @@
-//! Scopes about snapshots that take the place of the log. Nodes take them and truncate the log at
-//! every point. They send them in chunks to nodes that are behind, over restarts, changes of leader
-//! and further writes. Clients may wait for an operation that a snapshot covers.
+//! Scopes that check snapshots and log truncation. They cover:
+//!
+//! - taking a snapshot and truncating the log, as often as after every slot;
+//! - sending a snapshot in chunks to a node that is behind, while nodes restart, the leader changes
+//!   and writes go on;
+//! - answering a client whose operation reaches its node in a snapshot, and not as a log entry.
 
 use super::{CORE, base, command, elect, for_leader, item, majorities, one_operation_each, options, put};
 use crate::properties::audit::Tagged;

@@ -25,10 +25,15 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 const NO_PANIC: &str = "no-panic";
 /// The property that a replica has set a timer for everything that it waits for.
 const TIMERS_SET: &str = "timers-set";
-/// The properties that depend only on what is compared. Other properties depend on later steps
-/// (`progress`, `dead-stays-dead`), on the duration of a timer (`timers-as-long`), on the content
-/// of a snapshot, a session or a queue (`snapshots`, `sessions`, `bounded`), or on how many times a
-/// message is sent (`sent-once`). Some are not about steps of replicas at all.
+/// The properties whose violation a replay on real nodes can confirm. They depend only on what the
+/// replay compares: messages, saved values, states, and which timers are set.
+///
+/// The other properties are not about steps of replicas at all, or depend on something more:
+///
+/// - later steps (`progress`, `dead-stays-dead`);
+/// - the duration of a timer (`timers-as-long`);
+/// - the content of a snapshot, a session or a queue (`snapshots`, `sessions`, `bounded`);
+/// - how many times a message is sent (`sent-once`).
 const OF_THE_STEPS: [&str; 17] = [
     "agreement",
     "decided-is-chosen",
