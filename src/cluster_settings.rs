@@ -1,6 +1,7 @@
-//! The cluster-wide settings of feature level 1, under their names in the configuration file.
+//! Reports the cluster-wide settings, under the names that the configuration file uses.
 //!
-//! A node uses its own file until the level is raised. After that, a differing value in the file is
+//! At first, each node takes these settings from its own file. Once the cluster is upgraded to
+//! feature level 1, they are replicated through the log. A differing value in a node's file is then
 //! reported but has no effect.
 
 use paxos_model::replica::settings::{Change, Settings};

@@ -1,6 +1,8 @@
-//! Rate-limits frequent warnings to one in ten seconds each, with a count of those suppressed.
-//! Otherwise sending garbage to a node could fill its disk with log lines. Flapping states use
-//! [`ChangeLimit`] instead, which always logs the final state.
+//! Rate-limits warnings, so that garbage sent to a node cannot fill its disk with log lines. Each
+//! kind of warning is logged at most once in ten seconds, with the number of suppressed repeats.
+//!
+//! A state that changes back and forth needs a different limit, because the log must show how it
+//! ended up. [`ChangeLimit`] suppresses frequent changes, but the final state is always logged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;

@@ -3,16 +3,17 @@
 //! Such a node has forgotten its votes. Suppose that a write was chosen by its vote and that of one
 //! other node out of three. If it formed a majority with the third node, the write would be lost.
 //!
-//! `node replace` tells each other node that the next store of this peer is expected. A node
-//! refuses that store all the same until one of these is certain:
+//! The operator runs `node replace` at each other node, to tell it to expect a new store from this
+//! peer, the *newcomer*. Each node still refuses the newcomer until one of these is certain:
 //!
-//! - *This node* knows every value chosen before the new store existed. A linearizable read proves
-//!   this, if it began after the new store's first introduction.
+//! - *The admitting node* knows every value chosen before the new store existed. It proves this
+//!   with a linearizable read that begins after the newcomer first contacts it.
 //! - *The newcomer* knows all those values, as reported by its `/readyz`. It can catch up through
 //!   other nodes that have already admitted it.
 //!
-//! So in every majority that the newcomer belongs to, some node knows each write that was chosen
-//! before. In a cluster of two nodes this is always so, and the newcomer is admitted at once.
+//! So every majority that includes the newcomer has a node that knows the earlier writes. In a
+//! cluster of two nodes, the other node voted for every chosen write, so it admits the newcomer at
+//! once.
 
 use crate::config::Config;
 use crate::http::{ErrorCode, Member, token_of_nodes};

@@ -1,8 +1,8 @@
 //! The network between nodes in this process. Each message is encoded, and arrives half a round
 //! trip after it was sent.
 //!
-//! All links are equally long. So messages arrive at a node in the order of sending, and one queue
-//! for each node is enough.
+//! All links have the same delay. So messages arrive at a node in the order of sending, and one
+//! queue for each node is enough.
 
 use crate::Failure;
 use crossbeam_channel::{Receiver, Sender, TrySendError, at, bounded};

@@ -39,9 +39,11 @@ pub use properties::specified::Checkable;
 pub use released_names::original;
 pub use scopes::laws::broken_law;
 
-/// Runs `check` for a state machine of one's own, with the arguments of this process: without any,
-/// it visits every state of a few scopes, and judges all rules of the protocol and the laws of the
-/// machine. `run`, `explore` and `simulate` work as well.
+/// Runs the `check` command line for your own state machine, with the arguments of this process.
+///
+/// Without arguments, it visits every state of a few small, bounded systems (*scopes*). It checks
+/// all rules of the protocol, and the laws that the machine must obey, such as determinism. The
+/// subcommands `run`, `explore` and `simulate` work as well.
 ///
 /// Build it with optimisation: the search is generic, so it is compiled as part of your crate.
 pub fn check<M: Checkable>() -> std::process::ExitCode {

@@ -1,8 +1,8 @@
-//! `logcat`: prints the log of a node from its data directory, one line a slot, after a summary of
-//! the snapshot that the log continues. The node may be running.
+//! `logcat`: prints the log of a node from its data directory. A summary of the node's snapshot
+//! comes first, then one line for each slot. The node may be running.
 //!
-//! Operations are printed in plain words for people. For programs they keep the format of the first
-//! release, Rust's `Debug`.
+//! On a terminal, or with `--words`, operations are printed in plain words. Otherwise they are
+//! printed in Rust's `Debug` format, as in the first release, so that scripts keep working.
 
 use clap::Parser;
 use paxos::storage::identity::Identity;

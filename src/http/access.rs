@@ -2,9 +2,12 @@
 //!
 //! # When a change of rights takes effect
 //!
-//! A node caches rights for [`VALID`] after a quorum has confirmed them. A change of rights is
-//! acknowledged only after that time, when all older caches have expired. Local reads and status
-//! requests are the exception: they use the rights in the node's own applied state.
+//! A change of access rights is in force at every node by the time it is acknowledged. Each node
+//! fetches the rights with a linearizable read, and caches them for the duration [`VALID`]. The
+//! node that makes a change waits for these caches to expire before it answers the client.
+//!
+//! Local reads and status requests are the exception, because they must work without a quorum. They
+//! use the rights in the node's own applied state, which may be stale.
 
 use super::errors::{ErrorCode, HttpError};
 use super::request::{HttpRequest, SESSION};

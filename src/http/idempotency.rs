@@ -1,9 +1,10 @@
 //! The header `Idempotency-Key`: a client that sends a write again with the same key, to any node,
 //! gets the first answer, and the write is carried out once.
 //!
-//! The cluster records these writes in dedicated sessions called *ledgers*, one write per operation
-//! (a *page*). [`super::ledger`] describes their format, and why no write is carried out twice.
-//! This file parses the header, opens ledgers and submits pages.
+//! To recognise a retry, the cluster records these writes in *ledgers*: client sessions that all
+//! nodes share. Each write is submitted as one operation of such a session, called a *page*.
+//! [`super::ledger`] describes the format, and why no write is carried out twice. This file parses
+//! the header, opens ledgers and submits pages.
 
 use super::errors::{ErrorCode, HttpError};
 use super::ledger::{self, LEDGERS, Ledger, Page, Record};

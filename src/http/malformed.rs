@@ -4,8 +4,9 @@
 //! closes the connection. [`Muted`] holds that answer back, and `connections.rs` sends one with a
 //! reason in its place.
 //!
-//! The alternative is to parse the heads here before hyper does. To find the next head, this parser
-//! would have to follow the bodies, too, and two parsers may disagree on where a request ends.
+//! This module deliberately does not parse requests before hyper does. It would have to parse the
+//! bodies too, to find where the next request starts. Its parser and hyper's could then disagree on
+//! where a request ends.
 
 use super::errors::{ErrorCode, HttpError};
 use std::io::{self, IoSlice};

@@ -3,8 +3,8 @@
 //! An operation that is submitted to the node ends in one of three ways. The status of the response
 //! says which:
 //!
-//! - 200: done. The answer is 409 if the version of a write forbids it; then nothing has changed.
-//! - 503: not done, and never will be. A read without an answer belongs here, too.
+//! - 200 or 409: done. 409 means that a write had a version conflict and changed nothing.
+//! - 503: not done, and never will be. A read that gets no answer from the node is 503, too.
 //! - 504: unknown. The write was done once or not at all.
 //!
 //! The functions here choose between 503 and 504, and a handler passes their errors on.

@@ -59,8 +59,9 @@ pub trait Hosted: StateMachine {
     /// Any query that is answered quickly. Nodes ask it to find out whether the cluster answers.
     fn probe() -> Self::Query;
 
-    /// The items that changed since `before`, ordered by place: the new item, or `None` if it was
-    /// removed. The store writes this diff with each snapshot.
+    /// The snapshot items that changed since `before`, ordered by their keys (`Place`). Each key
+    /// comes with the new item, or `None` if the item was removed. The store saves a snapshot by
+    /// writing only these changes.
     ///
     /// The default compares all items.
     fn changes<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = (Self::Place, Option<Self::Item>)> + 'a {

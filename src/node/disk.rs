@@ -1,7 +1,8 @@
-//! The disk's side of the loop: it commits a batch, and then releases the messages that waited for
-//! this commit.
+//! The disk work of the node loop. It commits the state that a batch of replica steps has saved,
+//! and then releases the messages that waited for this commit.
 //!
-//! The driver gives one [`Order`] at a time and takes the [`Report`] before it gives the next.
+//! The driver (`driver.rs`), which runs the replica, requests this work with an [`Order`]. It sends
+//! the next order only after it has received the [`Report`] on the previous one.
 
 use super::batch::Batch;
 use super::output_router::OutputRouter;

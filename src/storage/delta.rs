@@ -1,4 +1,5 @@
-//! The change that a commit makes to a durable value, as a record of the journal holds it.
+//! A *delta* is the change that one commit makes to a replica's durable state. The journal (the
+//! store's write-ahead log) records each commit as a delta.
 //!
 //! A delta covers ballots, slot numbers, the log and the votes. It cannot express a change of
 //! snapshots.

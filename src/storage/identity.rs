@@ -1,4 +1,5 @@
-//! The identity of a store: its owner, its format, and a number of its own.
+//! The identity of a store: the node and cluster that own it, the version of its disk format, and a
+//! random ID that tells it from other stores.
 //!
 //! The identity is written when a store is created, and checked whenever the store is opened.
 

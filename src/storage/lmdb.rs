@@ -1,12 +1,12 @@
 //! The part of a store that lies in LMDB. Each commit is one write transaction.
 //!
-//! The module [`super::schema`] describes the tables. A commit writes only the records that differ
-//! from the value committed before. Both values share most of their structure, so the difference is
-//! found without comparing all of them.
+//! The module [`super::schema`] describes the tables. A commit receives the replica's whole durable
+//! state (the *value*), but writes only the records that changed since the previous commit. These
+//! are found quickly, because the old and the new value share their unchanged parts in memory.
 //!
-//! A crash leaves the value before a commit or the value after it, whole. LMDB writes changed pages
-//! beside the old ones, syncs them, and then writes and syncs one of its two meta pages, which
-//! makes the new pages valid. Both syncs are on.
+//! A commit is atomic, even in a crash. LMDB first writes the changed pages beside the old ones and
+//! syncs them. It then writes and syncs one of its two meta pages, which makes the new pages valid.
+//! LMDB has options to skip these syncs, and the store uses none of them.
 
 use super::directory::{self, Lock};
 use super::identity::{FORMAT, FORMAT_AT_LEVEL_0, FORMAT_AT_LEVEL_1, Identity};
@@ -169,9 +169,10 @@ impl<M: Hosted> LmdbStore<M> {
 
     /// Makes all of `value` durable, or nothing of it.
     ///
-    /// `class` selects the space limit for this commit. The caller derives it from what `value`
-    /// adds to LMDB and the journal together. Entries that only move from the journal to LMDB are
-    /// already durable, and do not affect the class.
+    /// `class` says what kind of data the commit adds. A nearly full store refuses some kinds, such
+    /// as new values, and still accepts others, such as deletes. The caller must derive the class
+    /// only from data that is new to the store. Entries that merely move from the journal (the
+    /// write-ahead log) to LMDB do not count.
     pub(super) fn commit_of_class(&mut self, class: SpaceClass, value: &StoredOf<M>) -> Result<(), CommitError> {
         self.measure_disk();
         let mut bytes = 0;

@@ -16,12 +16,13 @@ use std::sync::Arc;
 /// The identity of a store, the value in LMDB, and what was read of the journal.
 type Seen<M, T> = (Identity, Option<StoredOf<M>>, T);
 
-/// Reads the identity of the store in `path`, and the value of its last transaction.
+/// Reads the store in `path`, even while a node is using it. Returns the store's identity, the
+/// durable state as of the last LMDB transaction, and the result of `read_journal`.
 ///
-/// `read_journal` reads the records that continue this transaction. It gets the identity, the
-/// number of the transaction, and whether another process has the store open for writing. That
-/// process may write over the records meanwhile, and `read_journal` may then fail. In that case
-/// this function begins again with a later transaction.
+/// Commits after that transaction are in the journal, and `read_journal` must read them. Its
+/// arguments are the identity, the transaction's number, and whether another process has the store
+/// open for writing. Such a writer may overwrite the journal during the read. So if `read_journal`
+/// fails while there is a writer, this function starts over with the latest transaction.
 pub(super) fn peek<M: Hosted, T>(
     path: &Path,
     mut read_journal: impl FnMut(&Identity, u64, bool) -> Result<T, OpenError>,

@@ -273,9 +273,11 @@ impl Tables {
         Ok(Some((value, in_second)))
     }
 
-    /// Writes the differences between the value `before` and `value`. `in_second` says whether the
-    /// snapshot of `before` lies in the second pair of state tables. Returns the same for `value`,
-    /// and the number of bytes written.
+    /// Updates the tables from the durable state `before` to `value`, writing only the differences.
+    ///
+    /// There are two pairs of snapshot tables, and this write may change which pair holds the
+    /// replica's snapshot. `in_second` is true if the second pair holds it before the write.
+    /// Returns whether the second pair holds it afterwards, and the number of bytes written.
     pub(super) fn write<M: Hosted>(
         &self,
         txn: &mut RwTxn<'_>,
@@ -344,13 +346,15 @@ fn snapshot_first(states: &[StateTables; 2], in_second: bool) -> [&StateTables; 
     if in_second { [last, first] } else { [first, last] }
 }
 
-/// Whether the two pairs of state tables should swap roles, so that the pair with the partly
-/// received snapshot of `before` is updated to hold the snapshot of `value`.
+/// Chooses the cheaper place to write the new snapshot, that of `value`. One pair of tables holds
+/// the replica's old snapshot. The other may hold part of a snapshot received from a peer. Returns
+/// true to build on the received one, in which case the two pairs swap roles.
 ///
-/// `value` does not say whether its snapshot came from that transfer, or whether the replica caught
-/// up through the log and took the snapshot itself. So this function picks the pair that needs
-/// fewer writes. It returns true if the new snapshot is at least as recent as the received one, and
-/// differs from it in fewer items than from the replica's old snapshot.
+/// `value` does not say whether its snapshot came from the peer or was taken locally. So this
+/// function compares the contents. It builds on the received snapshot if both of these hold:
+///
+/// - The new snapshot is at least as recent as the received one.
+/// - Fewer items must be changed in the received snapshot than in the old one.
 fn arrived_becomes_snapshot<M: Hosted>(before: &Durable<M>, value: &Durable<M>) -> bool {
     let Some(arrived) = before.arriving.as_ref().map(|arriving| &arriving.executor) else { return false };
     if value.snapshot.applied < arrived.applied {

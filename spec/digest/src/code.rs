@@ -1,14 +1,14 @@
-//! The code of a Rust source: its text without comments and without layout.
+//! Strips comments and layout from a Rust source, so that editing them does not require a new model
+//! check. The remaining text is the source's *code*.
 //!
-//! Two sources have the same code exactly if they differ in nothing but comments, spaces, line
-//! breaks and the trailing commas that `rustfmt` adds and drops when it breaks lines anew. A doc
-//! comment is a comment, whether it is written `///` or `#[doc = "…"]`. Some programs print their
-//! doc comments (`check --help`, the names of coverage points), but no program decides anything by
-//! them.
+//! Layout means spaces, line breaks, and the trailing commas that `rustfmt` adds or drops when it
+//! rewraps lines. Doc comments are stripped too, whether written `///` or `#[doc = "…"]`. Some
+//! programs print their doc comments (`check --help`, the names of coverage points), but no program
+//! decides anything by them.
 //!
-//! Doubtful differences count as code changes: at worst, the check runs needlessly. `rustfmt` also
-//! puts braces around the body of a closure or of a match arm that it moves to a line of its own,
-//! and those braces count.
+//! Every other difference counts as a code change, even a harmless one. At worst, the model check
+//! runs needlessly. For example, `rustfmt` adds braces when it moves the body of a closure or match
+//! arm to its own line, and this counts as a change.
 
 use proc_macro2::{Delimiter, Group, Spacing, TokenStream, TokenTree};
 

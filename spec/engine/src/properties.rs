@@ -1,7 +1,8 @@
-//! Rules and predicates as properties of `stateright`.
+//! Converts the engine's rules and predicates into `stateright` properties.
 //!
-//! A condition of stateright is a plain function pointer and cannot carry the index of a rule. So
-//! there is one instance of a generic function for each index.
+//! stateright evaluates a property through a plain function pointer, which cannot capture which
+//! rule to check. So the rule's index is a const parameter of a generic function, and that function
+//! is instantiated once for each index.
 
 use crate::cache::{self, CachedPredicates};
 use crate::state::{Key, State};

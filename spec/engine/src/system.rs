@@ -15,10 +15,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 /// A function that draws a path as a picture.
 pub type Svg<A, G> = fn(&System<A, G>, &[StepRecord<A>]) -> Option<String>;
 
-/// A model of `stateright`: actors, a network that loses, duplicates, delays and reorders messages,
-/// crashes, and a judge.
+/// The system to check, as a `stateright` model. It consists of actors that may crash, a network,
+/// and a judge (`G`) that checks the rules. The network loses, duplicates, delays and reorders
+/// messages.
 ///
-/// Clones share everything that has been worked out.
+/// Clones share their caches, such as the results of handlers and predicates.
 pub struct System<A: Subject, G: Ghost<A>> {
     pub(crate) universe: Arc<Universe<A, G>>,
     pub(crate) shared: Arc<Shared>,
@@ -40,11 +41,12 @@ pub(crate) struct Shared {
     /// Caches which predicates hold, keyed by the local states and the record that they depend on.
     /// There is one table for each of the first three kinds of [`Depends`](crate::Depends).
     pub(crate) truths: [SharedMap<Key, u64>; 3],
-    /// The first of two caches for the predicates that depend on facts. A value has a bit for each
-    /// predicate that holds. The key stands for all facts of a state, as
-    /// [`Universe::facts_of_state`] returns them. On a miss, the facts are split by topic and
-    /// looked up in `truths_of_facts`. That second cache helps because states whose facts differ
-    /// often still agree on single topics.
+    /// Caches which predicates hold, for those that are evaluated on facts extracted from a state
+    /// (see `facts.rs`). The key lists all facts of a state, as [`Universe::facts_of_state`]
+    /// returns them. The value has a bit set for each predicate that holds.
+    ///
+    /// On a miss, the facts are split by topic and looked up in a second cache, `truths_of_facts`.
+    /// This helps because two different states often have the same facts on a single topic.
     pub(crate) truths_of_items: SharedMap<Box<[u32]>, u64>,
     pub(crate) truths_of_facts: SharedMap<Box<[u32]>, u64>,
 }
@@ -106,8 +108,10 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     ///
     /// # Panics
     ///
-    /// If there are more rules or predicates than bits, if two of them share a bit or a name, or if
-    /// a node panics at its first start.
+    /// - If a rule's `bit` is not a single bit among the lowest `RULES_MAX`, or two rules share it.
+    /// - If there are more than `PREDICATES_MAX` predicates, or one of them expects `Eventually`.
+    /// - If two rules or predicates have the same name.
+    /// - If a node panics at its first start.
     #[inline]
     pub fn new(actors: Vec<A>, ghost: G, settings: Settings<A>) -> Self {
         let mut rules = ghost.rules();
@@ -157,7 +161,10 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         }
     }
 
-    /// This system, but beginning after the actions of `prefix`.
+    /// Moves the start of the search to the state that the actions of `prefix` lead to.
+    ///
+    /// The counters that bound a run, including the count of restarts, are reset to zero in that
+    /// state. So the prefix uses up none of the search's budget.
     ///
     /// # Panics
     ///

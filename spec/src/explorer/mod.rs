@@ -1,12 +1,13 @@
 //! The Explorer: a page on which one walks through the states of a scope.
 //!
-//! `check explore` serves it at `/walk`. A counterexample is the same page with its steps in it, so
-//! that it can be read without this program. The page of stateright stays at `/`.
+//! `check explore` serves the page at `/walk`, and stateright's own explorer at `/`. A
+//! counterexample is saved as a copy of our page with the steps embedded, so that a browser can
+//! show it without a server.
 //!
-//! - `walk.rs` puts a path into the data that the page shows: for each state the log of each node,
-//!   the messages in flight, what can happen next, and the rules.
+//! - `walk.rs` converts a path into the data that the page shows. For each state, these are each
+//!   node's log, the messages in flight, the possible next steps, and the rules.
 //! - `server.rs` answers the browser.
-//! - `page.html` is the page, with its styles and its script. Nothing has to be built for it.
+//! - `page.html` is the page, with its styles and its script. It needs no build step.
 
 pub(crate) mod server;
 mod walk;

@@ -1,10 +1,9 @@
 //! The participants of a scope: replicas, exactly as they are deployed, and clients.
 //!
-//! A client works through a script, one operation at a time. It sends each operation to the first
-//! node of the operation's list. When its timer runs out, or the operation is refused or its
-//! outcome unknown, the client asks the next node of the list. If no node is left, it stops. A
-//! command that is repeated in this way is the same operation to the cluster only if the client has
-//! a session of its own.
+//! A client works through a script, one operation at a time. Each operation lists the nodes to try,
+//! in order. The client retries at the next node after a timeout, a refusal or an unknown outcome.
+//! If no node is left, it stops. The cluster recognises a retried command as a duplicate only if
+//! the client has its own session.
 
 use super::audit::{Audit, AuditOf, Tagged};
 use super::specified::Specified;

@@ -54,12 +54,14 @@ impl<S: StateMachine> Seen<'_, S> {
 pub enum Extent {
     /// All of it. The states of a scope are small.
     Everywhere,
-    /// The parts that the step may have changed. The log and the keys of a deployed node are too
-    /// many to be examined after each step.
+    /// Only the parts that the step may have changed. A deployed node has too many log entries and
+    /// keys to examine them all after each step.
     ///
-    /// `promises-kept` still compares all stored decisions. The rule `snapshots` saves work in two
-    /// ways. It skips the test that splits the applied state into snapshot items and restores it.
-    /// And it recounts the snapshot bytes that a member has received only in steps that send
-    /// something to that member.
+    /// The rule `promises-kept` is unaffected: it still compares all stored decisions. The rule
+    /// `snapshots` does less:
+    ///
+    /// - It does not test that the applied state can be split into snapshot items and restored.
+    /// - It checks the byte counters of an outgoing snapshot transfer only in steps that start or
+    ///   advance that transfer.
     AtWhatChanges,
 }

@@ -1,9 +1,14 @@
-//! The settings in force at a replica: its own options, and from feature level 1 on the settings in
-//! the log.
+//! Determines the settings in force at a replica, and checks the rule `level-is-supported`.
 //!
-//! `level-is-supported`: the level is raised only once every member supports the next one. No
-//! replica applies a level that it does not support, and none sends a message that members at level
-//! 0 may not understand.
+//! The cluster's *feature level* says which features its members may use. At level 0, a replica
+//! uses its own options. From level 1 on, settings replicated through the log override them.
+//!
+//! `level-is-supported` requires that:
+//!
+//! - The level is raised only once every member supports the new level.
+//! - No replica applies a level that it does not support.
+//! - A replica at level 0 sends only messages that the first release understands. The messages
+//!   needed to raise the level are exempt.
 
 use super::judged::Judged;
 use super::seen::Seen;

@@ -6,8 +6,9 @@
 //! of these states with TLC's, to show that the Rust text and the TLA+ text describe the same
 //! protocol.
 //!
-//! Each slot has its own quorums. [`explore`] derives them from what is decided, as the module
-//! does. For a replica, `Judge::ruling` derives them from the log in the same way.
+//! Membership can change, so each slot has its own quorums. [`explore`] derives them from the
+//! decided values, as the TLA+ specification does. When a replica is checked, `Judge::ruling`
+//! derives them from the decided log entries.
 
 pub mod explore;
 pub mod invariant;

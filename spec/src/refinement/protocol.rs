@@ -255,9 +255,11 @@ impl<V: Clone + Ord> Protocol<V> {
         quorum.iter().all(|node| self.reports.contains_key(&(*node, ballot, slot)))
     }
 
-    /// Whether a value may be proposed after the reports of a quorum. It may if the quorum reported
-    /// no vote in the slot. Otherwise, the value must have been reported with a ballot that is at
-    /// least as high as the highest one that the quorum reported.
+    /// The rule of phase 2a: whether the promises of `quorum` allow `value` to be proposed.
+    ///
+    /// If the quorum reported no vote in the slot, any value is allowed. Otherwise, take the
+    /// highest ballot among the quorum's reported votes. Some node must have reported a vote for
+    /// `value` in that ballot or a higher one. That node need not be in the quorum.
     fn heeds(&self, quorum: &BTreeSet<Id>, (ballot, slot): (Ballot, Slot), value: &V) -> bool {
         let reported = self.reports.iter().filter(|((_, b, s), _)| (*b, *s) == (ballot, slot));
         let reported = reported.filter_map(|((node, ..), vote)| Some((node, vote.as_ref()?)));

@@ -76,9 +76,11 @@ struct Exact<'a, R> {
     replay: Option<R>,
 }
 
-/// Writes a counterexample as text, JSON and SVG. Returns the files in this order, relative to
-/// `root`. The JSON also has `replay`, the exact steps with which the deployed nodes can repeat the
-/// counterexample, if there are any.
+/// Writes a counterexample as text, JSON and SVG. Returns the paths in this order, relative to
+/// `root`.
+///
+/// `replay` holds the exact steps that reproduce the counterexample on real nodes. If given, it is
+/// included in the JSON.
 pub fn write_with_replay(
     root: &Path,
     example: &Counterexample,

@@ -77,9 +77,11 @@ fn command(tag: u8, val: &str, nodes: &[usize]) -> Item {
     item(Want::Command(put(tag, "k", val, None)), nodes)
 }
 
-/// A `Forward` message that gives `node` one put for each tag, to propose if it leads. The
-/// operations share one message, so they arrive together. The case in which only some arrive needs
-/// no separate messages: losing the `Accept` of an operation has the same effect.
+/// Gives `node` something to propose if it leads: a `Forward` message with one put for each tag. A
+/// tag is a number by which the checker identifies a command.
+///
+/// The puts share one message, so either all arrive or none does. The scope still covers the loss
+/// of a single put, because losing that put's `Accept` has the same effect.
 ///
 /// The operations belong to a session that was never opened. So they can be chosen, but applying
 /// them changes nothing.

@@ -1,8 +1,9 @@
-//! The states of replicas, clients and the ghost record as named fields.
+//! Formats the states of replicas and clients, and the checker's record of history, as named fields
+//! for display.
 //!
-//! A counterexample shows a step by the fields that it changes, so each field holds little.
-//! Messages and operations are shown by [`crate::display`], whose functions can be called from here
-//! too.
+//! For each step, a counterexample prints only the fields that changed. Fields are kept small so
+//! that this output is short. Messages and operations are formatted by [`crate::display`], whose
+//! functions are also available through this module.
 
 pub use crate::display::*;
 

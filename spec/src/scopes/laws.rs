@@ -1,7 +1,9 @@
-//! The laws that a state machine must keep, tried in the states that its own commands lead to.
+//! Checks a state machine on its own, without replicas, for the *laws* that replication relies on.
+//! For example, it must be deterministic, and a snapshot must restore its state exactly. The laws
+//! are tested in states that the machine's sample commands lead to.
 //!
-//! Replicas rely on them: each applies the same log, and a snapshot of one becomes the state of
-//! another. A machine that breaks a law works as long as nobody crashes or falls behind.
+//! Replicas need these laws because each applies the same log, and one replica's snapshot can
+//! become another's state. A broken law may go unnoticed until a node crashes or falls behind.
 
 use super::standalone::scope::{Alone, Found};
 use crate::display::Words;

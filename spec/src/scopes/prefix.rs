@@ -1,12 +1,12 @@
-//! Scripted beginnings. A scope may begin in a state that one particular run leads to, and explore
-//! from there.
+//! Scripts that set up the state from which a scope's search begins, for example by electing a
+//! leader.
 //!
-//! The actors themselves play the run, and it is judged like any other. When it ends, the messages
-//! that are still in flight are lost, except client requests and messages that the script holds
-//! back.
+//! A script drives the real actors, and its steps are checked against the rules like any others.
+//! When the script ends, the messages still in flight are dropped. Only client requests and
+//! messages that the script explicitly holds back are kept.
 //!
-//! A beginning that breaks a rule is reported as a violation of that rule, with its steps. A script
-//! that cannot be played breaks the property [`BEGINNING`].
+//! If a scripted step breaks a rule, the violation is reported with the steps that led to it. A
+//! script that cannot be carried out is reported as a violation of the property [`BEGINNING`].
 
 mod stage;
 
@@ -49,9 +49,11 @@ pub enum Play {
     AdmitUnheard(usize, Vec<usize>),
     /// A node crashes and starts again.
     Restart(usize),
-    /// A node crashes, loses its disk, and starts again with an empty store that has this number:
-    /// see [`Durable::of_new_store`](paxos_model::replica::durable::Durable::of_new_store). Only a
-    /// node that never voted may come back in this way.
+    /// A node crashes, loses its disk, and starts again with an empty store. Only a node that never
+    /// voted may come back in this way.
+    ///
+    /// The first field is the node. The second tells the new store from the node's earlier ones:
+    /// see [`Durable::of_new_store`](paxos_model::replica::durable::Durable::of_new_store).
     ReplaceDisk(usize, u64),
 }
 

@@ -1,8 +1,8 @@
 //! Runs the scopes for the command line, and reports the results.
 //!
-//! [`Scopes`] finds a scope by its name, has [`crate::engine`] search it, and puts verdicts and
-//! counterexamples into the plain data of [`crate::report`]. Scopes without replicas visit their
-//! states themselves.
+//! [`Scopes`] finds a scope by its name and searches it with [`crate::engine`]. It converts the
+//! verdicts and counterexamples into the types of [`crate::report`]. Scopes without replicas (see
+//! `standalone`) bring their own search function, which is called instead.
 
 use super::exact_steps::Replay;
 use super::prefix::{BEGINNING, Broken, Play};

@@ -1,14 +1,15 @@
-//! The fair schedule that `progress` runs.
+//! Runs the replicas under a fair schedule, to check the liveness property `progress`. Fair means
+//! that every timer fires when it is due, and every message over a working link is delivered.
 //!
-//! Time passes in rounds of one resend interval. In each round the timers that are due run out
-//! first, and then messages are delivered until none is left.
+//! Time passes in rounds of one resend interval. In each round the timers that are due fire first,
+//! and then messages are delivered until none is left.
 //!
-//! One node has an election timeout of [`ELECTION_ROUNDS`] rounds. The timeouts of all other nodes
-//! are [`SPREAD`] rounds longer. Deployed nodes draw each timeout at random, so a gap like this
-//! occurs sooner or later, provided that the configured range is wide enough.
+//! One node gets a head start in elections: its election timeout is [`ELECTION_ROUNDS`] rounds, and
+//! those of all other nodes are [`SPREAD`] rounds longer. Deployed nodes draw each timeout at
+//! random, so such a gap occurs sooner or later, provided that the configured range is wide enough.
 //!
-//! When node 0 has the shortest timeout and there are at least three nodes, a second run gives
-//! every node a different one.
+//! A second run covers the case in which no two timeouts are equal. It is made only when node 0 has
+//! the head start and there are at least three nodes.
 
 use super::links::Links;
 use super::memo::{Memo, Output, Situation};

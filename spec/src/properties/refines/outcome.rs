@@ -143,8 +143,11 @@ fn is_begun_once<S: Judged>(
 }
 
 /// Checks that a node has not forgotten a proposal of its current ballot, since it could then
-/// propose a second value in the same slot. A leader must still hold each proposal of that ballot
-/// in `known`, unless it knows the slot to be decided. A candidate must not have proposed at all.
+/// propose a second value in the same slot.
+///
+/// `known` lists the proposals that are known to have been made. If one belongs to the node's
+/// ballot, the node must be leading. It must also still hold that proposal, unless it knows the
+/// slot to be decided.
 pub(crate) fn remembers<S: Judged>(known: &Known<S>, state: &State<S>) -> Result<(), String> {
     let Some(ballot) = begun(state) else { return Ok(()) };
     let is_remembered = |slot: &Slot, value: &Value<S>| match &state.role {

@@ -127,10 +127,10 @@ type Way = (Options, bool);
 
 /// The two sets of options under which an idle replica is checked. Neither takes snapshots.
 ///
-/// - `wide`: pre-votes are off. The byte limits of a message and of the leader's window are 1 byte,
-///   so every operation exceeds them.
-/// - `narrow`: pre-votes are on. The window and the horizon are one slot, so a replica proposes and
-///   votes only in its first undecided slot.
+/// - `wide`: a replica may propose and vote in several undecided slots, as by default. Pre-votes
+///   are off. The size limits for a message and for a leader's undecided proposals are 1 byte, so
+///   that every operation exceeds them.
+/// - `narrow`: a replica proposes and votes only in its first undecided slot. Pre-votes are on.
 fn at_rest() -> [Way; 2] {
     let shipped = Options { snapshot_every: 0, ..Options::default() };
     let narrow = Options { window: 1, horizon: 1, ..shipped.clone() };

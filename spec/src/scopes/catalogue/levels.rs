@@ -1,4 +1,5 @@
-//! Scopes about the feature level and the settings in the log, and about a leader that hands over.
+//! Scopes that check how a cluster enables new features (raises its *feature level*), changes its
+//! replicated settings, and transfers leadership.
 //!
 //! Clients of these scopes send their operations as `Forward` messages in a session that is already
 //! open. The network may deliver these messages any number of times, so the scopes cover retries

@@ -51,9 +51,11 @@ fn commands() -> Client {
     Client::Script(wants.into_iter().map(|want| item(want, &[0])).collect())
 }
 
-/// An operation for node 0, as another node forwards it. `slot` and `sequence` name the session and
-/// the operation in it. The client has received the answers to all numbers below
-/// `acknowledged_below`.
+/// A `Forward` message that brings a client's put to node 0, as if another node had relayed it.
+///
+/// `slot` identifies the client's session: it is the slot in which the session was opened.
+/// `sequence` numbers the put within that session. The client has received the answers for all
+/// sequence numbers below `acknowledged_below`.
 fn handed_on((slot, sequence): (u64, u64), acknowledged_below: u64, tag: u8) -> (Id, Msg) {
     let id = OperationId { session: SessionId { slot, position: 0 }, sequence };
     let act = Act::Apply(put(tag, &format!("k{tag}"), "v", None));

@@ -1,6 +1,6 @@
-//! A proxy that carries all messages between the nodes, and disturbs them as it is told. For each
-//! pair of nodes and each direction it has a link with an address of its own. In the configuration
-//! of a node, that address stands for the peer.
+//! A proxy that carries all messages between the nodes, so that a test can inject network faults.
+//! It has one *link* for each pair of nodes and each direction, and each link listens on its own
+//! address. Node A's configuration gives the address of the link from A to B as B's address.
 //!
 //! A link carries both datagrams and connections. Bytes from A to B always use the link from A to
 //! B, whichever node opened the connection. So while that link is down, B hears nothing from A.

@@ -5,21 +5,22 @@
 //! search over orders is needed, and *n* operations are judged in *n* log *n* steps. A history is
 //! linearizable if and only if all of this holds:
 //!
-//! 1. All operations that saw one version saw the same value, and that state has a source: the
-//!    write that was answered with this version, or a write of unknown outcome, or the start
-//!    of the run. If the key is absent, it can also be the floor: the version that every absent key
-//!    shows, which rises by itself when the cluster forgets deleted keys.
-//! 2. No operation that saw or made a later state ended before an operation of an earlier state
-//!    began. Then the order in time and the order of versions have no cycle.
-//! 3. A write without a version follows directly on the version before its own. If no client saw
-//!    that version, a write of unknown outcome must have made it, and each such write can fill only
-//!    one gap. It can do so at any time after its start, so gaps are filled greedily, in the order
-//!    of versions.
+//! 1. All operations that saw one version saw the same value, and that state has a source. The
+//!    source is a write that was answered with this version, a write of unknown outcome, or the
+//!    start of the run. An absent key may also show the *floor*, the version that all absent keys
+//!    share. The floor rises without a write when the cluster forgets deleted keys.
+//! 2. The order of versions agrees with real time. If operation A ended before operation B began,
+//!    then B saw or wrote a version at least as high as A's.
+//! 3. If a write named no version and was given version *v*, then version *v* - 1 existed. If no
+//!    client saw *v* - 1, that is a gap, which a write of unknown outcome must fill. Each such
+//!    write can fill only one gap, at any time after its start. So the judge fills the gaps
+//!    greedily, in the order of versions.
 //!
-//! A local read shows a state that existed before the read ended. It is therefore treated as if it
-//! began with the run. The judge requires that each written value is unique and that deletes have a
-//! version, and returns an error otherwise. Its tests compare it with a judge that tries all
-//! orders.
+//! A local read may be stale: it can show any state that existed before the read ended. It is
+//! therefore treated as if it began at the start of the run.
+//!
+//! The judge requires that each written value is unique and that deletes have a version, and
+//! returns an error otherwise. Its tests compare it with a judge that tries all orders.
 
 use super::history::{Act, Entry, NEVER, Operation, Outcome, Time, Val};
 use std::collections::{BTreeMap, BTreeSet};
