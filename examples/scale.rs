@@ -7,12 +7,13 @@
 //! cargo run --release --example scale -- 1000000 256
 //! ```
 //!
-//! Writes a store as a node leaves it: a snapshot, the tail of the log before it, and the log
-//! since. Then starts a node on that store in a new process. Prints how long it takes until the
-//! last slot is applied, and how much memory the process uses besides the mapped file.
+//! First writes a store like that of a stopped node. It holds a snapshot, the last log entries
+//! before the snapshot, and all entries after it. Then starts a node on that store in a new
+//! process. Prints the time until the last slot is applied, and the memory that the process uses,
+//! not counting LMDB's memory-mapped file.
 //!
-//! The exit status is 1 if that takes more than 5 seconds, or if the memory is more than 3 times
-//! the live data. Live data is the key, the value, and 64 bytes for each entry.
+//! The exit status is 1 if the start takes more than 5 seconds, or if the memory is more than 3
+//! times the live data. The live data is the size of all keys and values, plus 64 bytes per key.
 
 #![allow(clippy::disallowed_methods, reason = "times are what is measured")]
 

@@ -1,17 +1,18 @@
-//! Compares the speed of the check with that of `stateright`'s own Paxos example.
+//! Compares the speed of our model checker with that of `stateright`'s own Paxos example.
 //!
 //! ```bash
 //! cargo bench -p paxos-spec --bench checker
 //! ```
 //!
 //! The example is `examples/paxos.rs` of the `stateright` version in `Cargo.lock`. It is built in a
-//! copy of that package below `target/`. Then the example (`check 3`) and our check of one scope
-//! run in turns, so that other load on the machine affects both. Each uses one thread for each
-//! core.
+//! copy of that package below `target/`, and run with the arguments `check 3`. Our checker explores
+//! one scope, which is a small cluster with bounded requests and faults. The two programs take
+//! turns, so that other load on the machine affects both. Each uses one thread per core.
 //!
-//! The output has the transitions per second of each run, their ratio in each round, and the time
-//! in which our scope is exhausted. The comparison favours the example: its actor is smaller, never
-//! restarts, and has no rules that are judged on steps.
+//! The output shows the transitions per second of each run, and the ratio of the two programs'
+//! rates in each round. It also shows how long our checker takes to visit every state. The
+//! comparison favours the example: its actor is smaller and never restarts, and no properties are
+//! checked on its transitions.
 
 use paxos_spec::cli::RunOptions as Defaults;
 use paxos_spec::engine::{RunOptions, run};

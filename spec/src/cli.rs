@@ -2,10 +2,14 @@
 //!
 //! The exit status is one of these:
 //!
-//! - 0: every property holds in every scope that was asked for, and each scope was exhausted.
-//! - 1: a property is violated, an expected event was never seen, a marked branch of the replica
-//!   was not reached, the record of the last green check does not match, or a mutant survived.
-//! - 2: the arguments are wrong, or a scope was not exhausted.
+//! - 0: every state of each requested scope (a bounded system to check) was visited, and every
+//!   property holds.
+//! - 1: the check failed, for one of these reasons:
+//!   - A property is violated.
+//!   - An expected event was never seen, or a coverage point in the replica was not reached.
+//!   - The saved record of the last successful check does not match.
+//!   - A mutant, which is a deliberately inserted bug, was not detected.
+//! - 2: the arguments are wrong, or the search of a scope ended before it had visited every state.
 //!
 //! Mistakes in the arguments are reported in one line, before any long work begins.
 

@@ -1,9 +1,8 @@
-//! Messages, operations and answers in few words.
+//! Formats messages, operations and answers as short text.
 //!
-//! Every text of the check takes its names from here: the sentence that says which rule broke, the
-//! steps of a counterexample, the sequence diagram and the Explorer. So a reader who meets an
-//! operation in one of them finds it under the same name in the others. States are shown by
-//! [`crate::scopes::display`].
+//! All output of the model checker uses this module: explanations of violations, the steps of a
+//! counterexample, sequence diagrams, and the Explorer (stateright's web interface). So an
+//! operation has the same name everywhere. States are formatted by [`crate::scopes::display`].
 
 use paxos_model::kv::{self, Answer, Command, Entry as KvEntry, Kv, Put, Query, Reply, Written};
 use paxos_model::machine::StateMachine;

@@ -1,20 +1,21 @@
-//! The kill matrix: the check must find each known bug. A check that never fails would prove
-//! nothing.
+//! Mutation testing: shows that the model checker finds each known bug. A check that never fails
+//! would prove nothing. The table of results is called the *kill matrix*.
 //!
 //! A *mutant* is a patch in `spec/mutants/` that puts one known bug into the sources. Its header
-//! names the scope that must refute it and the property that it breaks. For each mutant:
+//! names the property that the bug violates, and the scope (a bounded system to check) in which the
+//! violation must be found. For each mutant:
 //!
-//! 1. The patch is applied to a copy of the workspace, and the check is built there
-//!    (`workshop.rs`). Mutants that change only bodies of functions share one program
-//!    (`joined.rs`).
-//! 2. The check runs on the named scope. It must end with status 1 and report the named property as
-//!    violated.
-//! 3. In a small scope it must do so without reductions, too. A mutant that is found only without
-//!    them shows that a reduction hides violations.
+//! 1. The patch is applied to a copy of the workspace, and the checker is built there
+//!    (`workshop.rs`). To save build time, mutants that change only function bodies are compiled
+//!    into one program and selected at run time (`joined.rs`).
+//! 2. The checker runs on the named scope. It must exit with status 1 and report the named property
+//!    as violated.
+//! 3. If the scope is small, step 2 is repeated with the state-space reductions turned off. If only
+//!    that run finds the bug, a reduction hides violations.
 //!
-//! The run fails if a mutant survives, breaks only other properties, or does not apply, build or
-//! end in time. It changes nothing outside of `target/`, except the matrix in `spec/README.md` when
-//! asked to.
+//! The run fails if a mutant goes undetected or violates only other properties. It also fails if a
+//! patch does not apply or build, or if a check times out. It changes nothing outside of `target/`,
+//! except the matrix in `spec/README.md` when asked to.
 
 mod joined;
 mod matrix;

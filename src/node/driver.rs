@@ -56,12 +56,15 @@ enum Disk {
     Busy,
 }
 
-/// A replica with its timers, and with the outputs that wait for the disk.
+/// Runs a replica: keeps its timers, and holds back its outputs until the state that they depend on
+/// is saved.
 ///
-/// The caller repeats four steps: it lets the driver take the node's messages to itself
-/// ([`take_own`](Self::take_own)), then other inputs, then the timers that have run out
-/// ([`run_timers`](Self::run_timers)), and then fetches the next order for the disk
-/// ([`next_order`](Self::next_order)).
+/// The caller repeats four steps:
+///
+/// 1. Deliver the messages that the node sent to itself ([`take_own`](Self::take_own)).
+/// 2. Deliver other inputs.
+/// 3. Fire the timers that have expired ([`run_timers`](Self::run_timers)).
+/// 4. Fetch the next job for the disk, such as a commit ([`next_order`](Self::next_order)).
 pub struct ReplicaDriver<M: Hosted = Machine> {
     replica: Replica<M>,
     id: Id,
@@ -303,9 +306,11 @@ impl<M: Hosted> ReplicaDriver<M> {
         true
     }
 
-    /// Releases the messages that wait for no save, and returns the next order for the disk.
-    /// Returns none, and releases nothing, while the disk is at work: the messages of this batch
-    /// must wait for the save of the batch before.
+    /// Returns the next job for the disk, if any: a commit, or a probe for free space. Also sends
+    /// the pending messages that do not depend on unsaved state.
+    ///
+    /// While the disk is busy, this returns `None` and sends nothing, because any pending message
+    /// may depend on a commit that is still in progress.
     pub fn next_order(&mut self, now: Instant) -> Option<Order<M>> {
         if self.disk == Disk::Busy {
             return None;

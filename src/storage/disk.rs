@@ -4,21 +4,21 @@
 //! what changed since the commit before. Some commits go to LMDB instead, together with the content
 //! of the journal:
 //!
-//! - a commit that changes the snapshot, or an arriving one;
+//! - a commit that changes this node's snapshot, or a snapshot that it is receiving;
 //! - a commit for which the journal has no room;
 //! - every commit while the store is nearly full, because only LMDB tells exactly how full it is.
 //!
-//! So LMDB is written about once in some hundred commits. An entry that was voted for and decided
-//! in between is written there once, as decided. Such a commit may also move a part of the log into
-//! the snapshot: see `compaction.rs`.
+//! So only one commit in several hundred writes to LMDB. If an entry is both voted for and decided
+//! between two LMDB commits, LMDB stores only the decided entry and never the vote. An LMDB commit
+//! may also move a part of the log into the snapshot: see `compaction.rs`.
 //!
-//! To load the value, the store reads LMDB's last transaction and applies the records of the
-//! journal.
+//! To load the replica's durable state, the store reads LMDB's last transaction and applies the
+//! records of the journal.
 //!
-//! A disk can run out of room while a commit is synced: below a thin-provisioned volume, for
-//! example. Then nobody knows whether the disk has that commit. The store is *unsettled*: it takes
-//! no commit until it has written and synced the same files once more. Afterwards the disk has that
-//! commit whole or not at all, and the next [`Store::load`] tells which.
+//! A sync can fail for lack of space, for example on a thin-provisioned volume. It is then unknown
+//! whether the commit reached the disk, and the store is called *unsettled*. It refuses further
+//! commits until it has written and synced the affected files again. After that, the disk has
+//! either all of the failed commit or none of it, and the next [`Store::load`] tells which.
 
 use super::compaction::{Compaction, Pace};
 use super::delta::Delta;
@@ -217,13 +217,12 @@ impl<M: Hosted> DiskStore<M> {
         }
     }
 
-    /// Frees space after a commit found no room: applies the decided entries of the stored log to
-    /// the stored snapshot and drops them, as far as space allows. Returns whether any were
-    /// dropped.
+    /// Frees space after a commit found no room. Applies decided log entries to the stored snapshot
+    /// and drops them from the log, as far as space allows. Returns whether any were dropped.
     ///
-    /// This takes several transactions, each of which needs free space itself. So the first one
-    /// only drops the entries that the snapshot already covers, which needs almost none. The
-    /// following ones apply entries, and the number of bytes doubles after each success.
+    /// Compaction needs free space itself, so it proceeds in transactions of growing size. The
+    /// first needs almost no space: it only drops entries that the snapshot already covers. Each
+    /// later transaction applies entries up to a byte limit, which doubles after each success.
     fn compact(&mut self) -> Result<bool, CommitError> {
         let (mut bytes, mut has_failed, mut has_dropped) = (0, false, false);
         while let (Some(compaction), Some(stored)) = (&self.compaction, self.committed.clone())
@@ -248,13 +247,12 @@ impl<M: Hosted> DiskStore<M> {
         Ok(has_dropped)
     }
 
-    /// Handles a commit while it is unknown whether an earlier, failed commit is on the disk. Tries
-    /// to resolve that by reopening and syncing the files, and returns the error for the new
-    /// commit.
+    /// Tries to find out whether an earlier, failed commit reached the disk, by reopening and
+    /// syncing the files. While that is unknown, this is called in place of each new commit.
+    /// Returns the error with which the new commit fails.
     ///
-    /// The new commit fails even if this succeeds, because the replica may have computed its value
-    /// from a state other than the one that turns out to be stored. The node then reloads the
-    /// stored value.
+    /// The new commit fails even if the sync succeeds, because it may build on a state that differs
+    /// from the one on disk. The error makes the node reload the stored state.
     fn settle(&mut self) -> CommitError {
         match self.read() {
             Ok(_) => CommitError::Full("it was not certain whether the disk has the last commit".into()),

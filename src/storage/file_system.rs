@@ -3,10 +3,10 @@
 //! LMDB does not work on *network* file systems: their locks and memory maps do not do what it
 //! relies on.
 //!
-//! A *copy-on-write* file system writes each changed block to a new place, even if the file has the
-//! block already. On a full disk there is no such place, and a write to a memory map then ends the
-//! process with SIGBUS. LMDB writes to one map only, that of its table of readers. So on these file
-//! systems a store has no such table, see [`super::lmdb_map`].
+//! A *copy-on-write* file system needs free space even to overwrite an existing block. On a full
+//! disk, a write through a memory map therefore kills the process with SIGBUS. The only memory map
+//! that LMDB writes to is its reader lock table. So on these file systems LMDB is opened without
+//! that table: see [`super::lmdb_map`].
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 

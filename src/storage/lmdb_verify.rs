@@ -1,11 +1,12 @@
 //! Verifies every page of LMDB's data file before LMDB opens it.
 //!
 //! LMDB trusts its file. It follows page numbers wherever they lead, and a truncated file ends the
-//! process with SIGBUS. Of its two meta pages LMDB takes the one with the higher transaction
-//! number. So a flipped bit in that number can bring back an earlier value, in which votes are
-//! missing.
+//! process with SIGBUS. The file has two meta pages, which describe the last two commits, and LMDB
+//! uses the one with the higher transaction number. So a flipped bit in that number can roll the
+//! store back by one commit and lose votes.
 //!
-//! This module first reads the file by ordinary reads, which can only fail. It checks three rules:
+//! This module reads the file without a memory map, so that damage causes an error instead of a
+//! crash. It checks three rules:
 //!
 //! - Every tree is sound from the newest meta page down: page numbers, flags, offsets, sizes,
 //!   depth, the order of keys, and all counts.
@@ -18,7 +19,7 @@
 //! The third rule has one exception: LMDB itself leaves a wrong number when it cannot write a meta
 //! page, see [`find_unnumbered`].
 //!
-//! The checksums of all other records are compared when the value is loaded.
+//! The checksums of all other records are verified later, when the replica's state is loaded.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 

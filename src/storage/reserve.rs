@@ -19,9 +19,12 @@ use std::path::Path;
 pub(super) const FILE: &str = "reserve";
 /// A commit of a few pages takes no more room than this.
 pub(super) const SMALL_COMMIT_BYTES: usize = 256 << 10;
-/// How much of the reserve is filled with data. The rest is only allocated with `fallocate`, which
-/// takes no space on a thin-provisioned volume. This much is enough for one small commit that also
-/// moves a full journal into LMDB, where the records may take twice as many bytes.
+/// How many bytes of the reserve file are filled with data, so that deleting the file frees space
+/// even on a thin-provisioned volume. The rest is only allocated with `fallocate`, which reserves
+/// nothing on such a volume. (Where `fallocate` is unsupported, the whole file is filled.)
+///
+/// The filled part must make room for one small commit that also moves a full journal into LMDB.
+/// The journal's size is doubled because its records may take twice as many bytes in LMDB.
 const WRITTEN_BYTES: usize = 2 * journal::BYTES + SMALL_COMMIT_BYTES;
 /// Room for two maximal entries, since LMDB reuses freed log pages only two commits later. Each
 /// takes 1 MiB in the snapshot and 1 MiB as the result cached in its session.

@@ -1,24 +1,26 @@
 //! How much room a store may take, and what happens when a commit finds no room.
 //!
-//! Commits without values may fill a store further than commits with values, because deletes and
-//! snapshots make room for values:
+//! A nearly full store must still commit deletes and snapshots, because they free space. So log
+//! entries that write values, such as puts, are refused first. In this table, the *limit* is the
+//! configured maximum size of the store:
 //!
 //! | a commit brings | it fails if the store would then hold more than |
 //! |---|---|
-//! | entries with values | 95 % of its limit, or the *capacity* of its disk, less an eighth of the *margin* |
+//! | entries with values | 95 % of its limit, or nearly the whole *capacity* of its disk |
 //! | a snapshot, or entries without values | twice its limit |
 //! | only ballots, slot numbers and counters | the map of LMDB, which is four times the limit |
 //!
 //! A disk's *capacity* is the size of the data file plus the free space. It is measured before each
 //! LMDB transaction, which is cheap because most commits go to the journal.
 //!
-//! The *margin* is a tenth of the capacity, at most 64 MiB. When only the margin is left, the node
-//! refuses new client requests that write values. Values that are already in flight may still use
-//! seven eighths of the margin: a leader cannot withdraw a proposal, and no later slot is decided
-//! before it. The last eighth is kept for commits without values.
+//! The *margin* is disk space that is held back from new writes: a tenth of the capacity, at most
+//! 64 MiB. When only the margin is left, the node refuses new client requests that write values.
+//! Writes that are already in flight must still be stored, because a leader cannot withdraw a
+//! proposal and all later slots wait for it. They may use seven eighths of the margin. The last
+//! eighth is kept for commits without values.
 //!
-//! Other programs may fill the disk all the same. When a commit then finds no room, the store
-//! deletes its reserve, so that smaller commits still succeed. The node asks
+//! Other programs may still fill the disk. When a commit then finds no room, the store deletes its
+//! *reserve*, a file that only occupies space, so that smaller commits still succeed. The node asks
 //! [`SpaceBudget::has_room`] from time to time whether to try larger commits again.
 
 use super::full_disk::{self, probe};

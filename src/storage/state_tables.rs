@@ -1,15 +1,20 @@
-//! The pair of tables that holds an applied state: the snapshot of this replica, or what has
-//! arrived of another replica's.
+//! Stores a snapshot in two LMDB tables: the state machine's items and the client sessions. The
+//! snapshot is either this replica's own, or one that it is receiving from another replica.
 //!
 //! | table | key | value |
 //! |---|---|---|
-//! | items | a key of the key-value store, or a word that begins with the byte 0xff for the empty one; [`Hosted::key`] for another machine | its value and version; [`Hosted::write_item`] |
+//! | items | the item's key, from [`Hosted::key`] | the item, from [`Hosted::write_item`] |
 //! | sessions | slot and position of a session, big-endian | the session |
 //! | sessions | slot, position and sequence number, big-endian | the result of one operation in this session |
 //!
-//! With these keys, the results of a session sort directly after the session. The slot of the
-//! applied state and the version of absent keys are stored in the `marks` record of the `meta`
-//! table; see [`StateHeader`].
+//! In the key-value store, an item is a value with its version. Its key is stored unchanged, except
+//! that the empty key is replaced by a placeholder that begins with the byte 0xff.
+//!
+//! A session is identified by the operation that opened it: its slot, and its position in that
+//! slot's entry. With the keys above, the results of a session sort directly after the session.
+//!
+//! Two numbers are stored elsewhere, in the `marks` record of the `meta` table: the snapshot's
+//! slot, and the version that is reported for keys that do not exist. See [`StateHeader`].
 
 use super::codec::{decode, encode, encode_by, value_in};
 use super::split_table::{SplitTable, write_changes};

@@ -1,15 +1,16 @@
-//! Remembers which store each peer has, and how many nodes the cluster has.
+//! Keeps a peer that has lost its data from voting, and detects a change in the number of nodes.
 //!
-//! A node whose disk was wiped or swapped has lost its votes, and must not vote again under its old
-//! number. Its new store has another identity. So each node pins the identity of a peer's store at
-//! first contact, and rejects the peer if it comes with another one, until an operator says that
-//! the node was replaced.
+//! A node whose disk was wiped or swapped has lost its votes, so it is not safe to let it vote as
+//! before. Every store has a unique identity, which reveals such a change. At first contact with a
+//! peer, each node *pins* (remembers) the identity of the peer's store. If the peer later presents
+//! another identity, it is rejected until an operator declares it replaced.
 //!
-//! The new store is pinned once no chosen value can be lost, see [`crate::replacement`]. Nodes also
-//! register their stores in the log, and the pins follow those registrations.
+//! Even then, the new store is pinned only once its votes cannot cause the loss of a chosen value:
+//! see [`crate::replacement`]. Nodes also register their store identities in the replicated log,
+//! and a new registration updates the pin.
 //!
-//! The number of nodes is kept because it decides what a majority is: data that was written with
-//! one number must not be used with another.
+//! The number of nodes is remembered because it determines the size of a majority. Data that was
+//! written in a cluster of one size must not be used in a cluster of another size.
 //!
 //! The pins and the number of nodes are kept in a file in the data directory. Losing that file
 //! would disable both checks. So it has a checksum, and a missing file is an error unless this
@@ -213,9 +214,11 @@ impl Pins {
         self.lock().stores.get(&node).copied().filter(|store| *store != EXPECTED)
     }
 
-    /// Pins `store`, which the log has registered as the store of `node`. An existing pin is
-    /// replaced only if `is_changed`: the registration changed while this node was running, as
-    /// opposed to being in the first settings that it saw.
+    /// Accepts `store` as the store of the peer `node`, because the log has registered it.
+    ///
+    /// If another store is already pinned (remembered) for that peer, it is replaced only if
+    /// `is_changed`. That flag is true if this node saw the registration change while running. It
+    /// is false for the registrations that this node first sees after it starts.
     ///
     /// Admitting a new store is safe once this node knows every value that the old store may have
     /// helped to choose. Those values precede the new store's registration in the log. This node

@@ -1,11 +1,13 @@
-//! Tracks the peers whose stores this node refuses, and the peers that refuse this node's store.
+//! Tracks which peers this node refuses because their data store was replaced, and which peers
+//! refuse this node for that reason.
 //!
-//! A node with a new store may reach a majority through those nodes that admit it. It then seems to
-//! work, but a node that refuses it takes none of its votes, and the cluster may not survive the
-//! next failure. So `/readyz`, `/status` and the metrics tell who refuses whom.
+//! Such refusals are easy to miss. A node with a new store seems to work as long as it forms a
+//! majority with the peers that admit it. But the other peers receive none of its votes, so the
+//! cluster may not survive the next failure. Therefore `/readyz`, `/status` and the metrics report
+//! each refusal.
 //!
-//! A refused node retries every second. If the refusals cease, one of the two nodes has stopped,
-//! and the record expires.
+//! A refused node retries every second. A refusal that is not repeated expires, since one of the
+//! two nodes has presumably stopped.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -1,8 +1,9 @@
-//! Everything that a page of the documentation names exists: files, links, commands with their
+//! Tests that the documentation refers only to what exists: files, links, commands and their
 //! options, routes, fields and figures.
 //!
-//! `spec/tests/ledger.rs` sees to scopes, properties, mutants and the commands of Cargo. Whole
-//! tables are compared beside their topics: `metrics.rs`, `http/errors.rs`, `clients/page.rs`.
+//! Other tests cover the rest. `spec/tests/ledger.rs` checks the documented Cargo commands and the
+//! names of the model checker's scopes, properties and mutants. Reference tables are checked by the
+//! tests of their topic: `metrics.rs`, `http/errors.rs` and `clients/page.rs`.
 
 use paxos::config::Config;
 use paxos::http::ROUTES;

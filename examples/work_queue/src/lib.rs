@@ -1,4 +1,4 @@
-//! A state machine of one's own: a queue of jobs, of which each worker takes one.
+//! An example of a custom replicated state machine: a queue from which workers take jobs.
 //!
 //! ```bash
 //! cargo run -p work-queue                          # three nodes that run it, on disk and sockets

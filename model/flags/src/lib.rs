@@ -1,8 +1,9 @@
 //! Tells a crate whether its arithmetic panics at an overflow.
 //!
-//! The check relies on those panics, and the build profile turns them on or off.
-//! `cfg(overflow_checks)` would report the setting, but only a nightly compiler has that. A macro
-//! runs inside the compiler, so it can read the flags that the crate is being compiled with.
+//! The model checker relies on those panics to detect overflows, but the build profile can turn
+//! them off. `cfg(overflow_checks)` would report the setting, but it needs a nightly compiler. So
+//! this crate provides a procedural macro, which runs inside the compiler and can read the flags
+//! that the calling crate is compiled with.
 
 use proc_macro::TokenStream;
 

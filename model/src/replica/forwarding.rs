@@ -84,13 +84,13 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// Returns the operations to send to the leader, and sets `handed_on` for their writes. These
-    /// are the writes that were not sent yet or, if `again`, all unanswered ones. The list is cut
-    /// off at `bytes_max` bytes, but its first operation may be of any size.
+    /// Returns the client writes to forward to the leader, as operations, and marks them as sent
+    /// (`handed_on`). Normally only unsent writes are returned. If `again`, all unanswered writes
+    /// are. The list is cut off at `bytes_max` bytes, but its first operation may be of any size.
     ///
-    /// Writes in this node's session are first assigned operation ids; those that cannot get one
-    /// yet are left out. If they wait for the session to open, the list begins with the operation
-    /// that opens it.
+    /// A write whose client has no session uses this node's session, and needs an operation id from
+    /// that session. It is left out until it has an id. If the session is not open yet, the list
+    /// begins with the operation that opens it.
     fn operations(&mut self, again: bool, bytes_max: usize) -> Vec<Operation<S::Command>> {
         self.number_acts();
         let mut operations = Vec::new();

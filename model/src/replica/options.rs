@@ -30,16 +30,20 @@ pub struct Options {
     pub horizon: u64,
     /// The most operations in one entry of the log; at least 1.
     pub batch_max: usize,
-    /// The most bytes of operations in one entry, and of contents in one `Forward`, `Decided` or
-    /// `Part` message; at least 1. A single operation, entry or snapshot item that is larger
-    /// travels alone. It also limits how much is sent again on one resend tick.
+    /// A size limit in bytes; at least 1. It applies separately to:
+    ///
+    /// - the operations in one entry of the log,
+    /// - the contents of one `Forward`, `Decided` or `Part` message,
+    /// - the data that is sent again on one resend tick.
+    ///
+    /// A single operation, entry or snapshot item that exceeds the limit is sent on its own.
     pub bytes_max: usize,
     /// A leader proposes nothing new while its undecided proposals take more than this many bytes;
     /// at least 1.
     pub window_bytes_max: usize,
-    /// The most client requests that may wait at one node; a further request is refused as busy.
-    /// The same limit holds for the operations in a leader's queue, and for the reads that wait for
-    /// its next round; at least 1.
+    /// The most client requests that may wait at one node; at least 1. A further request is refused
+    /// as busy. This also limits each of a leader's two queues: the operations that wait to be
+    /// proposed, and the reads that wait for a round of heartbeats to confirm its leadership.
     pub requests_max: usize,
     /// The most entries in one `Decided` message; at least 1.
     pub fetch_max: u64,
@@ -57,10 +61,12 @@ pub struct Options {
     pub tail: u64,
     /// The most bytes of operations in those entries.
     pub tail_bytes: usize,
-    /// While a member is being sent a snapshot, the sender keeps the log after that snapshot for
-    /// it. This limits the bytes of log kept for one member; beyond the limit, the transfer is
-    /// abandoned. The snapshot bytes that the member has received are added to the limit, so that a
-    /// large transfer can finish while writes continue.
+    /// Limits the bytes of log that are kept for a member that is receiving a snapshot. The member
+    /// will need the entries after the snapshot, so the sender does not truncate them. If they
+    /// exceed the limit, the sender abandons the transfer.
+    ///
+    /// The limit starts at this value and grows by each snapshot byte that the member has received.
+    /// This lets a large transfer finish while writes continue.
     pub kept_bytes: usize,
     /// A transfer of a snapshot, or of the log after it, is abandoned when the receiver makes no
     /// progress for more than this many resend ticks; at least 1. The sender then keeps nothing for

@@ -130,8 +130,9 @@ pub(crate) fn record<A: Subject, G: Ghost<A>>(
     }
 }
 
-/// The address of a path's last state in the Explorer, without `#/steps/`: for each action its
-/// index among the actions that are possible there.
+/// Encodes a path for a link to its last state in the Explorer, stateright's web interface. Returns
+/// the part of the URL after `#/steps/`, such as `0/2/1`. The leading 0 selects the initial state.
+/// Each further number is the index of an action among those possible at that point.
 ///
 /// # Panics
 ///

@@ -1,24 +1,32 @@
-//! The reduction: it removes messages from the network that can no longer have any effect.
+//! Reduces the number of states by removing *dead* messages from the network: messages that can no
+//! longer have any effect.
 //!
-//! To find out whether a message is dead, the engine runs the handler of its destination. A rule
-//! about the contents of messages would have to assume that the handler is right, and could hide
-//! the very bugs that the check must find.
+//! To find out whether a message is dead, the engine runs the receiver's handler. A rule about the
+//! contents of messages would have to assume that the handler is right, and could hide the very
+//! bugs that the check must find.
 //!
-//! *Terms.* A message is *quiet* in a local state if its delivery there, and its delivery after a
-//! restart from there, changes neither state nor storage nor timers and breaks no rule. Otherwise
-//! it is *live*. A message is *dead* in a state of the system if it belongs to a set D of quiet
-//! messages whose deliveries send only messages that are in flight or in D, and add nothing to the
-//! record.
+//! *Terms.*
 //!
-//! *Why removing dead messages is sound.* While D stays such a set, the delivery of a message of D
-//! leads back to the same state, except for messages of D in flight. So for each run with
-//! deliveries from D there is a run without them that passes through the same local states, the
-//! same storage and the same record. Every property of these is judged alike with and without D in
-//! flight. An output counts as being in flight only if it stays there. This holds since the network
-//! duplicates messages, but not for messages that are delivered at most once: those must be in D.
+//! - A *local state* is the state of one node, with its storage and timers.
+//! - The *record* is the history that the checker keeps in order to evaluate properties.
+//! - A message is *quiet* in a local state if delivering it leaves that state unchanged and breaks
+//!   no rule. This must also hold if the receiver restarts first. The receiver may send messages in
+//!   response. A message that is not quiet is *live*.
+//! - A message is *dead* if it belongs to a set D that meets three conditions. Every message in D
+//!   is quiet. Delivering it adds nothing to the record. Every message sent in response is either
+//!   in D or already in flight.
 //!
-//! *What is checked instead of proved.* D must stay such a set in all later states. This is the
-//! property `dead-stays-dead`, which every scope checks: see [`graveyard`](crate::graveyard).
+//! In the last condition, a message counts as in flight only if it stays in the network after
+//! delivery. Most messages do, since the network duplicates them. A response that is delivered at
+//! most once does not, so it must be in D.
+//!
+//! *Why removing dead messages is sound.* As long as D meets the conditions, delivering one of its
+//! messages changes only which messages of D are in flight. So these deliveries can be left out of
+//! any run. The shorter run passes through the same local states and records, and every property of
+//! local states and records has the same verdict in both runs.
+//!
+//! *What is checked instead of proved.* D must still meet the conditions in all later states. Every
+//! scope checks this as the property `dead-stays-dead`: see [`graveyard`](crate::graveyard).
 
 use crate::cache::{self, CachedStep, Fate};
 use crate::state::State;
@@ -126,7 +134,9 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         step.verdict.get_or_init(|| self.judge(local, message))
     }
 
-    /// Runs the handler in this local state, and in the one after a restart from what is stored.
+    /// Finds out whether delivering `message` can change its receiver or break a rule. Runs the
+    /// handler in the receiver's state `local`. If the receiver may restart, runs the handler again
+    /// in the state after a restart.
     ///
     /// The second run is needed because the message may arrive after a crash. A node that has
     /// forgotten what it did not save may react to a message that it ignored before.
@@ -151,13 +161,14 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         Verdict::Quiet(outputs)
     }
 
-    /// Whether `message` is dead in `state`. If it is, `closure` holds it on return, along with the
-    /// other messages that were shown to be dead.
+    /// Whether `message` is dead in `state`: neither it nor any message that it triggers has an
+    /// effect. If so, `closure` holds all these messages on return. They are the set D of the
+    /// module documentation.
     ///
-    /// Starting from `message`, this collects in `closure` every message that the delivery of a
-    /// collected message would send. It skips messages that are already in flight and can be
-    /// delivered repeatedly. `message` is dead if every collected message is quiet and leaves the
-    /// record unchanged: `closure` is then the set D of the module documentation.
+    /// The search collects `message`, the responses to it, the responses to those, and so on. It
+    /// skips a response that is already in flight and can be delivered repeatedly. Each collected
+    /// message must be quiet, that is, leave its receiver unchanged and break no rule. It must also
+    /// leave the recorded history unchanged.
     #[inline]
     fn is_dead(&self, state: &State, message: u32, closure: &mut Numbers) -> bool {
         closure.clear();
@@ -182,13 +193,15 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         true
     }
 
-    /// Removes the dead messages from a state, and returns the bits of the rules that this breaks.
-    /// `live` lists messages that are known to be live, in the order of the network, so they are
-    /// not examined.
+    /// Removes from `state` the dead messages, which can no longer have any effect. Returns a bit
+    /// mask of violated properties: the bit of `dead-stays-dead` if a removed message turns out to
+    /// have an effect in a later state, or else 0.
     ///
-    /// The result does not depend on the order in which messages are examined: each is judged by
-    /// the network as it was at the beginning, so a removed message still counts as being in
-    /// flight.
+    /// `live` lists messages that are known to have an effect. They are kept without being
+    /// examined, and must come in the same order as in `state.network`.
+    ///
+    /// The result does not depend on the order in which messages are examined, because the network
+    /// is changed only after all of them have been examined.
     #[inline]
     pub(crate) fn prune(&self, state: &mut State, live: impl Iterator<Item = u32>) -> u32 {
         let mut live = live.peekable();

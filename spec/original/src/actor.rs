@@ -1,8 +1,8 @@
-//! One node of the Go original as a stateright actor, for one slot of the log.
+//! Models one node of the original Go implementation as a stateright actor, for one log slot.
 //!
-//! The node has the RPC handler of `paxos/acceptor.go`, and the function `Write` of
-//! `paxos/proposer.go`, which proposes a value. Names with "Go" before them are those of the
-//! original. Bounds, network and properties are in the parent module.
+//! The model covers the RPC handler in `paxos/acceptor.go` and the function `Write` in
+//! `paxos/proposer.go`, which proposes a value. In these comments, "Go `Write`" means the item
+//! `Write` in the Go sources. The parent module defines the bounds, the network and the properties.
 
 use std::borrow::Cow;
 

@@ -1,8 +1,8 @@
-//! Hunks that change imports.
+//! Repairs a hunk of a patch that changes only imports and no longer applies.
 //!
-//! The `use` lines of a file change whenever a module is renamed or a function moves, so a hunk
-//! that edits them often no longer fits. But the position of an import does not matter. The hunk
-//! can therefore be replaced by one that adds the missing imports above the file's first `use`.
+//! The `use` lines of a file change whenever a module is renamed or a function moves, so such hunks
+//! often go stale. But the position of an import does not matter. A stale hunk can therefore be
+//! replaced by one that adds the missing imports above the file's first `use`.
 
 use super::diff::{Hunk, Kind};
 

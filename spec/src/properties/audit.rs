@@ -1,6 +1,6 @@
-//! The state machine of the scopes. It wraps the machine under test and counts how many times each
-//! command was applied. The count shows a second application even if the command itself would hide
-//! it.
+//! Detects commands that are applied twice. During model checking, replicas run a wrapper around
+//! the state machine under test, which counts how many times each command was applied. The count
+//! reveals a second application even if the command is idempotent.
 
 pub use crate::released_names::audit::Place;
 

@@ -1,10 +1,12 @@
-//! The rules that the replica must keep, and the participants of the systems in which they are
-//! checked.
+//! The properties, called *rules*, that the model checker requires of a replica. This module also
+//! defines the actors of a checked system, such as its clients.
 //!
-//! [`rule`] lists the rules that are judged on steps, each with its guarantee. [`step`] judges
-//! those that need no history, [`judge`] those that compare a step with what happened before. Three
-//! more rules are judged in each state: [`progress`], `timers-set` ([`timers`]) and
-//! `inductive-invariant` ([`invariant`]).
+//! Most rules are checked on each step of a replica. [`rule`] lists them with their guarantees.
+//! [`step`] checks the rules that need only the step itself. [`judge`] checks the rules that also
+//! need the history of the run.
+//!
+//! Three more rules are checked on states instead of steps: [`progress`], `timers-set` ([`timers`])
+//! and `inductive-invariant` ([`invariant`]).
 
 pub mod again;
 pub mod answers;

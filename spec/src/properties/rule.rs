@@ -22,10 +22,11 @@ pub enum Rule {
     /// The votes are counted as they are cast, whatever the replicas themselves believe to be
     /// decided.
     Agreement,
-    /// `decided-is-chosen`: a replica takes a value for decided only if the value is chosen.
+    /// `decided-is-chosen`: a replica treats a value as decided only if the value is chosen.
     ///
-    /// A replica that skips slots by a snapshot does not show their values. There the rule only
-    /// sees that some value is chosen, and `prefix` compares the resulting states.
+    /// A replica that installs a snapshot never learns the values of the slots that it skips. For
+    /// those slots, this rule only checks that some value is chosen. The rule `prefix` checks that
+    /// the resulting state is right.
     DecidedIsChosen,
     /// `validity`: every decided operation was asked for by a client, or opens the session of a
     /// member.
@@ -38,9 +39,10 @@ pub enum Rule {
     PromisesKept,
     /// `one-value-a-ballot`: in each slot, all votes of one ballot are for the same value.
     ///
-    /// Most scopes forget the votes for a value once it is chosen: see
-    /// [`Record::vote`](super::record::Record::vote). From then on `refines-spec` notices a second
-    /// value in the ballot, since its leader must have proposed twice.
+    /// To reduce the number of states, the checker usually forgets the votes for a value once it is
+    /// chosen: see [`Record::vote`](super::record::Record::vote). This rule then cannot detect a
+    /// vote for a second value in that ballot. The rule `refines-spec` covers that case, because
+    /// the leader must have proposed two values in one slot.
     OneValueABallot,
     /// `prefix`: replicas that have applied the same number of slots are in the same state.
     ///
@@ -56,8 +58,8 @@ pub enum Rule {
     Linearizable,
     /// `exactly-once`: no command is applied twice, and every answer to one operation is the same.
     ///
-    /// Applications are counted by the state machine itself, so a second one shows even if the
-    /// command hides it.
+    /// The checked state machine counts how many times it applies each command. So a second
+    /// application is detected even if the command is idempotent.
     ExactlyOnce,
     /// `refused-is-never-applied`: a command that was refused is never applied, at any node.
     ///

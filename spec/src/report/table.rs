@@ -10,8 +10,9 @@ const PLAIN: &str = "\x1b[0m";
 
 /// Renders the table of results and the summary below it, with terminal colours if `coloured`.
 ///
-/// If any scope has a violation, only scopes that neither passed nor have a violation get a row.
-/// Violations are reported separately, and rows for all passed scopes would distract from them.
+/// Normally every scope gets a row. If a violation was found, two kinds of row are left out. Scopes
+/// with a violation are omitted because they are reported separately. Scopes that passed are
+/// omitted because they would distract from that report.
 pub fn table(run: &RunReport, coloured: bool) -> String {
     let any_violated = run.scopes.iter().any(is_violated);
     let shown = |scope: &&ScopeReport| !any_violated || !is_green(scope) && !is_violated(scope);

@@ -405,9 +405,9 @@ fn parse_endpoints(listed: &str) -> Result<Vec<String>, String> {
     items.map(|item| endpoint(item).map_err(|why| format!("{ENDPOINTS} has {item:?}: {why}"))).collect()
 }
 
-/// Parses the address of a node: `http://HOST:PORT` or `https://HOST:PORT`, perhaps with
-/// `/kvstore/` after it, as a node prints its address. Another path is refused, since requests to
-/// it would reach other keys.
+/// Parses the address of a node: `http://HOST:PORT` or `https://HOST:PORT`. A trailing `/kvstore/`
+/// is accepted, because a node prints its address in that form. Any other path is refused, since it
+/// would direct requests to the wrong keys.
 fn endpoint(text: &str) -> Result<String, String> {
     let uri: warp::http::Uri = text.parse().map_err(|error| format!("{error}"))?;
     let target = uri.path_and_query().map_or("/", |target| target.as_str());

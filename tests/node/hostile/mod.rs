@@ -1,6 +1,6 @@
-//! Nodes under attack. Whatever arrives at its ports, a node counts it, logs it once in an
-//! interval, stays below a bound in memory, never panics, and goes on serving others. Real nodes
-//! run as child processes, and are judged by what an operator sees.
+//! Tests that send hostile input to a node's ports. The node must count such input and log it at a
+//! limited rate. It must also keep its memory bounded, never panic, and go on serving other
+//! clients. The tests run real nodes as child processes, and check only what an operator can see.
 //!
 //! Random input comes from a seed, which each test prints. The environment variable `HOSTILE_SEED`
 //! sets another one.

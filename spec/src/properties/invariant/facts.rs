@@ -43,10 +43,12 @@ pub struct ClauseFacts {
     /// If set, these facts are checked separately from the topic's other flagged sets. Sets without
     /// the flag take part in every check of the topic.
     pub alone: bool,
-    /// If set, the hash of the slot and value of the proposal or vote that these facts describe.
-    /// The record normally has that proposal or vote itself. So the facts are used only if the
-    /// value is chosen and the record has dropped its votes ([`forgotten`]), and only if they can
-    /// change the verdict (`Facts::bears`). With `None` the facts are always used.
+    /// Marks facts that stand in for a proposal or vote which the record, the checker's history of
+    /// the run, may have dropped. Holds the hash of the slot and value of that proposal or vote.
+    ///
+    /// Marked facts are used only if two conditions hold. The record has dropped the votes for the
+    /// value because it is chosen ([`forgotten`]), and the facts can change the verdict
+    /// (`Facts::bears`). Facts with `None` are always used.
     pub of: Option<u64>,
     /// The facts.
     pub facts: Facts,
@@ -74,9 +76,9 @@ pub(super) type Proposal = (Ballot, Slot, Value);
 pub struct Facts {
     /// The known part of the abstract state.
     pub(super) known: Protocol<Value>,
-    /// Proposals inferred from a leader's state, an acceptor's vote or a message. They are used
-    /// only for chosen values, whose proposals the record may have dropped. The record keeps the
-    /// proposals of all other values.
+    /// Proposals inferred from a leader's state, an acceptor's vote or a message. They fill gaps in
+    /// the checker's recorded history, which may drop the proposals of a value once it is chosen.
+    /// For values that are not chosen, the history is complete and this set is not used.
     pub(super) claimed: BTreeSet<Proposal>,
     /// A node that promised a ballot and reported no votes from a slot on.
     pub(super) silent: Option<(Id, Ballot, Slot)>,
@@ -168,11 +170,14 @@ impl Facts {
             let votes = known.votes.iter().filter(|(.., voter)| *voter == node).cloned().collect();
             all.push(given(Topic::Node(node), facts(Protocol { votes, ..Protocol::default() })));
         }
-        // While no value is chosen in a slot, the record keeps all its proposals. Each gets a
-        // safety check of its own, against the votes for other values in lower ballots. Once a
-        // value is chosen, the record may drop the proposals of that value, and they are inferred
-        // from nodes and messages instead (`claimed`). They are not known here, so all recorded
-        // proposals and votes of slots with a chosen value go into every safety check.
+        // Collect the facts for checking that each proposal is safe. There are two cases:
+        //
+        // - No value is chosen in the slot. The recorded history has all proposals of the slot.
+        //   Each is checked separately, against the votes for other values in lower ballots.
+        // - A value is chosen. The history may have dropped that value's proposals, so they are
+        //   inferred from nodes and messages (`claimed`). This function does not see the inferred
+        //   proposals, and cannot select the votes that matter to them. So every safety check gets
+        //   all recorded proposals and votes of the slot.
         let is_open = |slot: &Slot| !record.chosen.contains_key(slot);
         for proposal in known.proposals.iter().filter(|(_, slot, _)| is_open(slot)) {
             let (ballot, slot, value) = proposal;

@@ -1,9 +1,12 @@
-//! Caches results across the many similar schedules that the `progress` rule runs.
+//! Caches that speed up the `progress` rule. That rule runs many similar *schedules*: simulated
+//! continuations of a state, in which the cluster must serve its requests within a limited number
+//! of rounds. Two kinds of result are cached:
 //!
-//! - Steps: a handler's result depends only on the node, its state and the input.
-//! - Successes: the rest of a schedule depends only on its `Situation`, which holds the nodes'
-//!   states and timers, the working links and the open requests. A schedule can stop early in a
-//!   situation from which another schedule has succeeded, if it has at least as many rounds left.
+//! - The result of a handler. It depends only on the node, its state and the input.
+//! - The situations from which a schedule has succeeded. A `Situation` determines the rest of a
+//!   schedule: it holds the nodes' states and timers, the working links and the open requests. A
+//!   later schedule that reaches a cached situation succeeds at once, provided that it has at least
+//!   as many rounds left as the earlier schedule had.
 
 use super::links::Links;
 use super::schedule::Timeouts;

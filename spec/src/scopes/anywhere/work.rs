@@ -17,9 +17,10 @@ use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-/// Returns variants of the idle states `at_rest` in which the replica is busy. The invariant does
-/// not mention these activities, but handlers read their fields, so a bug may depend on them. Each
-/// variant makes one of the following changes to one idle state:
+/// Derives states of a busy replica from the idle states `at_rest`. The inductive invariant says
+/// nothing about work in progress, but handlers read the fields that track it. So some bugs may
+/// show only in a busy replica. Each returned state differs from an idle state in one of these
+/// ways:
 ///
 /// - The replica has received requests (see `asked`).
 /// - It waits for the answer to a `Fetch`.
@@ -52,10 +53,12 @@ pub(super) fn at_work(replica: &Replica<Audit>, bounds: &Bounds, node: Id, at_re
             let memory = Durable { arriving: arriving.clone(), ..(*state.durable).clone() };
             let state = State { durable: Arc::new(memory), ..state.clone() };
             let stored = Durable { arriving, ..stored.clone() };
-            // Two variants: the replica knows the sender of the snapshot (`source`), or has
-            // forgotten it in a restart. `stalled` counts resend ticks since the last chunk. At 1
-            // the replica asks the sender again; at `source_patience` it has given up on the sender
-            // and asks the leader. The slot selects the value, so that both cases occur.
+            // Add two states: in one the replica knows the sender of the snapshot (`source`), and
+            // in the other a restart has made it forget the sender.
+            //
+            // A replica that knows the sender either asks it again, or gives up and asks the
+            // leader. It gives up when `stalled`, the number of resend ticks since the last chunk,
+            // reaches `source_patience`. To cover both cases, `stalled` varies with the slot.
             let stalled = if slot == bounds.first + 1 { replica.options.source_patience } else { 1 };
             all.push((State { source: Some(other), stalled, ..state.clone() }, stored.clone()));
             all.push((state, stored));

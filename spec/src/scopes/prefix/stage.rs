@@ -34,8 +34,9 @@ struct Stage<'a, M: Specified> {
     late: Vec<(Id, Id, MsgOf<M>)>,
 }
 
-/// Starts every participant and plays the script. If one property is `sought`, steps that break
-/// other properties count as ordinary steps, as they do in a search for that property.
+/// Builds the state from which a search begins: starts all replicas and clients, and takes them
+/// through the steps of `script`. If `sought` names a property, violations of other properties are
+/// ignored, as they are in a search for that property alone.
 ///
 /// # Errors
 ///

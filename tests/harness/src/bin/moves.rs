@@ -1,12 +1,12 @@
-//! Moves a cluster to other nodes, again and again, under load and kills, and judges everything
-//! that clients saw.
+//! A stress test of membership changes. It repeatedly moves a cluster to new nodes while clients
+//! send requests and nodes are killed. Then it checks all answers that the clients received.
 //!
 //! ```bash
 //! tests/fire/moves --times 100
 //! ```
 //!
-//! The exit status is 0 if all promises were kept, 1 if one was broken or the run could not be
-//! judged, and 2 for wrong usage. If `PAXOS_FIRE_KEEP` is set, the directory of a failed run is
+//! The exit status is 0 if all guarantees held, 1 if one was violated or the run could not be
+//! checked, and 2 for wrong usage. If `PAXOS_FIRE_KEEP` is set, the directory of a failed run is
 //! kept.
 
 use clap::Parser;

@@ -282,9 +282,12 @@ impl Client<'_> {
         self.history.push(key, Operation { node, begin, end, act, outcome });
     }
 
-    /// Sends a write. Half of all writes use a session and are retried, at any node, until they are
-    /// answered. Returns the last node tried and the answer: `Ok(None)` if the outcome is unknown,
-    /// `Err` if the write was refused.
+    /// Sends a write. Returns the last node tried and the answer: `Ok(None)` if the outcome is
+    /// unknown, `Err` if every attempt was refused or could not be sent.
+    ///
+    /// About half of all writes use a session. Only those are retried, at any node, until the
+    /// outcome is known. Retries also end when the time `AGAIN` has passed, the load is stopped,
+    /// the session is no longer open, or a node answers with an unexpected status.
     fn send_write(&mut self, method: &str, path: &str, body: &str) -> (usize, Result<Option<(u16, Value)>, ()>) {
         let mut headers = Vec::new();
         if self.random.percent(50)
