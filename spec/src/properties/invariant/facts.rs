@@ -170,14 +170,13 @@ impl Facts {
             let votes = known.votes.iter().filter(|(.., voter)| *voter == node).cloned().collect();
             all.push(given(Topic::Node(node), facts(Protocol { votes, ..Protocol::default() })));
         }
-        // Collect the facts for checking that each proposal is safe. There are two cases:
+        // Collects the facts for checking that each proposal is safe.
         //
-        // - No value is chosen in the slot. The recorded history has all proposals of the slot.
-        //   Each is checked separately, against the votes for other values in lower ballots.
-        // - A value is chosen. The history may have dropped that value's proposals, so they are
-        //   inferred from nodes and messages (`claimed`). This function does not see the inferred
-        //   proposals, and cannot select the votes that matter to them. So every safety check gets
-        //   all recorded proposals and votes of the slot.
+        // - Slots with no chosen value: `record` has every proposal. Each gets its own check,
+        //   against the votes for other values in lower ballots.
+        // - Slots with a chosen value: every check gets all recorded proposals and votes. `record`
+        //   may have dropped the chosen value's proposals. Other functions infer those from nodes
+        //   and messages (`Facts::claimed`), so this one cannot tell which votes they need.
         let is_open = |slot: &Slot| !record.chosen.contains_key(slot);
         for proposal in known.proposals.iter().filter(|(_, slot, _)| is_open(slot)) {
             let (ballot, slot, value) = proposal;

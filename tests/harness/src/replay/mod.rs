@@ -1,16 +1,16 @@
-//! Repeats a counterexample of `check` with the loops of real nodes, over a network in memory.
+//! Replays a counterexample from the model checker on real nodes, over an in-memory network.
 //!
-//! Each step gives its input to the node that takes the step. The outcome is compared with that of
-//! the checked replica:
+//! Each step's input goes to the node that takes the step. These results are compared with the
+//! model's:
 //!
-//! - the messages that the node sends and the answers that it gives, but not their order and
-//!   number;
-//! - the value that it saves, but not the content of a snapshot;
-//! - the state that it reports afterwards, with its store;
+//! - the messages and answers sent, ignoring order and duplicates;
+//! - the durable state saved, except the content of a snapshot;
+//! - the node's status afterwards, and its keys and values;
 //! - which timers are set, but not for how long.
 //!
-//! If all steps agree, the nodes break the same property, provided that the property depends only
-//! on what was compared.
+//! If all steps agree, real nodes violate the property too, on two conditions. The property must
+//! depend only on what was compared. And a node's messages to itself must arrive as they do in a
+//! real node: in order, once, and with no restart in between.
 
 pub mod file;
 pub mod nodes;
