@@ -46,7 +46,7 @@ pub(crate) fn by_fire(cli: &Cli, programs: &Path, mutant: &Mutant) -> Result<Str
             check: None,
             namespaces: false,
             members: false,
-            only: String::new(),
+            only: mutant.faults().to_owned(),
             tell: false,
         };
         let found = match fire::run(&settings) {

@@ -55,6 +55,18 @@ pub(crate) struct Mutant {
     pub(crate) verdict: String,
 }
 
+impl Mutant {
+    /// Under fire, only faults whose names contain this text take place. Some bugs show only during
+    /// one kind of fault, which is too rare in a schedule with all kinds.
+    pub(crate) fn faults(&self) -> &'static str {
+        match self.name.as_str() {
+            "local-read-after-restart" => "kill all",
+            "checksums-unchecked" => "corrupted",
+            _ => "",
+        }
+    }
+}
+
 /// The mutants that must be found under fire.
 pub(crate) fn of_fire(root: &Path) -> Result<Vec<Mutant>, String> {
     let mut mutants = Vec::new();
