@@ -7,12 +7,15 @@ use std::fs::File;
 use std::io::Write;
 use std::process::{Child, Command, Stdio};
 
+/// How often the clients repeat their writes until a store has refused one.
+const ROUNDS_MAX: usize = 20;
+
 fn is_full(cluster: &Cluster, node: usize) -> bool {
     until("a status", || cluster.status(node)?["full"].as_bool())
 }
 
-/// Has clients replace large values again and again. Returns how many writes were refused at first,
-/// and then repeated.
+/// Has clients replace large values again and again. Returns how many writes a full store refused,
+/// which were then repeated.
 fn rewritten(cluster: &Cluster, clients: usize, writes: usize) -> usize {
     let value = "v".repeat(1 << 20);
     let client = |client: usize| {
@@ -22,7 +25,7 @@ fn rewritten(cluster: &Cluster, clients: usize, writes: usize) -> usize {
             until("a write", || {
                 let told = cluster.put(node % cluster.stores.len(), &key, &value, None)?;
                 node += 1;
-                refused += usize::from(told.status == 503);
+                refused += usize::from(told.status == 503 && told.body["code"] == "store_full");
                 (told.status == 200).then_some(())
             });
         }
@@ -42,11 +45,13 @@ fn rewritten(cluster: &Cluster, clients: usize, writes: usize) -> usize {
 fn goes_on(nodes: usize, clients: usize, writes: usize, store_max_mib: u64) {
     let cluster = Cluster::started(nodes, &[("store_max_mib", json!(store_max_mib))]);
     until("a leader", || cluster.ask(0, "GET", "/readyz", None).filter(|answer| answer.status == 200));
-    let refused = rewritten(&cluster, clients, writes);
+    // A store may make room before the next write reaches its node. Then no write is refused, and
+    // the clients write another round.
+    let was_full = (0..ROUNDS_MAX).any(|_| rewritten(&cluster, clients, writes) > 0);
+    assert!(was_full, "the stores were never full");
     let status: Vec<Value> = (0..nodes).map(|node| until("a status", || cluster.status(node))).collect();
     // More was written than fits. What makes room is up to the store: a snapshot of the replica, or
     // its own compaction. So the log was replaced if there is room in the end.
-    assert!(refused > 0, "the stores were never full");
     for status in &status {
         let bytes = status["sizes"]["store_bytes"].as_u64();
         assert!(bytes < Some(3 * (store_max_mib << 20)), "{bytes:?} on the disk");
