@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 /// The number of keys that are written without a version and never deleted. The version of such a
@@ -39,6 +39,8 @@ pub(crate) struct Load {
     pub(crate) began: Instant,
     pub(crate) seed: u64,
     stop: AtomicBool,
+    /// The number of operations in the histories of all clients.
+    operations: AtomicUsize,
     pub(crate) gaps: Gaps,
     /// Answers that no node may give.
     pub(crate) faults: Mutex<Vec<String>>,
@@ -73,9 +75,9 @@ impl Gaps {
 
 impl Load {
     pub(crate) fn new(stores: Vec<SocketAddr>, seed: u64) -> Load {
-        let (stop, gaps, faults) = Default::default();
+        let (stop, operations, gaps, faults) = Default::default();
         let serving = Mutex::new((0..stores.len()).collect());
-        Load { stores, serving, began: Instant::now(), seed, stop, gaps, faults }
+        Load { stores, serving, began: Instant::now(), seed, stop, operations, gaps, faults }
     }
 
     /// Changes which nodes clients ask.
@@ -90,6 +92,11 @@ impl Load {
 
     pub(crate) fn now(&self) -> Time {
         self.began.elapsed().as_micros() as Time
+    }
+
+    /// How many operations the clients have recorded so far.
+    pub(crate) fn operations(&self) -> usize {
+        self.operations.load(Ordering::Relaxed)
     }
 
     pub(crate) fn end(&self) {
@@ -175,6 +182,7 @@ impl Client<'_> {
         while !self.load.stop.load(Ordering::Relaxed) {
             let (counted, versioned) = (self.random.below(COUNTED), self.random.below(VERSIONED));
             let asks = if self.eager.is_some() && self.random.percent(80) { 750 } else { self.random.below(1000) };
+            let recorded = self.history.operations();
             match asks {
                 0..250 => self.write(format!("counted-{counted}"), false),
                 250..450 => self.write(format!("versioned-{versioned}"), true),
@@ -184,6 +192,7 @@ impl Client<'_> {
                 950..996 => self.list(),
                 _ => self.backup(),
             }
+            self.load.operations.fetch_add(self.history.operations() - recorded, Ordering::Relaxed);
             std::thread::park_timeout(Duration::from_micros(self.random.below(PAUSE_US)));
         }
         self.history

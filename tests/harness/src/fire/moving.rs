@@ -28,6 +28,8 @@ const PORTS: (u16, u16) = (20_000, 22_000);
 const PATIENCE: Duration = Duration::from_secs(30);
 /// The time between two kills, in milliseconds.
 const KILLS_MS: std::ops::Range<u64> = 500..1500;
+/// The fewest operations of clients in one move.
+const OPERATIONS_MIN: usize = 200;
 
 /// The directory with the traces of all nodes.
 const TRACES: &str = "traces";
@@ -204,11 +206,25 @@ impl Mover<'_> {
         Ok(())
     }
 
+    /// Goes on killing nodes until the clients have recorded `count` operations.
+    fn await_operations(&mut self, count: usize) -> Result<(), String> {
+        let end = Instant::now() + PATIENCE;
+        while self.load.operations() < count {
+            if Instant::now() > end {
+                return Err(format!("the clients did not complete {OPERATIONS_MIN} operations within {PATIENCE:?}"));
+            }
+            self.disturb()?;
+            std::thread::park_timeout(Duration::from_millis(5));
+        }
+        Ok(())
+    }
+
     fn run(&mut self) -> Result<Duration, String> {
         let mut longest = 0;
         for round in 0..self.settings.times {
             let old: Vec<usize> = (round * COUNT..(round + 1) * COUNT).collect();
             self.load.gaps.take(self.load.now());
+            let operations = self.load.operations();
             for node in &old {
                 self.replace(*node, node + COUNT)?;
                 if round % 2 == 0 {
@@ -218,6 +234,8 @@ impl Mover<'_> {
             if round % 2 == 1 {
                 self.leave(&old)?;
             }
+            // A move may be over before slow clients have done enough to be worth judging.
+            self.await_operations(operations + OPERATIONS_MIN)?;
             longest = longest.max(self.load.gaps.take(self.load.now()));
         }
         Ok(Duration::from_micros(longest))
