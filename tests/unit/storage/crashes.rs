@@ -182,23 +182,17 @@ impl Subject {
     }
 }
 
-/// The cases mostly wait for syncs, so four threads share them.
-#[test]
-fn a_store_holds_a_committed_value_after_any_crash() {
-    let share = || {
-        proptest!(ProptestConfig::with_cases(25), |(steps in proptest::collection::vec(step(), 1..30))| {
-            let mut subject = Subject::new();
-            for step in &steps {
-                subject.step(step);
-                subject.holds();
-            }
-        });
-    };
-    std::thread::scope(|scope| {
-        for _ in 0..4 {
-            scope.spawn(share);
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(100))]
+
+    #[test]
+    fn a_store_holds_a_committed_value_after_any_crash(steps in proptest::collection::vec(step(), 1..30)) {
+        let mut subject = Subject::new();
+        for step in &steps {
+            subject.step(step);
+            subject.holds();
         }
-    });
+    }
 }
 
 #[test]
