@@ -169,7 +169,32 @@ impl PeerVersions {
 
 /// The first version of the protocol that has `message`.
 fn needed<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value>(message: &Message<C, R, Q, A, P, I>) -> u16 {
-    if message.is_of_first_release() { PROTOCOL } else { WITH_FEATURE_LEVELS }
+    match message {
+        Message::AskLevel { .. }
+        | Message::KnownLevel { .. }
+        | Message::HandOver { .. }
+        | Message::TakeOver { .. }
+        | Message::Compare { .. }
+        | Message::Compared { .. } => WITH_FEATURE_LEVELS,
+        // A forwarded operation may be one that the first release does not know.
+        Message::Forward { .. } if !message.is_of_first_release() => WITH_FEATURE_LEVELS,
+        Message::Forward { .. }
+        | Message::Request { .. }
+        | Message::Reply { .. }
+        | Message::ReadIndex { .. }
+        | Message::ReadSlot { .. }
+        | Message::PreVote { .. }
+        | Message::PreVoted { .. }
+        | Message::Prepare { .. }
+        | Message::Promise { .. }
+        | Message::Accept { .. }
+        | Message::Accepted { .. }
+        | Message::Heartbeat { .. }
+        | Message::HeartbeatAck { .. }
+        | Message::Fetch { .. }
+        | Message::Decided { .. }
+        | Message::Part { .. } => PROTOCOL,
+    }
 }
 
 #[cfg(test)]
