@@ -11,7 +11,8 @@
 //! | `routes.rs` | finds the handler in [`ROUTES`] and counts the request |
 //! | `browsers.rs` | refuses writes of foreign web pages |
 //! | `access.rs`, `rights.rs` | finds out who asks, and whether that user may |
-//! | `keys.rs`, `sessions.rs`, `backup.rs`, `operator.rs`, `common.rs`, `members.rs`, `users.rs` | the handlers |
+//! | `keys.rs`, `sessions.rs`, `backup.rs` | the handlers for data |
+//! | `operator.rs`, `cluster.rs`, `members.rs`, `users.rs` | the handlers for operators |
 //! | `conditions.rs` | `If-Match` and `If-None-Match` |
 //! | `idempotency.rs`, `ledger.rs` | `Idempotency-Key`: a repeated write is carried out once |
 //! | `watches.rs` | lets requests wait until a key changes |
@@ -34,7 +35,7 @@ mod access;
 mod backup;
 mod browsers;
 mod client_socket;
-mod common;
+mod cluster;
 mod conditions;
 mod connections;
 mod errors;

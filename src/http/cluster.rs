@@ -1,4 +1,4 @@
-//! `/config`, `/upgrade` and `/leader`: what all nodes have in common, and which one leads.
+//! `/config`, `/upgrade` and `/leader`: the cluster's settings, its feature level and its leader.
 
 use super::errors::{ErrorCode, HttpError};
 use super::request::HttpRequest;
