@@ -22,8 +22,10 @@
 //! accepts a harmful one.
 
 use crate::reduction::Verdict;
+use crate::text::who;
 use crate::universe::{Numbers, Universe};
 use crate::{Ghost, Subject};
+use actor_step::Input;
 use rustc_hash::FxHashMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -154,27 +156,40 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         outputs.extend(taken.sends.iter().copied().filter(|send| !self.envelope(*send).once));
         outputs.sort_unstable();
         outputs.dedup();
-        let fault = match verdict {
-            Verdict::Live => "is not ignored".to_string(),
+        let new_output = match verdict {
+            Verdict::Live => None,
             Verdict::Quiet(now) => match now.iter().find(|output| outputs.binary_search(output).is_err()) {
                 None => return Some(lay(known, taken.next, message, &outputs)),
-                Some(new) => format!("is answered with {:?}, which is new", self.envelope(*new).msg),
+                Some(new) => Some(*new),
             },
         };
         if known.violations.len() < DESCRIBED_MAX {
-            let envelope = self.envelope(message);
-            known.violations.push(format!(
-                "{:?} from {} to {} was dead, and {fault} once node {} has taken {:?}\nbefore: {:?}\nafter: {:?}",
-                envelope.msg,
-                usize::from(envelope.src),
-                usize::from(envelope.dst),
-                taken.node,
-                self.input(taken.input),
-                self.local(taken.local),
-                self.local(taken.next),
-            ));
+            known.violations.push(self.revival_in_words(step, message, new_output));
         }
         None
+    }
+
+    /// Says how a dead message comes back to life by a step: its delivery then changes the
+    /// receiver, or sends `new_output`.
+    #[cold]
+    fn revival_in_words(&self, step: u32, message: u32, new_output: Option<u32>) -> String {
+        let tell = |message: &A::Msg| self.ghost.tell_message(message);
+        let cause = match self.input(self.step(step).input) {
+            Input::Start => "restarts".to_string(),
+            Input::Timeout(timer) => format!("has its {} timer run out", self.ghost.tell_timer(&timer)),
+            Input::Deliver { src, msg } => format!("receives {} from {}", tell(&msg), who(self, src.into())),
+        };
+        let effect = match new_output {
+            None => "is not ignored".to_string(),
+            Some(new) => format!("is answered with {}, which is new", tell(&self.envelope(new).msg)),
+        };
+        let envelope = self.envelope(message);
+        format!(
+            "The search dropped {} from {}, which had no effect on {receiver}. But after {receiver} {cause}, it {effect}.",
+            tell(&envelope.msg),
+            who(self, envelope.src.into()),
+            receiver = who(self, envelope.dst.into()),
+        )
     }
 
     /// Descriptions of the first violations of `dead-stays-dead`.
