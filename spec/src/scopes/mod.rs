@@ -18,6 +18,7 @@ pub mod explanation;
 mod history;
 pub mod laws;
 pub mod machine;
+mod network;
 pub mod prefix;
 pub mod referee;
 pub mod run;
@@ -29,17 +30,18 @@ pub mod witness;
 
 #[allow(deprecated, reason = "programs of the first release use them")]
 pub use crate::released_names::scopes::{alone, words};
+pub use network::{Losses, arrives_once};
 
 use crate::engine::{Settings, System};
 use crate::properties::audit::{AuditOf, Tagged};
 use crate::properties::judge::Judge;
-use crate::properties::participants::{ClientOf, ItemOf, MsgOf, ParticipantOf, WantOf};
+use crate::properties::participants::{ClientOf, ItemOf, ParticipantOf, WantOf};
 use crate::properties::progress::Links;
 use crate::properties::specified::Specified;
+use network::{dies_beyond_horizon, dies_for_good, dies_without_contact, operations};
 use paxos_model::kv::Kv;
-use paxos_model::machine::Value;
 use paxos_model::replica::configuration::{Configuration, Configurations, Role};
-use paxos_model::replica::message::{Act, Message, Operation};
+use paxos_model::replica::message::{Act, Operation};
 use paxos_model::replica::{Options, Replica, Timer};
 use prefix::{Beginning, Broken, Play};
 use referee::Referee;
@@ -142,136 +144,6 @@ impl Default for Variation<'_> {
     fn default() -> Self {
         Variation { salt: 0, reduce: true, sought: None }
     }
-}
-
-/// Whether a message is delivered at most once. This is true of requests from clients and
-/// operators, which arrive over a connection. Replies also use a connection, but the model may
-/// duplicate them: an over-approximation.
-pub fn arrives_once<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value>(
-    message: &Message<C, R, Q, A, P, I>,
-) -> bool {
-    matches!(message, Message::Request { .. } | Message::HandOver { .. })
-}
-
-/// Whether a message of this kind, once dead, stays dead forever. A message is *dead* if delivering
-/// it now would have no effect. To reduce the number of states, the search removes dead messages
-/// from the network, but only those for which this function returns true.
-///
-/// Messages of the other kinds stay in flight, since one that does nothing now may do something
-/// later. For example, a forwarded request may reach a node that leads by then. The property
-/// `dead-stays-dead` checks that this function is right.
-fn dies_for_good<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value>(
-    message: &Message<C, R, Q, A, P, I>,
-) -> bool {
-    match message {
-        Message::Prepare { .. }
-        | Message::Promise { .. }
-        | Message::Accept { .. }
-        | Message::Accepted { .. }
-        | Message::HeartbeatAck { .. }
-        | Message::ReadSlot { .. }
-        | Message::KnownLevel { .. }
-        | Message::Reply { .. } => true,
-        Message::Request { .. }
-        | Message::Forward { .. }
-        | Message::ReadIndex { .. }
-        | Message::PreVote { .. }
-        | Message::PreVoted { .. }
-        | Message::Heartbeat { .. }
-        | Message::Decided { .. }
-        | Message::Part { .. }
-        | Message::AskLevel { .. }
-        | Message::HandOver { .. }
-        | Message::TakeOver { .. }
-        | Message::Compare { .. }
-        | Message::Compared { .. }
-        | Message::Fetch { .. } => false,
-    }
-}
-
-/// The messages that are always lost in a scope. This keeps the scope small, and other scopes
-/// deliver them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Losses {
-    /// No message is always lost.
-    None,
-    /// All heartbeats. Only ballots and votes are left.
-    Heartbeats,
-    /// All heartbeats and all `Accepted` messages. Nodes vote, but only the record counts the
-    /// votes.
-    Counting,
-    /// Heartbeats to node 2. It promises and votes, but learns no decisions from them.
-    HeartbeatsToThird,
-    /// All messages from and to node 2. The other two nodes go on without it.
-    Third,
-    /// All messages between nodes 0 and 1 on one side and the other nodes on the other side, except
-    /// fetches and their answers.
-    Sides,
-    /// All messages between nodes 0 and 2. They hear each other only through node 1.
-    Chain,
-    /// All messages between node 0 and nodes 1 and 2.
-    FirstApart,
-}
-
-impl Losses {
-    /// The lost messages in words; `None` if there are none.
-    fn words(self) -> Option<&'static str> {
-        match self {
-            Losses::None => None,
-            Losses::Heartbeats => Some("heartbeats"),
-            Losses::Counting => Some("heartbeats and `Accepted` messages"),
-            Losses::HeartbeatsToThird => Some("heartbeats to node 2"),
-            Losses::Third => Some("all messages from and to node 2"),
-            Losses::Sides => {
-                Some("all messages between nodes 0 and 1 and the others, except fetches and their answers,")
-            }
-            Losses::Chain => Some("all messages between nodes 0 and 2"),
-            Losses::FirstApart => Some("all messages between node 0 and nodes 1 and 2"),
-        }
-    }
-
-    fn lost<M: Specified>(self) -> fn(Id, Id, &MsgOf<M>) -> bool {
-        match self {
-            Losses::None => |_, _, _| false,
-            Losses::Heartbeats => |_, _, message| matches!(message, Message::Heartbeat { .. }),
-            Losses::Counting => |_, _, message| matches!(message, Message::Heartbeat { .. } | Message::Accepted { .. }),
-            Losses::HeartbeatsToThird => {
-                |_, dst, message| usize::from(dst) == 2 && matches!(message, Message::Heartbeat { .. })
-            }
-            Losses::Third => |src, dst, _| usize::from(src) == 2 || usize::from(dst) == 2,
-            Losses::Sides => |src, dst, message| {
-                let fetched = matches!(message, Message::Fetch { .. } | Message::Decided { .. } | Message::Part { .. });
-                (usize::from(src) < 2) != (usize::from(dst) < 2) && !fetched
-            },
-            Losses::Chain => {
-                |src, dst, _| usize::from(src).min(usize::from(dst)) == 0 && usize::from(src).max(usize::from(dst)) == 2
-            }
-            Losses::FirstApart => |src, dst, _| {
-                let (low, high) = (usize::from(src).min(usize::from(dst)), usize::from(src).max(usize::from(dst)));
-                low == 0 && (1..3).contains(&high)
-            },
-        }
-    }
-}
-
-/// As [`dies_for_good`], for scopes where leaders may step down. There a leader forgets which nodes
-/// it has heard from and which feature levels they reported. A duplicate `HeartbeatAck`, `Accepted`
-/// or `KnownLevel` that has no effect now may restore that knowledge later, so it must stay in
-/// flight.
-fn dies_without_contact<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value>(
-    message: &Message<C, R, Q, A, P, I>,
-) -> bool {
-    let is_forgotten =
-        matches!(message, Message::HeartbeatAck { .. } | Message::Accepted { .. } | Message::KnownLevel { .. });
-    !is_forgotten && dies_for_good(message)
-}
-
-/// As [`dies_for_good`], in scopes where a replica may be too far behind to vote or to count a
-/// promise. There accepts and promises may have an effect once the replica has caught up.
-fn dies_beyond_horizon<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value>(
-    message: &Message<C, R, Q, A, P, I>,
-) -> bool {
-    !matches!(message, Message::Accept { .. } | Message::Promise { .. }) && dies_for_good(message)
 }
 
 impl<M: Specified> ScopeOf<M> {
@@ -502,36 +374,6 @@ impl<M: Specified> ScopeOf<M> {
             bounds.push(format!("progress judged over {} of links", plural(self.progress.len(), "set")));
         }
         bounds.join(", ")
-    }
-}
-
-/// The operations that a client's message brings to a leader.
-fn operations<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value>(
-    message: &Message<C, R, Q, A, P, I>,
-) -> &[Operation<C>] {
-    match message {
-        Message::Forward { operations, .. } => operations,
-        Message::Prepare { .. }
-        | Message::Promise { .. }
-        | Message::Accept { .. }
-        | Message::Accepted { .. }
-        | Message::Heartbeat { .. }
-        | Message::HeartbeatAck { .. }
-        | Message::PreVote { .. }
-        | Message::PreVoted { .. }
-        | Message::Fetch { .. }
-        | Message::Decided { .. }
-        | Message::Part { .. }
-        | Message::ReadIndex { .. }
-        | Message::ReadSlot { .. }
-        | Message::Request { .. }
-        | Message::AskLevel { .. }
-        | Message::KnownLevel { .. }
-        | Message::HandOver { .. }
-        | Message::TakeOver { .. }
-        | Message::Compare { .. }
-        | Message::Compared { .. }
-        | Message::Reply { .. } => &[],
     }
 }
 
