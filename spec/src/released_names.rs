@@ -72,6 +72,54 @@ pub(crate) mod bounds {
     }
 }
 
+/// Types of [`crate::refinement::explore`].
+pub(crate) mod explore {
+    use crate::refinement::explore::{Found, Instance, Specification};
+    use crate::refinement::protocol::{Domain, Protocol};
+    use stateright::actor::Id;
+
+    /// An [`Instance`] whose members never change.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub struct Bounds {
+        /// The number of acceptors, which decide by majority.
+        pub nodes: usize,
+        /// The number of ballots.
+        pub ballots: u64,
+        /// The number of slots.
+        pub slots: u64,
+        /// The number of values.
+        pub values: u8,
+        /// Whether values are decided and stored. Otherwise only phases 1 and 2 take place.
+        pub decides: bool,
+    }
+
+    impl Bounds {
+        fn instance(&self) -> Instance {
+            let Bounds { nodes, ballots, slots, values, decides } = *self;
+            let first = (0..nodes).map(Id::from).collect();
+            let specification = if decides { Specification::All } else { Specification::Votes };
+            // With this window, the members of every slot are known from the start.
+            Instance { nodes, first, members: Vec::new(), window: slots, ballots, slots, plain: values, specification }
+        }
+
+        /// See [`Instance::domain`].
+        pub fn domain(&self) -> Domain {
+            self.instance().domain(&Protocol::default())
+        }
+
+        /// See [`Instance::within`].
+        #[allow(clippy::disallowed_types, reason = "the order of a set of states is not looked at")]
+        pub fn within(&self, steps: usize) -> std::collections::HashSet<Protocol<u8>> {
+            self.instance().within(steps)
+        }
+
+        /// See [`Instance::exhaust`].
+        pub fn exhaust(&self) -> Found {
+            self.instance().exhaust()
+        }
+    }
+}
+
 /// Functions of [`crate::report::files`].
 pub(crate) mod files {
     use crate::report::{Counterexample, files::write_with_replay};

@@ -10,7 +10,7 @@
 #![allow(clippy::disallowed_types, reason = "the order of a set of states is not looked at")]
 
 use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_spec::refinement::explore::Bounds;
+use paxos_spec::refinement::explore::Instance;
 use paxos_spec::refinement::invariant::clauses;
 use paxos_spec::refinement::protocol::Protocol;
 use stateright::actor::Id;
@@ -50,7 +50,7 @@ fn with<K: Ord + Clone, V: Clone>(map: &BTreeMap<K, V>, key: K, value: Option<V>
 
 /// Adds to `found` every state that differs from `state` by one change, as `Change` in
 /// `tla/Changes.tla` does. A change may also put the value that is already there.
-fn changes(bounds: &Bounds, state: &Protocol<u8>, found: &mut HashSet<Protocol<u8>>) {
+fn changes(bounds: &Instance, state: &Protocol<u8>, found: &mut HashSet<Protocol<u8>>) {
     let domain = bounds.domain(state);
     let (slots, ballots) = (|| domain.slots.clone(), || domain.ballots.iter().copied());
     let values = bounds.values();
@@ -99,7 +99,7 @@ fn changes(bounds: &Bounds, state: &Protocol<u8>, found: &mut HashSet<Protocol<u
 /// Compares the numbers of states for one scope of TLC.
 fn judge(scope: &str) {
     let (module, scope) = (read("Changes.tla"), read(&format!("scopes/{scope}.cfg")));
-    let bounds = Bounds::of_scope(&scope).expect("it has all bounds");
+    let bounds = Instance::of_scope(&scope).expect("it has all bounds");
     let (_, table) = scope.split_once("Breaks <- ").expect("it says where it is said in how many");
     let table = format!("{} ==", table.lines().next().expect("a name"));
     let (_, breaks) = module.split_once(&table).expect("it says in how many");

@@ -124,7 +124,7 @@ fn first_broken(
         [] => refines::quorums_always(configuration),
         ruling => ruling.iter().map(|(from, voters)| (*from, majorities(voters))).collect(),
     };
-    let domain = Domain { quorums, ballots: ballots.into_iter().collect(), slots: 0..end };
+    let domain = Domain::of_quorums(quorums, ballots.into_iter().collect(), 0..end);
     // If votes are forgotten, a quorum for a chosen value was counted when it voted.
     let is_asked = |name: &str| asked.contains(&name) && !(forgets && name == DECIDED_IS_CHOSEN);
     clauses().into_iter().find(|(name, holds)| is_asked(name) && !holds(&known, &domain)).map(|(name, _)| name)

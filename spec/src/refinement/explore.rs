@@ -2,6 +2,8 @@
 
 #![allow(clippy::disallowed_types, reason = "the order of a set of states is not looked at")]
 
+pub use crate::released_names::explore::Bounds;
+
 use super::invariant::clauses;
 use super::protocol::{Action, Domain, Protocol, majorities};
 use paxos_model::replica::ballot::{Ballot, Slot};
@@ -20,9 +22,9 @@ pub enum Specification {
     All,
 }
 
-/// The bounds of the abstract protocol.
+/// A finite instance of the abstract protocol: the bounds of a scope of TLC.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Bounds {
+pub struct Instance {
     /// The number of acceptors.
     pub nodes: usize,
     /// The members of the first slots. The members of a slot decide by majority.
@@ -51,7 +53,7 @@ pub struct Found {
     pub broken: Option<&'static str>,
 }
 
-impl Bounds {
+impl Instance {
     /// The bounds that a file of `spec/tla/scopes/` gives. `None` if it lacks one of them.
     pub fn of_scope(text: &str) -> Option<Self> {
         let line = |start: &str| text.lines().find_map(|line| line.trim().strip_prefix(start));
@@ -65,7 +67,7 @@ impl Bounds {
             names(set).iter().map(|name| nodes.iter().position(|node| node == name).map(Id::from)).collect()
         };
         let named = set("Members")?.split('}').filter_map(|set| set.split_once('{'));
-        Some(Bounds {
+        Some(Instance {
             nodes: nodes.len(),
             first: members(set("First")?)?,
             members: named.map(|(_, set)| members(set)).collect::<Option<_>>()?,
@@ -94,7 +96,7 @@ impl Bounds {
             members.iter().flat_map(|members| majorities(&members.iter().copied().collect::<Vec<_>>())).collect()
         };
         let quorums = (0..).zip(self.members_at(&state.decided).iter().map(quorums)).collect();
-        Domain { quorums, ballots, slots: 0..self.slots }
+        Domain::of_quorums(quorums, ballots, 0..self.slots)
     }
 
     /// `MembersAt` of the TLA+ module. Each slot has one set of members, or none while its members

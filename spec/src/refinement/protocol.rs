@@ -15,8 +15,10 @@ pub type Quorums = BTreeMap<Slot, Vec<BTreeSet<Id>>>;
 /// The constants of the protocol, as far as a caller looks at them.
 #[derive(Clone, Debug)]
 pub struct Domain {
-    /// The smallest quorums of each slot.
-    pub quorums: Quorums,
+    /// The smallest quorums of slot 0, and of every slot before the first one in `later`.
+    pub quorums: Vec<BTreeSet<Id>>,
+    /// The smallest quorums after each change of the members.
+    pub later: Quorums,
     /// The ballots that the invariant looks at.
     pub ballots: Vec<Ballot>,
     /// The slots that are looked at.
@@ -27,12 +29,17 @@ impl Domain {
     /// The domain of this many nodes that decide by majority.
     pub fn of_majorities(nodes: usize, ballots: Vec<Ballot>, slots: Range<Slot>) -> Self {
         let nodes: Vec<Id> = (0..nodes).map(Id::from).collect();
-        Domain { quorums: BTreeMap::from([(0, majorities(&nodes))]), ballots, slots }
+        Domain { quorums: majorities(&nodes), later: Quorums::new(), ballots, slots }
+    }
+
+    /// The domain in which the slots have these quorums.
+    pub fn of_quorums(mut quorums: Quorums, ballots: Vec<Ballot>, slots: Range<Slot>) -> Self {
+        Domain { quorums: quorums.remove(&0).unwrap_or_default(), later: quorums, ballots, slots }
     }
 
     /// The smallest quorums of the members of a slot.
     pub fn quorums_at(&self, slot: Slot) -> &[BTreeSet<Id>] {
-        self.quorums.range(..=slot).next_back().map_or(&[], |(_, quorums)| quorums)
+        self.later.range(..=slot).next_back().map_or(&self.quorums, |(_, quorums)| quorums)
     }
 }
 

@@ -1,4 +1,4 @@
-use super::explore::{Bounds, Found};
+use super::explore::{Bounds, Found, Instance};
 use super::invariant::clauses;
 use super::protocol::Protocol;
 use paxos_model::replica::ballot::Ballot;
@@ -11,11 +11,11 @@ fn spec(path: &str) -> String {
 }
 
 /// The bounds in a file of `tla/scopes/`, and the number of states that TLC finds in them.
-fn scope(name: &str) -> (Bounds, usize) {
+fn scope(name: &str) -> (Instance, usize) {
     let text = spec(&format!("tla/scopes/{name}.cfg"));
     let states = text.lines().find_map(|line| line.strip_prefix("\\* ")?.strip_suffix(" distinct states"));
     let states = states.expect("it says how many").replace(',', "").parse().expect("a number");
-    (Bounds::of_scope(&text).unwrap_or_else(|| panic!("{name} has all bounds")), states)
+    (Instance::of_scope(&text).unwrap_or_else(|| panic!("{name} has all bounds")), states)
 }
 
 #[test]
@@ -27,6 +27,16 @@ fn it_is_the_protocol_that_tlc_explores() {
         let (bounds, states) = scope(name);
         assert_eq!(bounds.exhaust(), Found { states, broken: None }, "{name}");
     }
+}
+
+#[test]
+fn the_released_bounds_are_an_instance_whose_members_never_change() {
+    let released = Bounds { nodes: 2, ballots: 2, slots: 2, values: 2, decides: true };
+    let states = released.within(6);
+    assert!(states.iter().any(|state| !state.decided.is_empty()));
+    assert_eq!(states, scope("exact-two-slots").0.within(6));
+    assert!(Bounds { decides: false, ..released }.within(6).iter().all(|state| state.decided.is_empty()));
+    assert_eq!(released.domain().quorums, [BTreeSet::from([0, 1].map(Id::from))]);
 }
 
 #[test]

@@ -42,7 +42,7 @@ impl History {
     fn of(scope: &Scope) -> Self {
         let configuration = scope.configuration();
         let quorums = refines::quorums_always(&configuration);
-        let domain = Domain { quorums, ballots: Vec::new(), slots: 0..scope.slots + BEYOND };
+        let domain = Domain::of_quorums(quorums, Vec::new(), 0..scope.slots + BEYOND);
         History { configuration, domain, state: Known::<Audit>::default() }
     }
 
@@ -73,7 +73,8 @@ impl History {
         let end = log.len() as Slot;
         if let Some(settings) = sessions::settings(log.into_iter(), &self.configuration) {
             let ruling = settings.ruling(end).into_iter();
-            self.domain.quorums = ruling.map(|(from, voters)| (from, majorities(&voters))).collect();
+            let quorums = ruling.map(|(from, voters)| (from, majorities(&voters))).collect();
+            self.domain = Domain::of_quorums(quorums, self.domain.ballots.clone(), self.domain.slots.clone());
         }
     }
 

@@ -126,7 +126,7 @@ impl Facts {
         }
         let mut known = Known::<AuditOf<M>>::default();
         let end = refines::end_of_message::<AuditOf<M>>(message);
-        let domain = Domain { quorums: Quorums::new(), ballots: Vec::new(), slots: 0..end };
+        let domain = Domain::of_quorums(Quorums::new(), Vec::new(), 0..end);
         refines::tells::<AuditOf<M>>(&domain, &mut known, None, src, message);
         let known = hashed::<M>(known);
         let mut all = votes(&known);

@@ -262,7 +262,7 @@ mod tests {
     fn a_promise_reports_what_was_voted_for_and_nothing_beside() {
         let (node, configuration) = (Id::from(0), Configuration::of_voters(3));
         let [low, lower, high] = [(2, 0), (1, 0), (3, 1)].map(|(round, node)| Ballot { round, node: node.into() });
-        let domain = Domain { quorums: quorums_always(&configuration), ballots: Vec::new(), slots: 0..4 };
+        let domain = Domain::of_quorums(quorums_always(&configuration), Vec::new(), 0..4);
         let mut known = Known::<Kv>::default();
         for slot in [1, 2, 3] {
             let vote = (slot == 2).then_some((low, Some(Entry::Noop)));

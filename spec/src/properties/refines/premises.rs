@@ -192,7 +192,7 @@ fn domain<S: Judged>(
         Extent::Everywhere => 0,
         Extent::AtWhatChanges => first_of(seen, before),
     };
-    Domain { quorums: quorums_of(configuration, after), ballots: Vec::new(), slots: first..end }
+    Domain::of_quorums(quorums_of(configuration, after), Vec::new(), first..end)
 }
 
 /// The end of the slots that a replica's state mentions.
