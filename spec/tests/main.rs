@@ -5,4 +5,5 @@ mod clauses;
 mod explorer;
 mod ledger;
 mod levels;
+mod members;
 mod released;

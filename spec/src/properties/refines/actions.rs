@@ -48,7 +48,10 @@ pub(super) fn take_actions<S: Judged>(
             take(known, Action::Mark { ballot: led.ballot, slot, value })?;
         }
     }
-    for slot in stored_before.decided..stored.decided {
+    // A leader that learns a change of the members promises a new ballot at once, and may learn
+    // more slots in the same step. Its promise reports on those slots, so they are stored after it.
+    let promised_at = stored.promised_at.min(stored.decided).max(stored_before.decided);
+    for slot in stored_before.decided..promised_at {
         let value = decision::<S>(known, slot)?;
         take(known, Action::Store { node, slot, value })?;
     }
@@ -59,6 +62,10 @@ pub(super) fn take_actions<S: Judged>(
     // A vote in a higher ballot is a promise as well.
     if stored.promised > known.promised(node) && !votes.iter().any(|(_, ballot)| *ballot == stored.promised) {
         take(known, Action::Promise { node, ballot: stored.promised })?;
+    }
+    for slot in promised_at..stored.decided {
+        let value = decision::<S>(known, slot)?;
+        take(known, Action::Store { node, slot, value })?;
     }
     let proposed = leads.into_iter().flat_map(|leader| {
         leader.proposals.iter().map(|(slot, proposal)| (leader.ballot, *slot, proposal.entry.clone()))

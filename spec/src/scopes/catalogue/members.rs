@@ -201,6 +201,25 @@ pub(super) fn scopes() -> Vec<Scope> {
                 vec![acts(0, 3, vec![name(RAISED + 1, &[0, 1, 2], &[])])],
             )
         },
+        // Node 0 has proposed the change in slot 3, and node 1 has decided it and the next slots.
+        // Node 3 answers a heartbeat of node 0 with slots 3 and 4. Node 0 promises a new ballot
+        // after the first of them, and learns the second one in the same step.
+        Scope {
+            elections: vec![1, 0, 0, 0],
+            timers: Timers { resend: true, ..CORE },
+            losses: Losses::FirstApart,
+            ..begun(
+                "members-amid-decisions",
+                "A leader learns from one message that the members change, and what is decided after that.",
+                Options { fetch_max: 2, ..narrow() },
+                (&[0, 1, 2], &[3], &[]),
+                vec![(
+                    earlier(&[1, 2], &[0, 3]),
+                    vec![Play::AdmitUnheard(CLIENT + 1, vec![0]), Play::FireWithout(1, Timer::Election, vec![0])],
+                )],
+                vec![],
+            )
+        },
         {
             let mut scope = begun(
                 "removed-node-reads",
