@@ -188,15 +188,19 @@ def walk(browser, url, pictures):
     until("warning", lambda: "other bounds: 4 replicas" in browser.text("#say"))
 
     # A counterexample is the page with its steps in it.
-    with urllib.request.urlopen(f"{url}/walk") as page, urllib.request.urlopen(f"{url}/walk/data?steps=") as answer:
-        data = answer.read().decode().replace("<", "\\u003c")
-        whole = page.read().decode().replace("/*DATA*/null", data, 1)
-    with tempfile.NamedTemporaryFile("w", suffix=".html", encoding="utf-8") as file:
-        file.write(whole)
-        file.flush()
-        browser.open(f"file://{file.name}")
-        until("page from a file", lambda: SCOPE in browser.text("#name"))
-        assert "promised" in browser.text("#log")
+    steps = re.search(r"#/steps/0/([^?]*)", link).group(1)
+    with urllib.request.urlopen(f"{url}/walk") as page, urllib.request.urlopen(f"{url}/walk/data?steps={steps}") as got:
+        html, walked = page.read().decode(), json.load(got)
+    # The steps of a script have neither links nor alternatives.
+    moments = [{name: it[name] for name in it.keys() - {"actions", "link"}} for it in walked["moments"]]
+    for data, heading in [(walked, "What can happen next"), ({**walked, "moments": moments, "script": True}, "Step 3")]:
+        with tempfile.NamedTemporaryFile("w", suffix=".html", encoding="utf-8") as file:
+            file.write(html.replace("/*DATA*/null", json.dumps(data).replace("<", "\\u003c"), 1))
+            file.flush()
+            browser.open(f"file://{file.name}")
+            until("page from a file", lambda: SCOPE in browser.text("#name"))
+            assert "promised" in browser.text("#log")
+            assert heading.lower() in browser.text("#choices").lower(), browser.text("#choices")
 
 
 def look_at_trace(browser, url, pictures):

@@ -6,9 +6,11 @@
 //!
 //! - `walk.rs` converts a path into the data that the page shows. For each state, these are each
 //!   node's log, the messages in flight, the possible next steps, and the rules.
+//! - `script.rs` does the same for a violation in the scripted beginning of a scope.
 //! - `server.rs` answers the browser.
 //! - `page.html` is the page, with its styles and its script. It needs no build step.
 
+mod script;
 pub(crate) mod server;
 mod walk;
 
@@ -43,9 +45,16 @@ pub fn serve<M: Specified>(scope: &ScopeOf<M>, system: SystemOf<M>, address: Soc
 
 /// The page with the steps of a counterexample in it. `None` if they cannot be taken again.
 pub fn page_of<M: Specified>(scope: &ScopeOf<M>, example: &Counterexample) -> Option<String> {
-    let variation = Variation { sought: Some(BEGINNING), ..Variation::default() };
-    let system = scope.system(variation).ok()?.past_violations();
-    let data = Walk::new(scope, system).of_example(example)?;
+    let walked = |reduce| {
+        let variation = Variation { sought: Some(BEGINNING), reduce, ..Variation::default() };
+        Walk::new(scope, scope.system(variation).ok()?.past_violations()).of_example(example)
+    };
+    let data = if example.explore.is_empty() {
+        script::of_example(scope, example)?
+    } else {
+        // A counterexample does not say whether its run had reductions, which renumber the steps.
+        walked(true).or_else(|| walked(false))?
+    };
     Some(page_with(&data))
 }
 

@@ -4,7 +4,8 @@ use crate::display;
 use crate::engine::{Action, DEAD_STAYS_DEAD, State};
 use crate::properties::audit::AuditOf;
 use crate::properties::effect::digest;
-use crate::properties::participants::{ParticipantOf, ParticipantStateOf};
+use crate::properties::participants::{ParticipantStateOf, Stored};
+use crate::properties::record::RecordOf;
 use crate::properties::specified::Specified;
 use crate::report::{Counterexample, StoryStep};
 use crate::scopes::SystemOf;
@@ -12,7 +13,7 @@ use crate::scopes::{ScopeOf, display as states, story};
 use paxos_model::kv::Kv;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::message::Entry;
-use paxos_model::replica::{Role, State as Replica};
+use paxos_model::replica::{Role, State as Replica, Timer};
 use serde_json::{Value, json};
 use stateright::Model;
 use std::path::Path;
@@ -62,6 +63,45 @@ pub(crate) fn replica<S: display::Words>(state: &Replica<S>) -> Value {
     })
 }
 
+/// A replica or a client, with all fields of its state.
+pub(super) fn node<'a, M: Specified>(
+    state: &ParticipantStateOf<M>,
+    stored: &Option<Stored<AuditOf<M>>>,
+    timers: impl IntoIterator<Item = &'a Timer>,
+) -> Value {
+    let mut node = state.replica().map_or_else(|| json!({"role": "client"}), replica);
+    node["fields"] = json!(states::local(state, stored, timers));
+    node
+}
+
+/// The values that are chosen in each slot.
+pub(super) fn chosen<M: Specified>(record: &RecordOf<M>) -> Vec<Value> {
+    let slots = record.chosen.iter().map(|(slot, values): (&Slot, _)| {
+        json!({"slot": slot, "values": values.iter().map(display::entry::<AuditOf<M>>).collect::<Vec<_>>()})
+    });
+    slots.collect()
+}
+
+/// The name and the bounds of a scope, and the names of its `nodes`.
+pub(super) fn about<M: Specified>(scope: &ScopeOf<M>, nodes: Vec<String>) -> Value {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap_or(Path::new(""));
+    let sources = crate::record::fingerprint(root).map(|all| all.digest[..12].to_owned());
+    json!({
+        "scope": scope.name,
+        "description": scope.description,
+        "bounds": scope.bounds(),
+        "beginning": scope.prefix.iter().map(|play| play.tell()).collect::<Vec<_>>(),
+        "sources": sources.unwrap_or_default(),
+        "replicas": scope.replicas,
+        "nodes": nodes,
+    })
+}
+
+/// The property that a counterexample breaks, and why.
+pub(super) fn violation(example: &Counterexample) -> Value {
+    json!({"property": example.property, "why": example.explanation})
+}
+
 /// A checksum of a step's name, by which a link recognises the step.
 fn check(name: &str) -> String {
     format!("{:04x}", digest(&name) as u16)
@@ -70,17 +110,7 @@ fn check(name: &str) -> String {
 impl<M: Specified> Walk<M> {
     /// Walks through `scope`, which is explored as `system`.
     pub fn new(scope: &ScopeOf<M>, system: SystemOf<M>) -> Walk<M> {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap_or(Path::new(""));
-        let sources = crate::record::fingerprint(root).map(|all| all.digest[..12].to_owned());
-        let about = json!({
-            "scope": scope.name,
-            "description": scope.description,
-            "bounds": scope.bounds(),
-            "beginning": scope.prefix.iter().map(|play| play.tell()).collect::<Vec<_>>(),
-            "sources": sources.unwrap_or_default(),
-            "replicas": scope.replicas,
-            "nodes": (0..system.universe().actors().len()).map(|node| system.who(node)).collect::<Vec<_>>(),
-        });
+        let about = about(scope, (0..system.universe().actors().len()).map(|node| system.who(node)).collect());
         Walk { system, about }
     }
 
@@ -113,8 +143,8 @@ impl<M: Specified> Walk<M> {
         self.data(&path, lost.as_deref())
     }
 
-    /// The steps of a counterexample. `None` if its address leads elsewhere, as it may after a run
-    /// without reductions.
+    /// The steps of a counterexample. `None` if its address leads elsewhere, as it may if only one
+    /// of the run and this walk has reductions.
     pub fn of_example(&self, example: &Counterexample) -> Option<Value> {
         let address = example.explore.strip_prefix("#/steps/0")?;
         let mut data = self.along(address);
@@ -127,7 +157,7 @@ impl<M: Specified> Walk<M> {
         if whats(&walked) != whats(&example.steps) {
             return None;
         }
-        data["broken"] = json!({"property": example.property, "why": example.explanation});
+        data["broken"] = violation(example);
         Some(data)
     }
 
@@ -157,14 +187,6 @@ impl<M: Specified> Walk<M> {
     /// One state: the nodes, the messages in flight, what can happen, and the rules.
     fn moment(&self, state: &State, path: &[Action]) -> Value {
         let view = self.system.view(state);
-        let node = |local: &crate::engine::Local<ParticipantOf<M>>| {
-            let mut node = match &local.state {
-                ParticipantStateOf::Replica(state) => replica(state),
-                ParticipantStateOf::Client(_) => json!({"role": "client"}),
-            };
-            node["fields"] = json!(states::local(&local.state, &local.stored, &local.timers));
-            node
-        };
         // Messages come first among the actions, in their order.
         let mut flight = view.messages();
         let actions = self.possible(state);
@@ -184,10 +206,6 @@ impl<M: Specified> Walk<M> {
                 }
             }
         });
-        let record = view.record();
-        let chosen = record.chosen.iter().map(|(slot, values): (&Slot, _)| {
-            json!({"slot": slot, "values": values.iter().map(display::entry::<AuditOf<M>>).collect::<Vec<_>>()})
-        });
         let violated = self.system.violated(state);
         let rules = self.system.violations_named().into_iter().map(|name| {
             let why = violated.contains(&name).then(|| match name {
@@ -197,9 +215,9 @@ impl<M: Specified> Walk<M> {
             json!({"name": name, "broken": why, "asked": self.system.universe().ghost().was_asked(name)})
         });
         json!({
-            "nodes": view.locals().map(node).collect::<Vec<_>>(),
+            "nodes": view.locals().map(|local| node(&local.state, &local.stored, &local.timers)).collect::<Vec<_>>(),
             "actions": actions.collect::<Vec<_>>(),
-            "chosen": chosen.collect::<Vec<_>>(),
+            "chosen": chosen(view.record()),
             "rules": rules.collect::<Vec<_>>(),
         })
     }
