@@ -121,7 +121,7 @@ fn print(costs: &Costs) {
 }
 
 fn print_commits(found: &[(usize, usize, f64, Commit)]) {
-    println!("\nCommits, one after another, by so many stores on one disk at the same time:\n");
+    println!("\nCommits, one after another, by several stores on one disk at the same time:\n");
     println!("| value, B | stores | b | mean, ms | median | longest | processor, ms |\n|---|---|---|---|---|---|---|");
     for (value, stores, count, Commit { time, cpu, median, longest }) in found {
         let [time, median, longest, cpu] = [time, median, longest, cpu].map(|seconds| seconds * 1e3);

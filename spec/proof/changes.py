@@ -98,7 +98,7 @@ class Changes:
 
 
 def within(steps: int, translator: Translator) -> set[State]:
-    """Every state that at most so many steps lead to."""
+    """Every state that can be reached in at most `steps` steps."""
     actions = [translator.action(action) for action in ACTIONS if action.name not in RULES]
     known = last = {translator.first}
     for _ in range(steps):

@@ -31,7 +31,9 @@
 //! # }
 //! use paxos::embed::{Config, Node};
 //!
-//! # fn free() -> String { std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string() }
+//! # fn free() -> String {
+//! #     std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
+//! # }
 //! # #[tokio::main]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # let data = tempfile::tempdir()?;

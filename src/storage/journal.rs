@@ -16,7 +16,7 @@
 //!
 //! | bytes of a sector | content |
 //! |---|---|
-//! | 0 to 4 | checksum over the number of the store, the place of the sector in the file, and the bytes that follow |
+//! | 0 to 4 | checksum of the store's number, the sector's place in the file, and its other bytes |
 //! | 4 to 12 | number of the base |
 //! | 12 to 16 | number of the record, from 0 |
 //! | 16 to 20 | index of the sector in its record, from 0 |

@@ -18,10 +18,11 @@
 //! | question | files |
 //! |---|---|
 //! | What survives a crash? | `disk.rs` says where a commit goes: to `journal.rs` or to `lmdb.rs` |
-//! | What happens on a full disk? | `space_budget.rs` says which commits still succeed; `compaction.rs`, `reserve.rs`, `full_disk.rs` |
+//! | Which commits still succeed on a full disk? | `space_budget.rs` |
+//! | What else happens on a full disk? | `compaction.rs`, `reserve.rs`, `full_disk.rs` |
 //! | How is damage found? | `open_check.rs`, `lmdb_verify.rs`, `journal.rs` |
 //! | Who may open a store? | `identity.rs`, `directory.rs` |
-//! | Which tables and records are there? | `schema.rs`, `state_tables.rs`, `split_table.rs`, `codec.rs` |
+//! | What is stored? | `schema.rs`, `state_tables.rs`, `split_table.rs`, `codec.rs` |
 //! | How does a store begin, and how is it upgraded? | `lmdb_create.rs`, `upgrade.rs` |
 //! | On which file systems may a store lie? | `file_system.rs` |
 //! | How large can a store be in this process? | `process_limits.rs` |

@@ -5,12 +5,13 @@
 //! | `meta` | `identity` | the [`Identity`] of the store |
 //! | `meta` | `marks` | the [`Marks`]: all fields of the durable value that are not maps |
 //! | `meta` | `stamp` | the number of the transaction |
-//! | `meta` | `settings` | the settings in the snapshot, and in the arriving one; from feature level 1 on |
-//! | `log` | slot, big-endian, so that slots are in order | the entry that was voted for or decided |
+//! | `meta` | `settings` | from feature level 1 on, the settings of both snapshots |
+//! | `log` | slot, big-endian for the order | the entry that was voted for or decided |
 //! | `votes` | slot, big-endian | the ballot of the vote |
 //! | `items0`, `sessions0` | see [`super::state_tables`] | a snapshot |
 //! | `items1`, `sessions1` | see [`super::state_tables`] | another snapshot |
-//! | `log-rests`, `items0-rests`, `items1-rests` | as in the table of that name | the ends of its long records, see [`super::split_table`] |
+//! | `log-rests` | as in `log` | the ends of its long records: see [`super::split_table`] |
+//! | `items0-rests`, `items1-rests` | as in `items0` and `items1` | the same for these tables |
 //!
 //! Each snapshot has a pair of tables. One pair holds this replica's snapshot, and the `marks`
 //! record says which. The other pair collects the chunks of a snapshot that is arriving from a

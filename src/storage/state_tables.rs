@@ -5,7 +5,7 @@
 //! |---|---|---|
 //! | items | the item's key, from [`Hosted::key`] | the item, from [`Hosted::write_item`] |
 //! | sessions | slot and position of a session, big-endian | the session |
-//! | sessions | slot, position and sequence number, big-endian | the result of one operation in this session |
+//! | sessions | slot, position and sequence number, big-endian | the result of one operation |
 //!
 //! In the key-value store, an item is a value with its version. Its key is stored unchanged, except
 //! that the empty key is replaced by a placeholder that begins with the byte 0xff.

@@ -1,7 +1,8 @@
 //! Repeats a counterexample of `check` with the loops of real nodes, over a network in memory.
 //!
 //! ```bash
-//! cargo run --bin check -- one-slot-three-owners     # if a rule is broken, this writes target/check/SCOPE-PROPERTY.json
+//! # If a rule is broken, the check writes target/check/SCOPE-PROPERTY.json.
+//! cargo run --bin check -- one-slot-three-owners
 //! tests/simulation/roundtrip target/check/one-slot-three-owners-promises-kept.json
 //! ```
 //!

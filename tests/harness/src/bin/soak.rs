@@ -2,7 +2,7 @@
 //!
 //! ```bash
 //! tests/fire/soak --seconds 1800
-//! tests/fire/soak --seconds 60 --seed 7 --nodes 5    # repeats the schedule of a seed; each run prints its own
+//! tests/fire/soak --seconds 60 --seed 7 --nodes 5    # repeats a run; each one prints its seed
 //! ```
 //!
 //! Prints each step as it begins. In the end it prints the operations, the faults of each kind, the

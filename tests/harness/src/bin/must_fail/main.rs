@@ -5,8 +5,8 @@
 //! ```bash
 //! tests/fire/must_fail                        # all mutants, in about half an hour
 //! tests/fire/must_fail reply-before-commit    # one mutant, by its name
-//! tests/fire/must_fail --by simulation        # by simulated lives; takes as long, mostly for building
-//! tests/fire/must_fail --by round-trip        # `check` refutes some mutants, and their loops repeat its counterexamples
+//! tests/fire/must_fail --by simulation        # by simulated lives; takes as long
+//! tests/fire/must_fail --by round-trip        # their loops repeat counterexamples of `check`
 //! ```
 //!
 //! A mutant is a patch. Those in `tests/fire/mutants/` name the check that must catch them. Some of
