@@ -4,7 +4,7 @@
 use super::attacked::{Attacked, closes, connect, framed, hello, introduce, introduction, is_alive, read_frame};
 use paxos::transport::Rejection;
 use paxos::transport::codec::{self, Hello, MESSAGE_MAX, Seal};
-use paxos_harness::until;
+use paxos_harness::{Answer, until};
 use serde_json::json;
 use std::io::Write;
 use std::net::{TcpListener, TcpStream};
@@ -155,19 +155,22 @@ fn answers_that_nobody_takes_are_bounded_together() {
     };
     let mut held: Vec<_> = (0..60).map(|_| asks()).collect();
     let large = || attacked.cluster.get(leader, "large");
+    // Writing these answers takes so much processor time that the node may lose its lead meanwhile.
+    // The refusals for that reason are not the ones that this test waits for.
+    let lacks_room = |answer: &Answer| answer.body["error"].as_str().is_some_and(|why| why.contains("not read yet"));
     let refused = until("a refusal", || {
-        let answer = large().filter(|answer| answer.status == 503);
+        let answer = large().filter(lacks_room);
         // A client that was answered took the last of that memory, and gave it back. One more
         // unread answer takes it for good.
         held.extend(answer.is_none().then(asks));
         answer
     });
-    assert!(refused.body["error"].as_str().is_some_and(|why| why.contains("answers")), "{refused:?}");
+    assert_eq!(refused.status, 503, "{refused:?}");
     // The write is done, but the node has no memory for the answer. So the client must take the
     // outcome for unknown.
     let put = || attacked.cluster.put(leader, "large", &"\u{1}".repeat(1 << 20), None);
     let unknown = until("an answer without room", || {
-        let answer = put().filter(|answer| answer.status != 200);
+        let answer = put().filter(lacks_room);
         held.extend(answer.is_none().then(asks));
         answer
     });
