@@ -3,6 +3,7 @@
 use crate::config::{Config, WINDOW_MAX};
 use crate::storage::identity::StoreId;
 use crate::transport::codec::{self, ELEMENTS_MAX, HEADER, Hello, MESSAGE_MAX, PROTOCOL, Seal};
+use crate::transport::versions::{PeerVersions, Versions};
 use crate::{Command, KEY_MAX, Machine, Msg, VALUE_MAX};
 use paxos_model::kv::{self, Kv, Put, Query, Reply, Versioned, Written};
 use paxos_model::machine::StateMachine;
@@ -239,6 +240,14 @@ proptest! {
         prop_assert_eq!(decoded.as_ref(), Some(&message));
         prop_assert_eq!(codec::decode(&[bytes.as_slice(), &[0]].concat()), None);
         prop_assert_ne!(codec::decode(&bytes[..cut.index(bytes.len())]), Some(message));
+    }
+
+    /// The model and the transport each list the messages of the first release.
+    #[test]
+    fn a_node_of_the_first_release_is_sent_exactly_the_messages_that_it_knows(message in prop_oneof![4 => message(), 1 => clients_message()]) {
+        let versions = PeerVersions::default();
+        versions.admit(1, Versions::RELEASED).expect("it speaks protocol 3");
+        prop_assert_eq!(versions.can_read(1.into(), &message), message.is_of_first_release());
     }
 
     /// The replica keeps its limits in bytes by this estimate. So it must never be less than the
