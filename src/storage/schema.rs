@@ -5,7 +5,7 @@
 //! | `meta` | `identity` | the [`Identity`] of the store |
 //! | `meta` | `marks` | the [`Marks`]: all fields of the durable value that are not maps |
 //! | `meta` | `stamp` | the number of the transaction |
-//! | `meta` | `settings` | from feature level 1 on, the settings of both snapshots |
+//! | `meta` | `settings` | from feature level 1 on, the settings of each snapshot below |
 //! | `log` | slot, big-endian for the order | the entry that was voted for or decided |
 //! | `votes` | slot, big-endian | the ballot of the vote |
 //! | `items0`, `sessions0` | see [`super::state_tables`] | a snapshot |

@@ -6,7 +6,8 @@
 //!
 //! - `walk.rs` converts a path into the data that the page shows. For each state, these are each
 //!   node's log, the messages in flight, the possible next steps, and the rules.
-//! - `script.rs` does the same for a violation in the scripted beginning of a scope.
+//! - `script.rs` makes such data for a violation in the scripted beginning of a scope, but without
+//!   the messages in flight.
 //! - `server.rs` answers the browser.
 //! - `page.html` is the page, with its styles and its script. It needs no build step.
 

@@ -155,8 +155,8 @@ fn answers_that_nobody_takes_are_bounded_together() {
     };
     let mut held: Vec<_> = (0..60).map(|_| asks()).collect();
     let large = || attacked.cluster.get(leader, "large");
-    // Writing these answers takes so much processor time that the node may lose its lead meanwhile.
-    // The refusals for that reason are not the ones that this test waits for.
+    // On a busy machine the node may lose its lead while it writes these answers. It then refuses
+    // with `no_leader`, which is not the refusal that this test waits for.
     let lacks_room = |answer: &Answer| answer.body["error"].as_str().is_some_and(|why| why.contains("not read yet"));
     let refused = until("a refusal", || {
         let answer = large().filter(lacks_room);

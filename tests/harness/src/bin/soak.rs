@@ -2,7 +2,7 @@
 //!
 //! ```bash
 //! tests/fire/soak --seconds 1800
-//! tests/fire/soak --seconds 60 --seed 7 --nodes 5    # repeats a run; each one prints its seed
+//! tests/fire/soak --seconds 60 --seed 7 --nodes 5    # the faults of the run that printed seed 7
 //! ```
 //!
 //! Prints each step as it begins. In the end it prints the operations, the faults of each kind, the

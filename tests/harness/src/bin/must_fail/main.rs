@@ -6,7 +6,7 @@
 //! tests/fire/must_fail                        # all mutants, in about half an hour
 //! tests/fire/must_fail reply-before-commit    # one mutant, by its name
 //! tests/fire/must_fail --by simulation        # by simulated lives; takes as long
-//! tests/fire/must_fail --by round-trip        # their loops repeat counterexamples of `check`
+//! tests/fire/must_fail --by round-trip        # by replaying counterexamples of `check` in a node
 //! ```
 //!
 //! A mutant is a patch. Those in `tests/fire/mutants/` name the check that must catch them. Some of
