@@ -53,8 +53,8 @@ fn goes_on(nodes: usize, clients: usize, writes: usize, store_max_mib: u64) {
     // More was written than fits. What makes room is up to the store: a snapshot of the replica, or
     // its own compaction. So the log was replaced if there is room in the end.
     for status in &status {
-        let bytes = status["sizes"]["store_bytes"].as_u64();
-        assert!(bytes < Some(3 * (store_max_mib << 20)), "{bytes:?} on the disk");
+        let bytes = status["sizes"]["store_bytes"].as_u64().expect("the status has the size of the store");
+        assert!(bytes < 3 * (store_max_mib << 20), "{bytes} on the disk");
     }
     until("room at every node", || (0..nodes).all(|node| !is_full(&cluster, node)).then_some(()));
 }
