@@ -157,7 +157,8 @@ class KVStoreDict:
             return None
         try:
             return json.loads(text)
-        except (ValueError, RecursionError):  # Not JSON, or too deep or too large a number for Python.
+        except (ValueError, RecursionError):
+            # The body is not JSON, or has a depth or a number that is too large for Python.
             return text
 
     @staticmethod
@@ -388,7 +389,8 @@ class _Request:
     ) -> None:
         self.method = method
         self.path = path
-        self.released_path: str | None = None  # The path at a node of the first release, if it differs.
+        # The path at a node of the first release, if it differs.
+        self.released_path: str | None = None
         self.expects = expects  # Whether an answer is one that a node sends with status 200.
         self.body = None if body is None else json.dumps(body).encode()
         self.headers: dict[str, str] = {}  # The operation of a session that a write is.
