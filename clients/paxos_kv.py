@@ -351,7 +351,7 @@ class Session(KVStoreDict):
 
 
 class _Access:
-    """By what a client is known, and whom it believes."""
+    """The client's credentials, and the certificate authorities that it trusts."""
 
     def __init__(self, token: str | None, context: ssl.SSLContext | None) -> None:
         if token is not None:
