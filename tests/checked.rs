@@ -1,5 +1,5 @@
-//! A node knows whether its protocol was checked. Its build script finds that out, from unchanged
-//! sources and from changed ones.
+//! Tests that a node knows whether its protocol code is the code that passed the model checker. The
+//! build script decides that. The tests cover both unchanged and changed sources.
 
 use paxos::checked_build;
 use paxos_digest::protocol::{Judged, RECORD, judge, versions};
@@ -90,8 +90,8 @@ fn another_compiler_is_named_as_the_reason() {
     assert!(!judged.checked && judged.verdict.starts_with("NOT checked with this compiler"), "{judged:?}");
 }
 
-/// A build without this lock file takes the versions that `spec/digest/Cargo.toml` demands. So none
-/// may be missing there.
+/// A build that does not use this workspace's lock file takes the versions that
+/// `spec/digest/Cargo.toml` pins. So that manifest must pin every external dependency of the model.
 #[test]
 fn the_version_of_every_package_in_the_model_is_demanded() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));

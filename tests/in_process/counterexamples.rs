@@ -53,8 +53,8 @@ fn no_read_is_answered_by_a_leader_that_is_none_any_more() {
     let example = example("read-without-round.json");
     let repeated = repeat(&example).unwrap();
     let (number, why) = repeated.differs.as_ref().expect("the last step is wrong");
-    // The steps differ only after the script, which ends with a write. The wrong read does not see
-    // that write.
+    // The counterexample begins with scripted steps that end with a write, and the nodes differ
+    // only after those. The mutant's stale read misses that write.
     assert!(*number > example.replay.beginning && repeated.taken > 30, "{number}: {why}");
     assert!(why.contains("does not send") && why.contains("Answer"), "{why}");
 }

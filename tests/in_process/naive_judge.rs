@@ -22,8 +22,9 @@ pub(crate) fn is_linearizable(operations: &[Operation], floor: bool) -> bool {
     search(&operations, &floors, 0, Entry { val: 0, ver: 0 }, &mut BTreeSet::new())
 }
 
-/// Whether the remaining operations can follow on `state`. Each bit of `done` stands for an
-/// operation that is over. `seen` has what was tried before.
+/// Whether the remaining operations can be linearized, starting from `state`. Bit `i` of `done` is
+/// set if operation `i` is already placed in the order. `seen` holds the pairs of `done` and
+/// `state` that were already tried.
 fn search(
     operations: &[Operation],
     floors: &BTreeSet<u64>,

@@ -232,8 +232,8 @@ fn who_claims_anothers_number_does_not_disturb_it() {
     }
     peer.write_all(&framed(seal, &prepare(1, 1))).unwrap();
     listener.promises(ballot(1, 1));
-    // Each frame is sealed for the introduction of its connection, so a frame from another
-    // connection is refused.
+    // The checksum of each frame is seeded with the `Hello` that opened its connection. So a frame
+    // made for the connection of peer 1 is refused on that of peer 2.
     let (mut other, _) = listener.peer(2);
     drops("frame", || other.write_all(&framed(seal, &prepare(2, 1))).unwrap());
     assert!(is_closed(&mut other));

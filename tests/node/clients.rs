@@ -209,8 +209,8 @@ fn our_dictionary_tells_what_came_of_a_request_whatever_is_answered() {
     assert_eq!(finished(&output), "done\n");
 }
 
-/// The first node accepts connections and never answers. Names can be slow to look up, and an
-/// answer can arrive byte by byte.
+/// The Python client must keep to its timeout when a node accepts connections and never answers,
+/// when a name is slow to resolve, and when an answer arrives byte by byte.
 #[test]
 fn our_dictionary_leaves_a_node_that_hangs() {
     const SCRIPT: &str = r#"

@@ -121,8 +121,9 @@ fn a_first_start_that_ended_before_anything_was_saved_is_begun_again() {
     assert!(cluster.data(0).join("peers.json").exists());
 }
 
-/// The files of a node hold the values of its clients. Here they were made by a version that let
-/// everybody read them, and the last one who ran the node was root.
+/// A node's files hold client data, so the node must make them private to the owner of the data
+/// directory. The test first makes them readable by everybody. If it runs as root, it also gives
+/// the directory to another user, who must then own all files in it.
 #[test]
 fn nobody_but_the_owner_of_a_data_directory_can_read_its_files() {
     const NOBODY: u32 = 65534;

@@ -45,8 +45,8 @@ fn a_node_whose_meta_page_finds_no_room_goes_on_by_itself() {
     assert!(read["val"].as_str().expect("a value").starts_with('c'));
 }
 
-/// After a sync that failed for want of room, nobody knows what is on the disk. The node commits
-/// nothing until it has synced the same files once more.
+/// After a sync fails for lack of room, the content of the disk is unknown. The node commits
+/// nothing until it has synced the same files again.
 #[test]
 fn a_node_whose_journal_finds_no_room_while_it_is_synced_goes_on_by_itself() {
     const NO_SPACE: u32 = 28;
@@ -70,8 +70,8 @@ fn a_node_whose_journal_finds_no_room_while_it_is_synced_goes_on_by_itself() {
     assert_eq!(until("read", || sender.get(store, "/kvstore/k", 500))["val"], "c");
 }
 
-/// After any other failed sync the node must stop. It must not start either while the journal can
-/// be read but not synced.
+/// If a sync fails for any reason other than lack of room, the node must stop. It must also refuse
+/// to start while the journal can be read but not synced.
 #[test]
 fn a_node_whose_journal_cannot_be_synced_stops_and_does_not_start_until_it_can() {
     let (error, words, at_start) = (5, "Input/output error", "cannot use the data directory");
@@ -101,8 +101,8 @@ fn a_node_whose_journal_cannot_be_synced_stops_and_does_not_start_until_it_can()
     assert!(read["val"] == "a" || read["val"] == "b", "{read}");
 }
 
-/// TCP waits longer and longer before it sends lost data again. So it would notice only late that
-/// the network is back.
+/// TCP waits longer and longer between retransmissions, so after a long outage it is slow to notice
+/// that the network is back. The nodes must not wait for that.
 #[test]
 fn a_network_that_was_gone_for_long_is_used_as_soon_as_it_is_back() {
     /// TCP sends lost data again after 13 s and after 26 s. The network comes back soon after the

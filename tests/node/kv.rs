@@ -162,8 +162,8 @@ fn a_write_whose_answer_is_lost_is_sent_again_and_done_once() {
     let (status, out, err) = kv(&[lossy], &["put", "k", "w"]);
     assert_eq!((status, out.as_str()), (4, ""), "{err}");
     assert_eq!(cluster.get(2, "k").expect("an answer").body["val"], "w");
-    // The outcome is also unknown if the node says so, or if something in front of it answers in
-    // the node's name. That may have sent the write on before.
+    // The outcome is also unknown if the node says so, or if a proxy answers in the node's place.
+    // The proxy may already have passed the write on to the node.
     for (answer, body) in [
         ("504 Gateway Timeout", r#"{"error": "no answer"}"#),
         ("502 Bad Gateway", "{}"),
@@ -214,8 +214,9 @@ fn a_restore_whose_answers_are_lost_is_done_once() {
     assert_eq!(to.get(2, "b").expect("an answer").body, json!({"key": "b", "val": "v", "ver": 7}));
 }
 
-/// The cluster may forget deleted keys during a restore, which raises the floor. Entries with a
-/// value must be written before that, since their versions may lie below the new floor.
+/// The cluster may forget deleted keys during a restore. That raises the floor, the version that
+/// all absent keys show. Entries with a value must be written before that, since their versions may
+/// lie below the new floor.
 #[test]
 fn a_restore_begins_with_what_has_a_value() {
     let from = Cluster::started(1, &[]);

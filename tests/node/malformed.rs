@@ -270,8 +270,8 @@ fn who_sends_no_more_after_its_request_is_answered() {
     assert_eq!((told.len(), told[0].status), (2, 200), "{told:?}");
     refused(&told[1..], 400, &["head", "broke off"]);
     refused(&sent(&cluster, get("no colon\r\n").as_bytes(), true), 400, &["header"]);
-    // A client that is gone keeps its place until the time of its request is up, or somebody needs
-    // it.
+    // The node keeps the connection of a vanished client open until the request times out, or until
+    // it needs room for another connection.
     let mut gone = connect(&cluster);
     gone.write_all(late).expect("the connection takes all bytes");
     drop(gone);

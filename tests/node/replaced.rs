@@ -1,5 +1,5 @@
-//! A node lost its disk and comes back with an empty one, while another node lacks writes that were
-//! answered. Nothing may be lost, whatever the operator does.
+//! A node loses its disk and comes back with an empty one, while another node lacks some
+//! acknowledged writes. No acknowledged write may be lost, whatever the operator does.
 
 use paxos_harness::{Cluster, kv, until};
 use serde_json::json;
@@ -75,8 +75,8 @@ fn a_node_is_not_replaced_while_another_one_is_missing_unless_the_loss_is_accept
     });
 }
 
-/// Node 1 alone admits the new store of node 2. Then all three work, but the cluster would not
-/// survive the loss of node 1.
+/// Node 2 loses its disk. Node 1 is told to accept its new store, but node 0 still refuses it. All
+/// three nodes then run, but the cluster would not survive the loss of node 1.
 #[test]
 fn a_node_that_refuses_a_new_store_is_named_wherever_an_operator_looks() {
     let mut cluster = Cluster::started(3, &[]);

@@ -22,8 +22,8 @@ fn node(cluster: &Cluster, arguments: &[&str]) -> String {
     text(&output.stdout).trim().to_owned()
 }
 
-/// Makes certificates for the nodes of a cluster that has not started yet, and for some users. One
-/// of them is revoked, so that there is a list.
+/// Makes certificates for the nodes of a cluster that has not started yet, and for two users. One
+/// user's certificate is revoked, so that a revocation list exists.
 pub(super) fn certify(cluster: &Cluster) {
     node(cluster, &["certs", "config.json", "--user", "ada", "--user", "gone"]);
     node(cluster, &["certs", "config.json", "--revoke", "tls/user-gone.pem"]);

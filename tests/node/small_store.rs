@@ -50,8 +50,9 @@ fn goes_on(nodes: usize, clients: usize, writes: usize, store_max_mib: u64) {
     let was_full = (0..ROUNDS_MAX).any(|_| rewritten(&cluster, clients, writes) > 0);
     assert!(was_full, "the stores were never full");
     let status: Vec<Value> = (0..nodes).map(|node| until("a status", || cluster.status(node))).collect();
-    // More was written than fits. What makes room is up to the store: a snapshot of the replica, or
-    // its own compaction. So the log was replaced if there is room in the end.
+    // The clients wrote more than fits. Either a snapshot by the replica or the store's own
+    // compaction can make room. The test accepts both: if there is room in the end, the log was
+    // truncated.
     for status in &status {
         let bytes = status["sizes"]["store_bytes"].as_u64().expect("the status has the size of the store");
         assert!(bytes < 3 * (store_max_mib << 20), "{bytes} on the disk");
@@ -119,8 +120,9 @@ impl Drop for SmallDisks {
 }
 
 impl SmallDisks {
-    /// A command that mounts a file system of `mib` MiB in memory at `$0`, and then goes on with
-    /// its arguments. Only that process sees the file system, so no rights are needed for it.
+    /// A command that mounts a tmpfs of `mib` MiB at its first argument, and then runs the
+    /// remaining arguments as a command. It uses its own user and mount namespaces, so it needs no
+    /// privileges.
     fn command(mib: usize) -> Command {
         let mut command = Command::new("unshare");
         command.args(["--user", "--map-root-user", "--mount", "sh", "-c"]);
@@ -157,8 +159,8 @@ impl SmallDisks {
     }
 }
 
-/// All disks are filled with values. Whoever filled them can delete keys, at each node, and then
-/// there is room for values again.
+/// Clients fill all disks with values. Every node must still accept deletes, and after those there
+/// is room for values again.
 #[test]
 fn clients_delete_their_way_out_of_full_disks() {
     const VALUE_BYTES: usize = 100_000;

@@ -65,8 +65,8 @@ fn write_much(cluster: &Cluster, rounds: Range<usize>, last: &mut Last) {
     last.extend(written.into_iter().flatten());
 }
 
-/// Waits until the logs of nodes 0 and 1 are short. They may keep more for a moment, while they
-/// send a snapshot, and truncate their logs only at a further slot.
+/// Waits until the logs of nodes 0 and 1 are short. A node may keep more entries while it sends a
+/// snapshot, and truncates its log only when another slot is decided. So this keeps writing.
 fn logs_are_short(cluster: &Cluster) {
     until("short logs", || {
         write(cluster, 0, "beside", "x");
@@ -83,8 +83,9 @@ fn takes(cluster: &Cluster) -> [(u64, u64); 2] {
     })
 }
 
-/// Waits until `node` has caught up. That must be by a snapshot: the node may have no log entry
-/// from before slot `had`, up to which it knew the log.
+/// Waits until `node` has caught up, and asserts that it did so by a snapshot. `had` is the slot up
+/// to which the node knew the log before. Its snapshot and its first log entry must now both lie
+/// beyond that slot. Calls `hold_up` before each poll.
 fn caught_up(cluster: &Cluster, node: usize, had: u64, hold_up: impl Fn()) {
     let decided = status(cluster, 0, "/decided");
     let begin = Instant::now();
@@ -262,8 +263,8 @@ fn a_node_that_had_begun_to_receive_what_nobody_keeps_any_more_is_brought_up_whe
     assert_eq!(arriving(&cluster, 2), None, "a node that votes has caught up");
 }
 
-/// The nodes may keep a quarter of this store for a node that is behind. Clients write as much in a
-/// fraction of a second.
+/// A node keeps log entries for a lagging peer only up to a quarter of its store's size. Here the
+/// clients write that amount in a fraction of a second.
 #[test]
 #[ignore = "a load test: see CONTRIBUTING.md"]
 fn a_node_is_brought_up_while_others_write_without_a_pause_more_than_is_kept_for_it() {

@@ -280,8 +280,8 @@ fn a_trace_is_bounded_and_goes_on_after_a_start() {
     }
     let names = files(traces.path());
     assert!(names.iter().any(|path| path.to_string_lossy().contains("life000001")), "{names:?}");
-    // A file begins with the whole state, and may then grow by as much. A node always keeps at
-    // least two files.
+    // A trace file begins with the node's whole state, and may then grow by the size of that state.
+    // A node always keeps at least two files.
     let bytes: u64 = names.iter().map(|path| fs::metadata(path).unwrap().len()).sum();
     assert!(names.len() <= 3 && bytes < 40 << 20, "{bytes} bytes in {names:?}");
 }

@@ -108,8 +108,8 @@ impl Cluster {
         format!("127.0.0.1:{port}")
     }
 
-    /// Starts a node by the `command` that the cluster gives for it. Its number must be the next
-    /// one.
+    /// Starts a newly added member with `command`, the command line that the cluster returned when
+    /// the member was added. The member must have the next unused node number.
     pub fn join(&mut self, command: &str) {
         let arguments: Vec<String> = command.split(' ').skip(1).map(str::to_owned).collect();
         let http = arguments.iter().skip_while(|argument| *argument != "--http").nth(1).expect("it has an address");

@@ -27,8 +27,8 @@ fn is_full(node: &Node) -> bool {
 
 /// One node of three has no room. `leader` says whether that is the leader.
 fn one_of_three_is_full(leader: bool) {
-    // The full node cannot save a snapshot. So the others must keep the log from where it stands,
-    // for it to go on reading.
+    // The full node cannot save a snapshot, so it can keep up and serve reads only from log
+    // entries. A long `tail` makes the other nodes keep those entries.
     let (network, options) = (Network::default(), Options { tail: 1024, ..quick() });
     let start = |id: usize| network.start(id, 3, options.clone(), GateStore::new(id as u64));
     let nodes: Vec<Node> = (0..3).map(start).collect();
@@ -72,8 +72,8 @@ fn a_node_alone_loses_nothing_when_it_is_full_and_writes_again_when_it_is_not() 
     let node = Network::default().start(0, 1, quick(), store);
     assert_eq!(node.put("k", "a"), 1);
     node.control.set_full(Some(Full::Log));
-    // The node accepted this request before it found the store full. So the client is told that the
-    // outcome is unknown, although the write is not done.
+    // The node accepts this request before it finds the store full. So the client is told that the
+    // outcome is unknown, although the write is in fact dropped.
     assert_eq!(version(&node.answer(put("k", "b"), 1000)), None);
     until("the store to be full", || is_full(&node).then_some(()));
     assert_eq!(node.answer(put("k", "c"), 1000), ClientAnswer::Full);
@@ -112,8 +112,9 @@ fn a_node_that_is_stopped_when_its_full_store_is_due_for_a_look_ends() {
     node.control.set_full(Some(Full::Log));
     node.control.allow(node.control.begun_now());
     let lost = node.ask(put("k", "b"), 60_000);
-    // The commit with the new entry finds no room. The next commit only saves marks. It is held
-    // back for longer than the node waits before it looks for room again.
+    // The commit with the new entry fails for lack of room. The next commit saves only metadata,
+    // such as the promise. The test blocks that commit until the node's next check for free space
+    // is overdue.
     until("no room", || {
         node.control.allow_one();
         is_full(&node).then_some(())
@@ -207,8 +208,8 @@ fn a_small_store_on_disk_among_larger_ones_reads_on_at_its_very_end_and_catches_
     let directories: Vec<_> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
     let network = Network::default();
     let size = |id: usize| if id == 2 { MIB } else { 64 * MIB };
-    // The full node cannot save a snapshot. So the others must keep the log from where it stands,
-    // for it to go on reading.
+    // The full node cannot save a snapshot, so it can keep up and serve reads only from log
+    // entries. A long `tail` makes the other nodes keep those entries.
     let options = Options { tail: 1024, ..quick() };
     let start = |id: usize, size| with_options(options.clone(), &network, id, 3, directories[id].path(), size);
     let nodes: Vec<Node> = (0..3).map(|id| start(id, size(id))).collect();
@@ -287,8 +288,8 @@ fn on_a_full_disk_a_node_reads_on_and_writes_again_when_there_is_room() {
     });
     assert!(keys > 50, "{keys}");
     reads_all(&node, 0..keys);
-    // The node looks for room again and again, and finds the little that it keeps free for itself.
-    // It must not use that for values.
+    // The node keeps checking for free space, and finds only the small reserve that it keeps for
+    // itself. It must not use that reserve for values.
     let end = Instant::now() + Duration::from_secs(2);
     while Instant::now() < end {
         assert_eq!(node.answer(put("more", &value), 3000), ClientAnswer::Full, "refused, and not tried");

@@ -11,8 +11,8 @@ use paxos_model::replica::message::{Act, Done, OperationId, SessionId, Uncertain
 
 const WRITES: u64 = 6;
 
-/// Sends one write, with its place in a session, to one node after the other until a node
-/// acknowledges it. Returns the version.
+/// Sends the write numbered `sequence` in `session` to one node after the other, until a node
+/// acknowledges it. Calls `mend` before each attempt. Returns the version written.
 fn write_once(
     nodes: &mut [Option<Node>],
     session: SessionId,

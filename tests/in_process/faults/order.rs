@@ -28,8 +28,8 @@ pub(crate) fn entry(number: u64) -> Entry<Command> {
     Entry::Batch([Operation::InSession { id, by_node: false, acknowledged_below: 1, act }].into())
 }
 
-/// The messages that a replica sends for one input. `needs` is the latest save until then, as an
-/// index into all saves.
+/// The messages that a replica sends for one input. `needs` is the index of the replica's latest
+/// save up to and including that input. That save must be durable before the messages leave.
 struct Expected {
     messages: Vec<(Id, Msg)>,
     needs: Option<usize>,
@@ -127,8 +127,8 @@ fn run_script(seed: u64) {
     judge(&seen, &steps, &saves).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
     let committed = node.control.committed();
     node.stop().expect("the node ends without an error");
-    // Marks of what is decided change without a save, so the last save is also the last value on
-    // the disk.
+    // The replica may advance its decided slot without a save, but the loop commits only saved
+    // values. So the disk must hold exactly the last save.
     assert_eq!(committed.as_ref(), saves.last());
 }
 

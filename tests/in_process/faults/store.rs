@@ -23,8 +23,8 @@ pub(crate) enum Death {
 /// What the store has no room for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Full {
-    /// No room for further log entries or a snapshot. The room that a store reserves for other
-    /// saves is left.
+    /// No room for further log entries or a snapshot. Other saves, such as promises, still succeed,
+    /// because a store reserves room for them.
     Log,
     /// No room for anything, because other files have filled the disk.
     All,

@@ -2,8 +2,9 @@
 
 use super::{finished, python};
 
-/// Plays a node that ends a session with the next write in it. `lost` says what became of the key
-/// before that.
+/// Tests the Python client against a fake node. While `lost` is set, the node answers the next
+/// write with `session_lost`. The value of `lost` says whether that write was applied (`done`),
+/// dropped (`not done`), or beaten by another write with the same version (`overtaken`).
 const SCRIPT: &str = r#"
 import http.server, json, threading
 from paxos_kv import KVStoreDict, OutcomeUnknown

@@ -109,8 +109,8 @@ impl Attacked {
         self.stops_well(mib_max);
     }
 
-    /// As [`Attacked::ends_well`], without the assertion that the nodes serve. Some messages that a
-    /// node accepts can prevent that.
+    /// Like [`Attacked::ends_well`], but does not assert that the nodes still serve. A hostile peer
+    /// can keep a node from serving with messages that the node has to accept.
     pub(crate) fn stops_well(&mut self, mib_max: u64) {
         for node in (0..3).filter(|node| self.cluster.runs(*node)).collect::<Vec<_>>() {
             let kib = self.cluster.memory_kib(node, "VmHWM");

@@ -118,8 +118,8 @@ fn datagrams_that_are_sent_again_and_again() {
     attacked.ends_well(MIB_MAX);
 }
 
-/// A node remembers the store of the first peer that comes with a number. If it cannot write that
-/// down, it must refuse the peer, and log that once.
+/// A node pins each peer's store: it records on disk the first store ID that it sees for that node
+/// number. If it cannot write the record, it must refuse the peer, and log that once.
 #[test]
 fn a_store_that_cannot_be_pinned_is_refused_and_said_once() {
     let mut attacked = Attacked::new(&[0], &[]);

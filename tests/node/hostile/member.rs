@@ -1,5 +1,5 @@
-//! A peer that the node accepts, and that sends what no honest peer would. The log may then be
-//! wrong, but the node must go on.
+//! A peer that the node accepts sends messages that no honest peer would send. The node's log may
+//! then be wrong, but the node must keep running.
 
 use super::attacked::{Attacked, closes, datagram, framed, hello, introduce, is_alive, offer, socket};
 use super::mutation::altered;
@@ -158,8 +158,8 @@ impl Wild {
     }
 }
 
-/// Runs one node for a while. The attacker plays both of its peers, since a node accepts the first
-/// store that comes with a number.
+/// Runs one node for a while and sends it random messages. The attacker can play both of its peers,
+/// because a node trusts the first store ID that it sees for each node number.
 fn life(wild: &mut Wild) {
     let mut attacked = Attacked::new(&[0], &[]);
     let socket = socket();

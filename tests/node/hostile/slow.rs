@@ -140,8 +140,9 @@ fn answers_that_nobody_takes() {
     attacked.ends_well(MIB_MAX + 60 * 4);
 }
 
-/// In JSON, each of these characters takes six bytes. The memory for unread answers has a limit for
-/// all connections together. Clients that ask for little are served even then.
+/// One limit bounds the memory for unread answers on all connections together. Clients that ask for
+/// small answers are served even at that limit. The large value consists of control characters,
+/// each of which takes six bytes in JSON.
 #[test]
 fn answers_that_nobody_takes_are_bounded_together() {
     let (attacked, leader) = Attacked::served(&[]);
@@ -160,14 +161,14 @@ fn answers_that_nobody_takes_are_bounded_together() {
     let lacks_room = |answer: &Answer| answer.body["error"].as_str().is_some_and(|why| why.contains("not read yet"));
     let refused = until("a refusal", || {
         let answer = large().filter(lacks_room);
-        // A client that was answered took the last of that memory, and gave it back. One more
-        // unread answer takes it for good.
+        // If this request was not refused, its answer may have fitted into the last free memory and
+        // then released it. Add one more unread answer, which keeps that memory occupied.
         held.extend(answer.is_none().then(asks));
         answer
     });
     assert_eq!(refused.status, 503, "{refused:?}");
-    // The write is done, but the node has no memory for the answer. So the client must take the
-    // outcome for unknown.
+    // The write is applied, but the node has no memory for the answer. So the client must treat the
+    // outcome as unknown.
     let put = || attacked.cluster.put(leader, "large", &"\u{1}".repeat(1 << 20), None);
     let unknown = until("an answer without room", || {
         let answer = put().filter(lacks_room);
@@ -181,8 +182,8 @@ fn answers_that_nobody_takes_are_bounded_together() {
     attacked.ends_well(MIB_MAX + 320);
 }
 
-/// An introduction can get lost on a broken link. Then nobody answers it, which only time can tell
-/// from a slow answer.
+/// The handshake of a new connection can get lost on a broken link, and a node cannot tell that
+/// from a slow answer. So it retries soon, and waits longer for the answer to the second attempt.
 #[test]
 fn a_link_is_tried_again_soon_and_then_more_patiently() {
     let mut attacked = Attacked::new(&[], &[]);

@@ -44,16 +44,17 @@ fn a_client_that_is_gone_takes_no_place_from_others() {
     let cluster = Cluster::started(1, &[("connections_max", json!(4))]);
     let status = || send(&cluster, 0, "GET /kvstore/k", "", "").1.status;
     until("a leader", || (status() == 200).then_some(()));
-    // A system that gives up a connection resets it. Here that follows from an answer that the
-    // client has not read.
+    // The client's kernel resets a connection when it gives up on it. To cause a reset, the test
+    // closes a socket that holds an unread answer.
     let mut reset = TcpStream::connect(&cluster.stores[0]).expect("the node listens");
     reset.write_all(&[b"GET /healthz HTTP/1.1\r\nhost: x\r\n\r\n", POLL].concat()).expect("all bytes are taken");
     reset.peek(&mut [0]).expect("an answer");
     open(&cluster, 2);
     drop(reset);
     open(&cluster, 1);
-    // These clients send no more, as those do whose process was killed. They keep their places
-    // until somebody needs one, and are then told so.
+    // These clients close their sending direction, which to the node looks like a killed client
+    // process. Their connections count towards `connections_max` until another client needs one.
+    // They are then answered with `too_many_connections`.
     let mut half_closed = [(); 3].map(|()| poll(&cluster));
     for stream in &half_closed {
         stream.shutdown(Shutdown::Write).expect("the connection is open");

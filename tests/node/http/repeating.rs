@@ -57,8 +57,8 @@ fn a_write_with_an_idempotency_key_is_done_once_whichever_node_gets_it_again() {
     };
     let (first, repeated) = put(&cluster, 0, "a", "1");
     assert_eq!((first.status, &first.body, repeated), (200, &json!({"key": "k", "val": "1", "ver": 1}), false));
-    // A node that is a moment behind gives the same answer, and does not know that it is a repeated
-    // one.
+    // Wait until node 2 has applied the write. A node that lags would give the same answer, but
+    // would not mark it as the answer to an earlier attempt.
     until("node 2 to have applied it", || {
         cluster.ask(2, "GET", "/kvstore/k?consistency=local", None).filter(|answer| answer.body["ver"] == 1)
     });

@@ -1,5 +1,6 @@
-//! On a tight disk, the store moves the log into the snapshot. A replica that starts from the
-//! result comes to the same state as from the value that was committed.
+//! When disk space is short, the store compacts itself: it applies decided log entries to the
+//! snapshot. A replica that starts from the result must reach the same state as one that starts
+//! from the committed value.
 
 use super::snapshots::{Life, Step, one, step, stories};
 use crate::Machine;
@@ -36,8 +37,9 @@ fn continues(loaded: &Durable<Machine>, life: &Life) {
     assert!(*loaded == saved, "more than the log and the snapshot differs");
 }
 
-/// Commits a life. The bits of `choices` say when the disk is tight, when snapshots are written in
-/// parts, and which commits go to LMDB.
+/// Runs `steps` against a store that may compact itself, and checks every value that it loads. For
+/// each commit, three bits of `choices` say whether disk space is short, whether snapshots are
+/// written in parts, and whether the journal is full, which sends the commit to LMDB.
 fn compacts(steps: &[Step], mut choices: u64) {
     let directory = tempfile::tempdir().unwrap();
     let mut store = open_compacting(directory.path());

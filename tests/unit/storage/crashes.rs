@@ -281,8 +281,9 @@ fn a_commit_whose_meta_page_could_not_be_written_is_completed() {
     }
 }
 
-/// The process that looks on keeps LMDB's number of the last transaction in memory. That number is
-/// too low here, and the next commit would write over the last one.
+/// While another process has the store open, LMDB keeps its last transaction number in shared
+/// memory. After the interrupted commit is completed, that number is too low, and the next commit
+/// would overwrite the last one. So the store must refuse to open.
 #[test]
 fn a_store_whose_last_commit_was_completed_is_refused_while_another_process_reads_it() {
     let (mut subject, _, [_, after]) = with_an_unnumbered_commit(10);
@@ -302,8 +303,8 @@ fn a_store_whose_last_commit_was_completed_is_refused_while_another_process_read
 fn writes_the_journal(path: &Path, work: impl FnOnce()) -> bool {
     let file = path.join(journal::FILE);
     let bytes = fs::read(&file).unwrap();
-    // Marks the file, so that a write shows: holes take the place of all zeros, and its time of
-    // modification lies long ago. A hole becomes a block when it is written.
+    // Prepares the file so that a write can be detected: pages of zeros become holes, and the
+    // modification time is set far back. Writing to a hole allocates a block.
     let (sparse, long_ago) = (fs::File::create(&file).unwrap(), std::time::UNIX_EPOCH);
     sparse.set_len(bytes.len() as u64).unwrap();
     for (place, page) in bytes.chunks(4096).enumerate().filter(|(_, page)| page.iter().any(|byte| *byte != 0)) {
@@ -318,8 +319,8 @@ fn writes_the_journal(path: &Path, work: impl FnOnce()) -> bool {
     is_written
 }
 
-/// The records may be in memory only, so opening a store writes them again. Loading the store right
-/// afterwards must not write them a second time.
+/// The journal's records may exist only in the page cache, so opening a store writes them again.
+/// Loading the store right afterwards must not write them a second time.
 #[test]
 fn opening_a_store_writes_its_journal_again_and_loading_it_does_not() {
     let mut subject = with_records();
@@ -335,8 +336,8 @@ fn opening_a_store_writes_its_journal_again_and_loading_it_does_not() {
     subject.holds();
 }
 
-/// If a page of such a commit is missing, the file is damaged, as it would be after any other
-/// commit.
+/// Here the meta page of LMDB's last commit still has the old transaction number. If a data page of
+/// that commit is missing too, the file counts as damaged, as it would after any other commit.
 #[test]
 fn a_commit_without_its_number_is_damage_if_a_page_is_missing() {
     let (subject, _, [before, after]) = with_an_unnumbered_commit(10);
@@ -359,8 +360,8 @@ fn a_commit_without_its_number_is_damage_if_a_page_is_missing() {
     assert!(missed > 4, "{missed}");
 }
 
-/// A store whose journal has several records. Some of them take more than one sector. They were
-/// written over the records of an earlier base.
+/// A store whose journal has several records, some longer than one sector. They were written over
+/// obsolete records from before the last LMDB commit.
 pub(super) fn with_records() -> Subject {
     let mut subject = Subject::new();
     (0..20).for_each(|_| subject.commit(vote(&subject.committed, 3000)));

@@ -138,8 +138,9 @@ fn a_store_can_be_read_while_a_node_upgrades_it() {
     }
 }
 
-/// An upgrade writes the records of the journal to LMDB. On a full disk it finds the room in the
-/// reserve. Without a reserve the store stays as it is.
+/// An upgrade writes the journal's records to LMDB. On a full disk it takes the room from the
+/// reserve, the disk space that a node sets aside in advance. Without a reserve, opening fails and
+/// the store stays unchanged.
 #[test]
 fn on_a_full_disk_an_upgrade_needs_the_reserve() {
     let mut long = value(40, 2);

@@ -217,8 +217,9 @@ fn a_full_disk_that_copies_on_write_ends_no_process() {
     assert_eq!(store.load(), Ok(Some(large)));
 }
 
-/// When the journal is full, all of its records go to LMDB with the next commit, even if that only
-/// changes marks. They take more room there, because each entry fills a page of its own.
+/// When the journal is full, the next commit moves all its records to LMDB, even if that commit
+/// changes only metadata. The records take more room there, because each entry fills a page of its
+/// own.
 #[test]
 fn a_full_disk_has_room_for_all_records_of_a_full_journal() {
     let Some(disk) = Disk::new(24 << 10) else { return };

@@ -77,8 +77,8 @@ pub(crate) fn replay_in(traces: &Path, check: &Path) -> Result<String, String> {
     if !output.status.success() {
         return Err(format!("{said}{error}"));
     }
-    // `check` says this when traces are missing. Then it judges only a part, and could overlook a
-    // broken rule.
+    // The output of `check` contains the word "judged" when traces are missing. It has then checked
+    // only a part of the run, and could have overlooked a broken rule.
     if said.contains("judged") {
         return Err(format!("the traces are not whole: {said}{error}"));
     }

@@ -178,8 +178,8 @@ impl<'a> Nodes<'a> {
         self.nodes[node].may_end = may;
     }
 
-    /// Counts the nodes that stopped by themselves since the last call. Returns an error if one of
-    /// them was not allowed to.
+    /// Counts the nodes that stopped by themselves since the last call. Returns an error unless
+    /// each of them was allowed to stop (see `may_end`) and exited with status 1.
     pub fn look(&mut self) -> Result<usize, String> {
         let mut ended = 0;
         for node in 0..self.count() {

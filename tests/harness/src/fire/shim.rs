@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const SOURCE: &str = include_str!("shim.c");
-/// The positions of the fields in that file, in bytes. They are those of `struct words` in
-/// `shim.c`.
+/// The byte offsets of the fields in the file that is shared with the node's process. They must
+/// match `struct words` in `shim.c`.
 const DELAY_US: u64 = 0;
 const SYNCS_FAIL: u64 = 4;
 const FULL: u64 = 8;

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 /// The known states of one key.
 #[derive(Default)]
 pub(super) struct Known {
-    /// For each version that was seen or made: the start of its write, or 0 if that is not known,
-    /// and the value.
+    /// For each version that a client read or wrote: the start time of its write (0 if unknown),
+    /// and its value.
     made: BTreeMap<u64, (Time, Val)>,
     /// The end times of all operations except local reads, in ascending order. Each is paired with
     /// the highest version that any client had seen by then.

@@ -181,8 +181,8 @@ impl Client {
         };
         if let Some(probed) = self.probes {
             node = probed;
-            // A node that is nearly full refuses values. It notices that it has room again only at
-            // its next commit, which this command causes.
+            // A nearly full node refuses to write values, and notices that it has room again only
+            // at its next commit. So the client also sends a harmless command that causes a commit.
             let nothing = (Doing::Upkeep, Request::Write { session: None, act: Act::ExpireUnused(0) });
             (doing, request) = if self.random.percent(70) { self.write_probe() } else { nothing };
         }

@@ -70,7 +70,8 @@ pub(crate) struct Life {
     _directory: Option<tempfile::TempDir>,
 }
 
-/// The links are encrypted in one of so many lives in which messages arrive in order.
+/// A simulation run uses encrypted links if its seed is a multiple of this number and its network
+/// delivers messages in order.
 const ENCRYPTED: u64 = 2;
 
 impl Life {

@@ -35,8 +35,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// The counter of lives whose nodes store their data in LMDB, on a real disk.
 pub const ON_DISK: &str = "lives with stores of LMDB";
-/// Counters that must rise within the 200 lives of a test. If one does not, then either a fault has
-/// no effect, or lives have become less varied than intended.
+/// Counters that must rise within the 200 simulation runs of a test. If one does not, then either a
+/// fault has no effect, or the runs have become less varied than intended.
 pub const EFFECTS: [&str; 21] = [
     ON_DISK,
     "altered messages",

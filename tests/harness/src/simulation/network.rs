@@ -19,8 +19,8 @@ use std::sync::LazyLock;
 const NODES_MAX: u64 = 6;
 static NODES: LazyLock<Nodes> = LazyLock::new(|| Nodes::new(NODES_MAX).expect("certificates can be made"));
 
-/// The connection that a link has at present, and the number of connections that it has had. Each
-/// frame begins with the number of its connection.
+/// The current connection of an encrypted link, and the number of connections that the link has
+/// had. Each frame begins with the number of its connection.
 #[derive(Default)]
 struct Encrypted {
     number: u64,

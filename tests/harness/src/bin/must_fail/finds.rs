@@ -28,8 +28,9 @@ fn by_moves(cli: &Cli, programs: &Path, mutant: &Mutant) -> Result<String, Strin
     Err(format!("SURVIVED {} runs of 4 moves", cli.runs))
 }
 
-/// Puts nodes with the mutant under fire, until a verdict refutes it. A mutant may name another run
-/// that finds it.
+/// Runs nodes built from the mutant under load and injected faults, one seed after another, until a
+/// run fails with the mutant's expected verdict. If the `Run` header of the patch says `moves`,
+/// runs the stress test of membership changes instead.
 pub(crate) fn by_fire(cli: &Cli, programs: &Path, mutant: &Mutant) -> Result<String, String> {
     if header(&mutant.patch, "Run").is_ok_and(|run| run == "moves") {
         return by_moves(cli, programs, mutant);
@@ -83,8 +84,9 @@ pub(crate) fn by_simulation(cli: &Cli, programs: &Path, mutant: &Mutant) -> Resu
     }
 }
 
-/// Has `check` refute the mutant, and has the loop of the mutant repeat the counterexample. The
-/// loop without the mutant must act differently. Keeps the counterexample below `target/fire/`.
+/// Has `check` find a counterexample for the mutant, and replays it on nodes built from the mutant.
+/// These must reproduce it, and nodes without the bug must differ in some step. Keeps the
+/// counterexample below `target/fire/`.
 pub(crate) fn by_round_trip(root: &Path, programs: &Path, mutant: &Mutant) -> Result<String, String> {
     let scope = header(&mutant.patch, "Scope")?;
     let copy = root.join(COPY);

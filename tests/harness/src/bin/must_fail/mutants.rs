@@ -12,8 +12,8 @@ const OF_SPEC: [(&str, &str); 4] = [
     ("local-read-after-restart", "local reads never go back"),
     ("conflict-answered-as-applied", "every answer"),
 ];
-/// The mutants that simulated lives must find, with their verdicts. Mutants of HTTP and of sockets
-/// are missing, since these are not simulated.
+/// The mutants that the simulator must detect, each with a part of the expected failure message.
+/// Mutants of HTTP and of sockets are left out, since neither is simulated.
 const BY_SIMULATION: [(&str, &str); 18] = [
     ("reply-before-commit", DURABLE),
     ("full-taken-for-done", "what was committed is stored"),
@@ -37,8 +37,8 @@ const BY_SIMULATION: [(&str, &str); 18] = [
 const LINEARIZABLE: &str = "each key is linearizable";
 const DURABLE: &str = "durable before visible";
 const AGREEMENT: &str = "agreement";
-/// The mutants whose counterexamples are repeated by default. They begin with empty nodes or with a
-/// script, and one of them restarts a node.
+/// The mutants whose counterexamples are replayed by default. Some of these counterexamples begin
+/// with empty nodes, some with scripted steps, and one restarts a node.
 const ROUND_TRIPS: [&str; 5] = [
     "accept-ignores-promise",
     "restart-forgets-promise",

@@ -12,8 +12,8 @@ use std::process::Command;
 pub(crate) const COPY: &str = "target/fire/work";
 const BUILD: &str = "target/fire/build";
 
-/// The names of the sources in a directory. `top` says that it is that of the workspace, which also
-/// has other files.
+/// The names of the entries in `directory`. If `top` is set, it is the root of the workspace, and
+/// `target`, `data` and hidden entries are left out because they are not sources.
 fn names(directory: &Path, top: bool) -> io::Result<BTreeSet<OsString>> {
     let all = fs::read_dir(directory)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<BTreeSet<_>>>()?;
     let source =
