@@ -130,8 +130,8 @@ fn choose<'a>(mutants: &'a [Mutant], names: &[String]) -> Result<Vec<&'a Mutant>
     Ok(mutants.iter().filter(|mutant| names.iter().any(|name| patch::plain(name) == mutant.name)).collect())
 }
 
-/// The scopes in which a joined program must find nothing wrong while no mutant is selected: the
-/// first small scope, and each small scope that a mutant names.
+/// Picks the scopes for a control run: the first small scope, and each small scope that a mutant
+/// names. A program that combines several mutants must pass these scopes with no mutant selected.
 fn control<'a>(mutants: &[&Mutant], small: &[&'a str]) -> Option<Vec<&'a str>> {
     let (first, others) = small.split_first()?;
     let named = others.iter().filter(|name| mutants.iter().any(|mutant| mutant.scope == **name));

@@ -45,8 +45,8 @@ fn two_values_with_a_quorum_each_are_a_disagreement_whatever_their_ballots() {
     }
 }
 
-/// Most scopes forget in which ballot a value was chosen, but a reader must learn it for both
-/// values.
+/// In most scopes the record of history forgets the ballot in which a value was chosen. The
+/// description of a violation must still name the ballot of each of the two values.
 #[test]
 fn a_violation_names_both_values_with_their_ballots() {
     let judge = catalogue::find("one-slot-three-owners").expect("it is in the catalogue").judge();

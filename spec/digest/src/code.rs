@@ -35,8 +35,9 @@ pub fn code(source: &str) -> Result<String, String> {
 enum Commas {
     /// Layout: the code means the same without it.
     Layout,
-    /// A trailing comma is significant, except inside nested delimiters. This applies to the
-    /// arguments of a macro, which may tell `a, b` from `a, b,`.
+    /// The trailing comma is part of the code, though trailing commas in nested delimiters are not.
+    /// This applies to a one-element tuple, and to the arguments of a macro, which may treat `a, b`
+    /// and `a, b,` differently.
     Count,
     /// A token like any other, within inner delimiters too: the definition of a macro.
     CountBelow,
@@ -99,8 +100,8 @@ fn is_trailing_comma(tokens: &[TokenTree], place: usize) -> bool {
     place > 0 && is(&tokens[place], ',') && tokens.get(place + 1).is_none_or(|next| is(next, '>'))
 }
 
-/// How a comma at the end of `group` counts. `before` are the tokens before the group, and `around`
-/// says how commas count outside of it.
+/// Decides whether a trailing comma in `group` is layout or code. `before` holds the tokens that
+/// precede the group, and `around` is the decision for the enclosing group.
 fn commas_in(group: &Group, before: &[&TokenTree], around: Commas) -> Commas {
     let is_definition = matches!(before, [.., TokenTree::Ident(word), _, TokenTree::Ident(_)] if word == "macro_rules");
     if around == Commas::CountBelow || is_definition {

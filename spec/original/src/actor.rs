@@ -116,8 +116,8 @@ pub struct Ghost {
     pub votes: Vec<(u64, Value)>,
     /// Every value that was committed at this node, in order, each once.
     pub commits: Vec<Value>,
-    /// Whether this proposer has met a tie: two answers with the same ballot and different values,
-    /// of which the later one decided.
+    /// Whether this proposer has met a tie: two answers to a prepare with the same ballot and
+    /// different values. The proposer then takes the value of the later answer.
     pub tied: bool,
 }
 

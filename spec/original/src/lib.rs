@@ -75,8 +75,9 @@ pub const ONE_COMMITTED: &str = "one-committed";
 /// The two ways in which the original chooses two values.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Mechanism {
-    /// Two answers to a prepare have the same ballot. One acceptor had accepted a value at it, the
-    /// other had only promised it, and the answer of the latter is counted last.
+    /// Two answers to a prepare carry the same ballot. One acceptor accepted a value at that
+    /// ballot, and the other only promised it. The proposer counts the second acceptor's answer
+    /// last, and so misses the accepted value.
     Tie,
     /// A later promise has overwritten the ballot of a record, so that this record outranks the one
     /// with the chosen value.
@@ -277,8 +278,8 @@ pub fn find_disagreement(mechanism: Mechanism, scope: Scope, property: &'static 
     loop {
         let mut checker = Bounded::new(scope, &[property]).checker();
         if let Some(length) = length {
-            // The limit is a number of states, and a run has one more state than steps. The search
-            // leaves out states at the limit.
+            // Search only for shorter runs. The depth limit counts states and is exclusive, and a
+            // run of `length` steps has `length + 1` states.
             checker = checker.target_max_depth(length + 1);
         }
         let checker = checker.spawn_bfs().join();

@@ -185,8 +185,9 @@ fn lines_of(wanted: &str, lines: &[&str]) -> Option<usize> {
     None
 }
 
-/// Finds partners for the comments and blank lines among `old`, next to the partners of the code
-/// around them.
+/// Matches the comments and blank lines among the hunk's `old` lines with equal `lines` of the
+/// text. `partners` holds the match of each old line. The search starts next to a line that is
+/// already matched, and stops at the next line of code.
 fn find_comments(old: &[&str], lines: &[&str], partners: &mut [Option<Range<usize>>]) {
     let find = |index: usize, line: usize| (lines[line].trim() == old[index].trim()).then_some(line..line + 1);
     for index in 1..old.len() {

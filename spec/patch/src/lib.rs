@@ -167,8 +167,8 @@ impl Sources<'_> {
 /// A file, its text, and the place of a hunk there.
 type Found = (PathBuf, String, HunkMatch);
 
-/// The only place in `files`, which are Rust, where `hunk` fits if up to `dropped` kept lines are
-/// ignored at its beginning and at its end. It is an error if there are several places.
+/// Finds the only place in the Rust sources `files` where `hunk` fits, ignoring up to `dropped`
+/// context lines at each end of the hunk. Returns an error if it fits in several places.
 fn only_place(hunk: &Hunk, files: &BTreeMap<PathBuf, String>, dropped: usize) -> Result<Option<Found>, String> {
     let places = |(file, text): (&PathBuf, &String)| {
         hunk.places(text, dropped).into_iter().map(|place| (file.clone(), text.clone(), place)).collect::<Vec<_>>()

@@ -14,7 +14,7 @@ const FILE_MAX: u64 = 64 << 10;
 /// The separators in a list. Reports print lists with `+`.
 const SEPARATORS: [char; 2] = [',', '+'];
 
-/// The bounds. What is not given has a default.
+/// The bounds. Each bound has a default.
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
 pub struct Bounds {
     /// Replicas, 1 to 7 [default: 3]

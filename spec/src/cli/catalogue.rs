@@ -22,8 +22,8 @@ pub struct ScopeInfo {
     pub description: String,
     /// Whether the scope runs when no scope is named.
     pub default: bool,
-    /// Whether the scope can be exhausted without reductions, too. Mutants are then refuted both
-    /// ways.
+    /// Whether the scope is small enough to visit every state even without state-space reductions.
+    /// A mutant that names this scope must then be detected both with and without reductions.
     pub small: bool,
 }
 
@@ -129,8 +129,8 @@ pub trait Catalogue: Sync {
         files::write_with_replay(directory, example, None::<()>)
     }
 
-    /// The names of the properties that scope `name` judges and that can be violated there. One of
-    /// them is judged only with reductions.
+    /// The names of the properties that scope `name` checks and that can be violated there.
+    /// `dead-stays-dead` is among them only if `reductions` is true.
     fn properties(&self, name: &str, reductions: bool) -> Vec<String>;
 
     /// Returns a one-line error unless scope `name` checks `property`. The error lists scopes that

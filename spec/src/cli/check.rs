@@ -1,5 +1,5 @@
 //! The command `check` itself: runs the chosen scopes, prints the result, compares it with the
-//! record of the last green check, and derives the exit status.
+//! record of the last successful check, and derives the exit status.
 
 use super::arguments::{CheckArguments, SUBCOMMANDS};
 use super::catalogue::{Catalogue, RunOptions, ScopeInfo};
@@ -168,8 +168,9 @@ impl Comparison {
         Ok(Some(Comparison { before }))
     }
 
-    /// Writes the record if `--record` asks for it and the run is green, and compares it with the
-    /// run. Returns the result in words, and whether it makes the run fail.
+    /// Compares the run with the record, after writing the record anew if `--record` was given and
+    /// the run passed. Returns a description of the result, and whether that result makes the run
+    /// fail.
     fn finish(
         self,
         arguments: &CheckArguments,

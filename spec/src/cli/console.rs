@@ -7,7 +7,7 @@ use std::path::Path;
 /// The surroundings of one run of `check`. A test has its own directories and streams.
 pub(crate) struct Console<'a> {
     /// The root of the workspace from which `check` was built. Its sources are compared with the
-    /// record of the last green check, and mutants are made of them.
+    /// record of the last successful check, and mutants are built from copies of them.
     pub(crate) root: &'a Path,
     /// The working directory. Counterexamples are written to `target/check/` below it.
     pub(crate) directory: &'a Path,

@@ -61,8 +61,8 @@ pub(super) fn run_all(
     console: &mut Console<'_>,
 ) -> Result<Results, String> {
     let mut ended: Vec<Option<Ended>> = tasks.iter().map(|_| None).collect();
-    // If only the first violation is wanted, the scopes run one after the other. Then it is found
-    // in the same scope each time, and printed at once.
+    // If only the first violation is wanted, the scopes run one after the other. Every run then
+    // finds that violation in the same scope, and prints it at once.
     let side_by_side = |task: &Task| task.small && until == Until::AllEnded;
     let began = engine::now();
     let small: Vec<usize> = (0..tasks.len()).filter(|index| side_by_side(&tasks[*index])).collect();
@@ -130,8 +130,8 @@ fn run_side_by_side(
             scope.spawn(move || {
                 while let Some(index) = small.get(next.fetch_add(1, Ordering::Relaxed)).copied() {
                     let options = RunOptions { threads: 1, ..tasks[index].options.clone() };
-                    // The receiver is gone once a file could not be written. The remaining scopes
-                    // are not run then.
+                    // The receiver is dropped if a counterexample cannot be written to its file.
+                    // Sending then fails, and this worker skips the remaining scopes.
                     let mut heard = true;
                     let run = catalogue.run(&tasks[index].name, &options, &mut |progress| {
                         heard &= sender.send((index, Event::Progress(progress))).is_ok();

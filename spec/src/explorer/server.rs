@@ -16,8 +16,10 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// The pause between two attempts to connect.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
-/// Serves on `listener` until the process ends. `data` answers a question of the page, as JSON.
-/// `inner` runs stateright's server at the address that it is given. The error is one line.
+/// Serves the Explorer on `listener` until the process ends. `data` maps the query string of a
+/// request for `/walk/data` to the JSON response. `inner` must run stateright's server at the
+/// address that it is given; requests for stateright's pages are passed on to it. The error is one
+/// line.
 pub(crate) fn serve(
     listener: TcpListener,
     data: &(dyn Fn(&str) -> String + Sync),

@@ -143,8 +143,9 @@ impl<M: Specified> Walk<M> {
         self.data(&path, lost.as_deref())
     }
 
-    /// The steps of a counterexample. `None` if its address leads elsewhere, as it may if only one
-    /// of the run and this walk has reductions.
+    /// The page's data for the steps of a counterexample. Returns `None` if following the
+    /// counterexample's Explorer URL yields different steps. That can happen if state-space
+    /// reductions were on in the search and are off in this walk, or the other way round.
     pub fn of_example(&self, example: &Counterexample) -> Option<Value> {
         let address = example.explore.strip_prefix("#/steps/0")?;
         let mut data = self.along(address);

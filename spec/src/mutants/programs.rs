@@ -45,8 +45,8 @@ pub(super) fn build(
             }
         }
     }
-    // The check without any mutant. It is built when a build fails for the first time: if this one
-    // fails too, no mutant is at fault.
+    // Builds and runs the checker without any mutant, but only after a first build with mutants has
+    // failed. If the unchanged sources fail too, no mutant is at fault.
     let original = LazyCell::new(|| {
         let program = workshop.make_original();
         let right = program.and_then(|program| ensure_right(workshop, &program, control));
@@ -67,8 +67,8 @@ pub(super) fn build(
                 let of = |place| Built { program: Ok(Program { number: number(place), ..program.clone() }), seconds };
                 built.extend(group.into_iter().map(|place| (place, of(place))));
             }
-            // One of the mutants does not build, or not beside the others. So each half is tried by
-            // itself.
+            // One of the mutants does not build, alone or combined with the others. Split the
+            // group, and try each half separately.
             Err(error) => {
                 original.clone()?;
                 let _ = writeln!(console.err, "{} mutants are not one program: {error}", group.len());

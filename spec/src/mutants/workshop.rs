@@ -38,8 +38,8 @@ pub(super) struct Workshop {
     checks: PathBuf,
 }
 
-/// The program of a check. If it joins several mutants, `number` selects one. A program that was
-/// built for one mutant ignores the number.
+/// A built `check` executable. If it contains several mutants, `number` selects one at run time. An
+/// executable that was built for a single mutant ignores the number.
 #[derive(Clone)]
 pub(super) struct Program {
     pub(super) path: PathBuf,
@@ -91,8 +91,8 @@ impl Workshop {
         self.build(number)
     }
 
-    /// Builds the check with `files` in place of those of the workspace, and keeps it under
-    /// `number`.
+    /// Builds the checker with `files` replacing the workspace's files of the same paths. The
+    /// executable is saved as `check-N`, where N is `number`.
     pub(super) fn make_joined(&self, files: &BTreeMap<PathBuf, String>, number: usize) -> Result<Program, String> {
         self.restore()?;
         let write = |(file, text): (&PathBuf, &String)| fs::write(self.copy.join(file), text);
@@ -119,8 +119,9 @@ impl Workshop {
             .args(["--message-format", "short", "--target-dir"])
             .arg(&self.build)
             .current_dir(&self.copy);
-        // These settings make the build faster. Mutants need no debug information, optimisation
-        // across crates takes longer than it saves, and most of the next build is the same.
+        // These settings make the build faster. Mutants need no debug information, and optimisation
+        // across crates takes longer than it saves. Incremental compilation pays, because
+        // consecutive builds differ little.
         cargo
             .env("CARGO_INCREMENTAL", "1")
             .env("CARGO_PROFILE_DEV_DEBUG", "none")
@@ -187,8 +188,8 @@ fn run(command: &mut Command, name: &str, limit_seconds: u64) -> Result<Ended, S
     let mut child = command.spawn().map_err(|error| format!("cannot run {name}: {error}"))?;
     let (sender, output) = mpsc::channel();
     let stderr = child.stderr.take();
-    // The program's end closes the pipe. This thread waits for that, because waiting for a child
-    // process has no time limit.
+    // Waiting for a child process cannot time out, but waiting on a channel can. So this thread
+    // reads the pipe until the program's exit closes it, and then sends the output.
     std::thread::spawn(move || {
         let mut bytes = Vec::new();
         if let Some(mut pipe) = stderr {

@@ -28,8 +28,8 @@ pub(super) struct Part {
     votes_end: Slot,
     /// Whether the node could not write the file to its end.
     cut: bool,
-    /// Whether the file continues where the one before it ends, or begins with the node's first
-    /// start.
+    /// Whether no steps are missing before this file: it continues where the node's previous file
+    /// ends, or it begins with the node's first start.
     pub(super) follows: bool,
 }
 
@@ -135,8 +135,9 @@ pub(super) fn find(paths: &[PathBuf]) -> Result<Traces, String> {
         }
         if let Some(common) = &common {
             let same = |begin: &Begin<Kv>| (begin.cluster.clone(), begin.protocol.clone());
-            // The file of a node that joined names no members, and from feature level 1 on none
-            // counts.
+            // Compare the members only if both nodes took them from their configuration files. The
+            // file of a node that joined later lists no members, and from feature level 1 on the
+            // replicated settings name them instead.
             let in_file = |begin: &Begin<Kv>| !begin.configuration.members.is_empty() && !has_settings(begin);
             let other_members = in_file(common) && in_file(&begin) && common.configuration != begin.configuration;
             if same(common) != same(&begin) || other_members {

@@ -209,8 +209,9 @@ impl History {
         }
     }
 
-    /// Judges that a node takes a slot as decided. `entry` is the node's entry for the slot, if it
-    /// has one.
+    /// Checks that a node may treat `slot` as decided: its value must have been chosen. `entry` is
+    /// the node's entry for the slot, or `None` if the node has none. Violations are added to
+    /// `broken`.
     pub(super) fn decide(&mut self, slot: Slot, entry: Option<&message::Entry<Command>>, broken: &mut Broken) {
         self.rules_asked.insert(Rule::DecidedIsChosen.name());
         if slot < self.unseen_below {

@@ -1,5 +1,6 @@
-//! Follows one life of a node, from a start to its end, and judges the order in which its state
-//! becomes durable and its messages leave.
+//! Follows one *life* of a node, which is one run of its process. Checks that the node's messages
+//! leave only after the state that they depend on is durable, and that the next life starts from a
+//! state that the node saved.
 
 use super::history::History;
 use super::verdicts::{AT_BORDER, Broken};
@@ -19,8 +20,8 @@ pub(super) type Stored = participants::Stored<Kv>;
 struct Waiting {
     dst: Id,
     digest: Digest,
-    /// The last step that saved before the message was put out. That save must be durable before
-    /// the message leaves.
+    /// The last step that saved state before the actor emitted this message. That save must be
+    /// durable before the message leaves the node.
     saved_by: Option<u64>,
 }
 
@@ -45,8 +46,9 @@ pub(super) struct Life {
     /// The last step that saved a value, and the last step whose save is known to be durable.
     saved_by: Option<u64>,
     committed: Option<u64>,
-    /// The value that is known to be durable. The outer `None` means that nothing is known, as at
-    /// the beginning of a file in the middle of a life.
+    /// The latest saved state that is known to be durable; `Some(None)` if the disk is empty.
+    /// `None` if it is unknown, as when the trace begins in the middle of a run of the node's
+    /// process.
     durable: Option<Option<Stored>>,
     /// The value that was saved last before a file that begins in the middle.
     before: Option<Stored>,
@@ -142,8 +144,9 @@ impl Life {
         }
     }
 
-    /// Judges the value `stored` from which a later life starts, if lives in between are missing
-    /// from the traces. It must not fall behind what this life made durable.
+    /// Checks the state `stored` from which a later life (a later run of the node's process)
+    /// starts, when the traces of the lives in between are missing. That state must not be older
+    /// than the state that this life made durable.
     pub(super) fn leads_to(&self, stored: &Option<Stored>, broken: &mut Broken) {
         let Some(durable) = &self.durable else { return };
         if let Some(why) = storage_goes_back(&stored_or_empty(durable), &stored_or_empty(stored)) {
@@ -205,8 +208,8 @@ impl Life {
                 );
             }
             if self.durable.is_none() {
-                // Nothing has been saved since the file began, so the message rests on the value
-                // saved before.
+                // Nothing has been saved since the trace file began, so the message depends on the
+                // last save before the file. The message has left, so that save counts as durable.
                 if let Some(stored) = &self.before {
                     history.stored(self.node, &Durable::default(), stored, broken);
                 }

@@ -132,8 +132,9 @@ impl Play {
         if moved || waits.is_empty() {
             return Ok(moved);
         }
-        // Each node waits for a message that its sender sends only later in its own trace. If
-        // traces are missing, the message may have been sent there, before. So one node goes on.
+        // Every unfinished node waits for a message that the replay has not yet seen sent. If a
+        // sender's trace is incomplete, the message may also have been sent in the missing part. So
+        // let one node that waits for such a sender go on.
         let Some((waiting, _)) = waits.into_iter().find(|(_, src)| !self.history.whole.contains(src)) else {
             self.come_from_nowhere(players)?;
             return Ok(false);
@@ -144,8 +145,10 @@ impl Play {
         Ok(true)
     }
 
-    /// Gives each node a turn, which ends at a line that was written after `until`. Returns whether
-    /// any node went on, and who waits for whom. Ends at once when a rule is broken.
+    /// Lets each node follow up to `TURN` lines of its trace, stopping before a line written after
+    /// the time `until`. Returns whether any node advanced, and the blocked nodes: the index of
+    /// each in `players`, with the sender whose message it awaits. Returns at once when a rule is
+    /// broken.
     fn turn_until(&mut self, until: u64, players: &mut [Player]) -> Result<(bool, Vec<(usize, Id)>), String> {
         let (mut moved, mut waits) = (false, Vec::new());
         for (index, player) in players.iter_mut().enumerate() {
@@ -169,8 +172,8 @@ impl Play {
         Ok((moved, waits))
     }
 
-    /// Follows one line. With `anyhow`, the line may take in a message whose sending is not in the
-    /// traces.
+    /// Replays the next line of `player`'s trace. A line that delivers a message may have to wait
+    /// until the replay has seen that message sent. If `anyhow` is true, the line never waits.
     fn follow(&mut self, player: &mut Player, anyhow: bool) -> Result<Followed, String> {
         let Some(line) = &player.next else { return Ok(Followed::Ended) };
         if let Line::Step(Taken { input: Input::Deliver { src, msg }, .. }) = line
@@ -205,8 +208,8 @@ impl Play {
                 player.life()?.release(messages, &mut self.history, &mut self.broken);
             }
         }
-        // A commit or a release belongs to no step, so the step that is shown last may be another
-        // node's. That is why the reason names the place.
+        // A `Committed` or `Released` line belongs to no step, so the last step shown may be
+        // another node's. Therefore each new violation is prefixed with its place in the trace.
         for (_, why) in self.broken.0[before..].iter_mut().filter(|(_, why)| !why.starts_with(&place)) {
             *why = format!("{place}: {why}");
         }
@@ -245,8 +248,8 @@ impl Play {
                 match at {
                     At::Start(None) => {}
                     At::Start(Some(stored)) => {
-                        // The value from which the life starts is durable, though the traces don't
-                        // show when it became so.
+                        // The node read this state from its disk at the start, so it is durable,
+                        // although the traces do not show when it was written.
                         self.history.stored(player.node, &Durable::default(), stored, &mut self.broken);
                         self.history.decided_before(stored, &mut self.broken);
                     }

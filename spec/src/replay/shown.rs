@@ -18,8 +18,8 @@ use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// This many decided slots of a node are shown before the first step, and as many of its keys, its
-/// sessions, and the replies in each. A deployed node may have a million.
+/// Limits how much of a node's state is listed before the first step shown: at most this many
+/// decided slots, keys, sessions, and replies per session. A deployed node may have a million.
 const LISTED: usize = 12;
 /// Keys and sessions that change meanwhile are shown, too, up to this many.
 const CHANGED_MAX: usize = 60;
@@ -150,15 +150,15 @@ impl Shown {
         self.began.map(|began| began.saturating_add(self.us) / 1000)
     }
 
-    /// Names the step in a link: node, life, step and microsecond. The time tells it from the same
-    /// step of another run.
+    /// An identifier of the step for use in links: node, life, step number and time in
+    /// microseconds. The time distinguishes it from the step with the same numbers in another run.
     pub(super) fn link(&self) -> String {
         let (life, step) = self.place;
         format!("{}.{life}.{step}.{}", usize::from(self.node), self.us)
     }
 
-    /// Whether the input of the step or one of its messages has this text. A number is not a part
-    /// of a longer one, or of a name.
+    /// Whether `wanted` occurs in the displayed text of the step's input or of a message that the
+    /// step sends. A number does not match inside a longer number or a name.
     pub(super) fn has(&self, wanted: &str) -> bool {
         let input = match &self.input {
             Input::Start => "crashes and starts again".into(),
@@ -196,8 +196,8 @@ impl Shown {
     }
 }
 
-/// Whether `text` has the words `wanted`, in any case. A number is not found in a longer one, or in
-/// a name such as `s2.0`.
+/// Whether `text`, in lower case, contains `wanted`, which must be in lower case already. A number
+/// does not match inside a longer number, or after the letter of a name such as `s2.0`.
 fn has_text(text: &str, wanted: &str) -> bool {
     let text = text.to_lowercase();
     let is_digit = |c: Option<char>| c.is_some_and(|c| c.is_ascii_digit());

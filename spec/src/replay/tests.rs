@@ -227,8 +227,9 @@ fn a_node_starts_from_what_was_durable_or_about_to_be() {
     assert_eq!(start(Some(Arc::new(voted(&[(0, ballot(1, 0), "b")]))), true), Some("starts-from-what-it-saved"));
 }
 
-/// If the beginning of a life is missing, none of its saves is known to be durable. The value from
-/// which the next life starts is.
+/// If the trace misses the beginning of a life (one run of a node's process), no earlier save is
+/// known to be durable. But the state from which the next life starts is durable, so its votes
+/// count.
 #[test]
 fn what_the_next_life_starts_from_was_voted_for() {
     let (mut history, mut found) = (history(), Broken::default());
@@ -238,8 +239,8 @@ fn what_the_next_life_starts_from_was_voted_for() {
     assert_eq!(broken(&mut history, &[(1, 0, ballot(1, 0), "b")]), ["one-value-a-ballot"]);
 }
 
-/// A message that leaves proves that the value saved before it is durable, even if it was saved
-/// before the file begins.
+/// When a message leaves a node, the state saved before it counts as durable, even if that save
+/// happened before the trace file begins.
 #[test]
 fn what_was_saved_before_a_file_is_durable_once_a_message_leaves() {
     let stored = Arc::new(voted(&[(0, ballot(1, 0), "a")]));

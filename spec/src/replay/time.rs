@@ -31,8 +31,9 @@ impl Period {
         (is_time && start_ms < DAY_MS).then_some(Period { start_ms, length_ms })
     }
 
-    /// For each step, whether it lies in the period or is the first since the period began. The
-    /// times are milliseconds since 1970. They may be out of order, since the nodes' clocks differ.
+    /// For each step's time, whether it lies in the period, or is the first time after a start of
+    /// the period. So a search also finds a step if none falls in the period. The times are
+    /// milliseconds since 1970. They may be out of order, since the nodes' clocks differ.
     pub(super) fn matches(&self, times: impl Iterator<Item = Option<u64>>) -> Vec<bool> {
         let mut latest = None;
         let mut is_match = |ms: u64| {

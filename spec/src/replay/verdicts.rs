@@ -143,8 +143,8 @@ fn limited_at_border(name: &str) -> Option<&'static str> {
     }
 }
 
-/// Every rule with its limits. `complete` says whether all traces are there, and `unseen` whether
-/// votes may be missing.
+/// Every rule that a replay checks, each with a note if missing traces limit that check. `complete`
+/// says whether all traces are there, and `unseen` whether votes may be missing.
 pub(super) fn rules(complete: bool, unseen: bool) -> Vec<Judged> {
     let limited = |rule: Rule| match rule {
         Rule::Validity if !complete => Some("not judged: requests of clients may be missing from the traces"),

@@ -227,8 +227,8 @@ pub struct RunReport {
     pub marks: Option<MarksReport>,
     /// The counterexamples, one for each property that a scope violates.
     pub counterexamples: Vec<CounterexampleSummary>,
-    /// How sources and counts compare with the record of the last green check, if that was asked
-    /// for or every default scope ran.
+    /// The result of comparing the sources and state counts with the record of the last successful
+    /// check. Present if the comparison was asked for, or if every default scope ran.
     pub record: Option<String>,
     /// The exit status of the process.
     pub exit_status: u8,

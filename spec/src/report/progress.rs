@@ -55,8 +55,8 @@ impl<'a> ProgressLine<'a> {
         self.say(progress.seconds, || described(&progress));
     }
 
-    /// Shows a text of the caller's own, `seconds` after the beginning. Without a terminal most
-    /// calls print nothing.
+    /// Shows the text that `how_far` returns as the progress, `seconds` after the start. Without a
+    /// terminal, a line is printed at most every 10 seconds, and other calls do nothing.
     pub fn say(&mut self, seconds: f64, how_far: impl FnOnce() -> String) {
         if let Some(bar) = &self.bar {
             bar.set_message(how_far());

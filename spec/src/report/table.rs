@@ -65,8 +65,8 @@ pub fn table(run: &RunReport, coloured: bool) -> String {
     text
 }
 
-/// Names the rules that had nothing to judge. A run of several scopes names them only for the
-/// scopes that judged no rule at all.
+/// Appends to `text` the names of the rules that applied to no step of a scope. If several scopes
+/// ran, only scopes in which no property got a verdict of "holds" or "violated" are mentioned.
 fn not_asked(text: &mut String, scopes: &[ScopeReport]) {
     for scope in scopes {
         let rules = scope.properties.iter().filter(|p| p.verdict == Verdict::NotAsked);

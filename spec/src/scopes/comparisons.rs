@@ -107,8 +107,10 @@ impl Now {
         now
     }
 
-    /// Describes the violation, if there is one. A leader that has stopped notifies no other
-    /// replica; the next leader repeats the comparison.
+    /// Describes the violation, if there is one: a replica stopped although it does not differ from
+    /// a majority, or it differs and still runs after all messages arrived. Followers are excused
+    /// from stopping if the leader has stopped, because it then notifies no other replica. The next
+    /// leader repeats the comparison.
     fn broken(&self, held: &[Held]) -> Option<String> {
         let count = |state| held.iter().filter(|other| **other == state).count();
         let agreed = [Held::One, Held::Another].into_iter().find(|state| 2 * count(*state) > held.len());

@@ -252,8 +252,8 @@ mod tests {
     use crate::scopes::{Variation, catalogue, story};
     use stateright::Model;
 
-    /// Takes some steps in a scope, each time the last of the possible actions that change
-    /// anything.
+    /// Takes `steps` steps in a scope, each time choosing the last possible action that changes the
+    /// state. Returns the run as a counterexample, and its exact steps.
     fn walk(scope: &str, steps: usize, reduce: bool) -> (Counterexample, Vec<super::Step>) {
         let variation = Variation { reduce, ..Variation::default() };
         let system = catalogue::find(scope).unwrap().system(variation).unwrap();

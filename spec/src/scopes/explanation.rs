@@ -118,8 +118,8 @@ fn operations<M: Specified>(system: &SystemOf<M>, states: &[State]) -> String {
     text
 }
 
-/// The items of the clients' scripts that belong to the history, each with its client and its place
-/// in the script.
+/// The requests in the clients' scripts that the history of operations covers: commands, and reads
+/// other than local ones. Each comes with its client and its index in that client's script.
 fn judged_items<M: Specified>(system: &SystemOf<M>) -> impl Iterator<Item = (Id, usize, &ItemOf<M>)> {
     let parties = system.universe().actors().iter().enumerate();
     let scripts = parties.filter_map(|(number, party)| match party {

@@ -21,8 +21,8 @@ use paxos_model::replica::message::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-/// The abstract state has this many more slots than the scope. They stay empty, and every promise
-/// must report that.
+/// The abstract state has this many more slots than the scope. No node votes in them, so every
+/// promise must report them as empty.
 const BEYOND: Slot = 2;
 /// Random runs of each scope.
 const RUNS: Range<u64> = 0..3;
@@ -51,8 +51,8 @@ impl History {
         refines::actions(&self.configuration, seen)?.into_iter().map(|action| self.with_value(action)).collect()
     }
 
-    /// The same action with the value of its slot. A replica no longer knows the value of a
-    /// truncated slot, but the history does.
+    /// Fills in the value of a `Store` or `Mark` action that lacks one, from the slot's decision. A
+    /// replica no longer knows the value of a truncated slot, but the history does.
     fn with_value(&self, action: Action<Value<Audit>>) -> Result<Action<Value<Audit>>, String> {
         let decided = |slot: Slot| {
             let found = self.state.decided.iter().find(|(at, _)| *at == slot).map(|(_, value)| value.clone());
@@ -87,8 +87,8 @@ impl History {
     fn judge(&mut self, seen: &Seen<'_>) -> Result<(), String> {
         self.rule();
         refines::has_come_about(&self.configuration, &self.domain, &self.state, seen)?;
-        // The clauses are also judged for the ballot just below each ballot with a proposal. No
-        // node has begun that one.
+        // The invariant's clauses are also checked for the ballot just below each ballot with a
+        // proposal, even if no node has begun that lower ballot.
         let proposed = self.state.proposals.iter().flat_map(|(ballot, ..)| [*ballot, ballot.before()]);
         let ballots = self.state.promised.values().copied().chain(proposed);
         self.domain.ballots = ballots.collect::<BTreeSet<Ballot>>().into_iter().collect();
@@ -170,8 +170,10 @@ fn the_histories_of_more_runs_are_some_of_the_abstract_protocol() {
     are_runs_of_the_abstract_protocol(&MORE_RUNS);
 }
 
-/// If one action of a step is left out, the guards of a later action fail, or something that is
-/// stored, sent or known is missing from the history. Only actions that change nothing are exempt.
+/// The comparison with the abstract protocol must notice when any one action of a step is left out.
+/// Either the guard of a later action fails, or the history lacks a fact that the replica stores,
+/// sends or knows. Exempt are actions that change nothing, and `Mark` actions, whose effect is
+/// checked only when the leader sends it.
 #[test]
 #[ignore = "slow without optimisation: see `.ci/run`"]
 fn an_action_that_is_left_out_is_missed() {

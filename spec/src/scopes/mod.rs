@@ -91,8 +91,8 @@ pub struct ScopeOf<M: Specified> {
     pub differing: Vec<(usize, Options)>,
     /// The replicas that support no feature level above 0, as those of the first release.
     pub old: Vec<usize>,
-    /// The replicas that support the feature level in the scripted beginning, and run an earlier
-    /// version afterwards.
+    /// The replicas that support feature levels during the scripted beginning, but only level 0
+    /// during the search, as if they had been downgraded to the first release.
     pub downgraded: Vec<usize>,
     /// The number of sessions that may be open, and of replies that each session keeps.
     pub sessions: (usize, u64),
@@ -118,13 +118,13 @@ pub struct ScopeOf<M: Specified> {
     pub clients: Vec<ClientOf<M>>,
     /// The script that is played before the exploration begins.
     pub prefix: Vec<Play>,
-    /// Sets of links. From each state, and over each of these sets, a leader must emerge and every
-    /// request must be answered.
+    /// The sets of working network links under which liveness is checked. From each state, and with
+    /// each of these sets, a leader must emerge and every request must be answered.
     pub progress: Vec<Links>,
     /// Events that must happen somewhere in the scope.
     pub witnesses: Vec<Witness>,
-    /// Whether the record forgets votes for chosen values, and proposals of them. This gives fewer
-    /// states.
+    /// Whether the checker's record of history drops the votes for a value, and the proposals of
+    /// it, once that value is chosen. This gives fewer states.
     pub collapse: bool,
 }
 

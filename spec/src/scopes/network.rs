@@ -64,8 +64,9 @@ pub(super) fn dies_without_contact<C: Value, R: Value, Q: Value, A: Value, P: Va
     !is_forgotten && dies_for_good(message)
 }
 
-/// As [`dies_for_good`], in scopes where a replica may be too far behind to vote or to count a
-/// promise. There accepts and promises may have an effect once the replica has caught up.
+/// As [`dies_for_good`], for scopes where a replica may be too far behind to vote or to count a
+/// promise. An `Accept` or `Promise` that it ignores now may have an effect once it has caught up,
+/// so these messages must stay in flight.
 pub(super) fn dies_beyond_horizon<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value>(
     message: &Message<C, R, Q, A, P, I>,
 ) -> bool {
@@ -110,8 +111,8 @@ pub enum Losses {
     None,
     /// All heartbeats. Only ballots and votes are left.
     Heartbeats,
-    /// All heartbeats and all `Accepted` messages. Nodes vote, but only the record counts the
-    /// votes.
+    /// All heartbeats and all `Accepted` messages. Nodes vote, but no leader learns of the votes;
+    /// only the checker's record of history sees that a value is chosen.
     Counting,
     /// Heartbeats to node 2. It promises and votes, but learns no decisions from them.
     HeartbeatsToThird,

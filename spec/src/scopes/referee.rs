@@ -1,5 +1,5 @@
-//! Connects a scope with the engine: its bounds, its rules and its predicates, in the form of a
-//! [`Ghost`].
+//! Gives the search engine a scope's bounds, its rules for steps and its predicates on states, by
+//! implementing the engine's trait [`Ghost`].
 
 use super::ScopeOf;
 use super::prefix::{BEGINNING, Beginning, Played};
@@ -33,8 +33,9 @@ use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// The property that no old member is needed once a membership change is complete: a quorum of the
-/// new members has stored every slot before the change took effect.
+/// The property that no old member is needed once a membership change is complete. By then a
+/// majority of the new voters must have stored, as decided, every slot below the first one that the
+/// new members govern.
 pub const SUCCESSORS: &str = "successors-have-all";
 
 /// The property that the proved invariant holds in each state.
@@ -139,8 +140,9 @@ impl<M: Specified> Referee<M> {
         self.judge.disagreement(played.chain(taken))
     }
 
-    /// Why the replicas in `view` do not make progress: no leader would emerge, or a request would
-    /// stay unanswered, or the leader would not stay.
+    /// Explains why the replicas in `view` would not make progress once faults end: no leader
+    /// emerges, a request stays unanswered, or the leader does not stay in office. Returns `None`
+    /// if they make progress.
     pub fn no_progress(&self, view: &View<'_, ParticipantOf<M>, Referee<M>>) -> Option<String> {
         let frozen = self.frozen(view);
         self.scope.progress.iter().find_map(|links| {

@@ -133,8 +133,8 @@ impl<M: Specified> ScopeOf<M> {
 
     /// Serves the scope to a browser until the process ends.
     fn serve(&self, address: SocketAddr) -> Result<(), String> {
-        // The address of a counterexample may lead through states that violate other properties, so
-        // no violation ends the walk.
+        // The Explorer URL of a counterexample may lead through states that violate other
+        // properties, so the walk must continue past violations.
         let variation = Variation { sought: Some(BEGINNING), ..Variation::default() };
         let system = self.system(variation).map_err(|broken| broken.why())?.past_violations();
         explorer::serve(self, system.with_svg(story::svg), address)
@@ -199,8 +199,8 @@ impl<M: Specified> Catalogue for Own<M> {
     }
 }
 
-/// The catalogue of a scope without replicas. It is small: it is always visited whole, and takes no
-/// options.
+/// A catalogue that holds just one scope without replicas. Such a scope always visits all its
+/// states, and ignores the options of a run.
 impl Catalogue for Alone {
     fn scopes(&self) -> Vec<ScopeInfo> {
         let (name, description) = (self.name.into(), self.description.into());

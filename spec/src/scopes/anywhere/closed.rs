@@ -143,8 +143,8 @@ impl<'a> Closed<'a> {
                 | Message::Compare { .. }
                 | Message::Compared { .. } => true,
                 Message::PreVote { promised, .. } => self.is_another(*promised),
-                // The ballot depends on the asking node's promise, so an answer may carry any
-                // ballot.
+                // The ballot in this answer derives from the promise of the node that asked. So any
+                // ballot counts as within the bounds.
                 Message::PreVoted { .. } => false,
                 Message::Prepare { ballot }
                 | Message::Accepted { ballot, .. }

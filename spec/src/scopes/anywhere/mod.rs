@@ -86,8 +86,9 @@ pub const SCOPE_OF_TWO_SLOTS: Alone = Alone {
     },
 };
 
-/// The scope for the other ways in which three ballots can be numbered: all in one round, or
-/// several of one replica. Orders that differ only in the names of the replicas appear once.
+/// The scope that tries other rounds and owners for the three ballots: all three in one round, or
+/// several owned by one replica. Of assignments that differ only by renaming the replicas, one is
+/// tried.
 pub const SCOPE_OF_OWNERS: Alone = Alone {
     name: "one-step-from-anywhere-owners",
     description: "As one-step-from-anywhere, with all ballots in one round, or several ballots of one replica.",
@@ -142,8 +143,8 @@ fn at_rest() -> [Way; 2] {
 /// depend on the storage of other replicas, or on facts that a replica does not know.
 const LOCAL: [&str; 5] = ["OneProposal", "VoteIsProposed", "AcceptedIsVote", "AcceptedIsOpen", "AcceptedIsLatest"];
 
-/// Whether the premises of a step are consistent with each other. They are the replica's storage,
-/// its memory, and the message that arrived.
+/// Whether the invariant allows the premises of a step to hold together. The premises are the
+/// replica's storage, its memory, and the message that arrived.
 fn is_allowed(configuration: &Configuration, seen: &Seen<'_>) -> bool {
     let (domain, known) = refines::premises(configuration, seen, Extent::Everywhere);
     allows(&domain, known, seen)
@@ -160,8 +161,8 @@ fn allows(domain: &Domain, mut known: Known<Audit>, seen: &Seen<'_>) -> bool {
     {
         return false;
     }
-    // A vote of another node says nothing about what that node has stored. A vote that a promise
-    // reports was proposed.
+    // Keep only this node's votes: the other nodes' storage is unknown, so their votes cannot be
+    // checked against it. A vote that a promise reports implies a proposal, so add that proposal.
     known.votes.retain(|(.., node)| *node == seen.node);
     let reported = known.reports.iter().filter_map(|((_, _, slot), vote)| Some((*slot, vote.clone()?)));
     known.proposals.extend(reported.map(|(slot, (ballot, value))| (ballot, slot, value)));
@@ -198,8 +199,9 @@ fn explore(all: &[Bounds], ways: &[Way]) -> Found {
     thread::scope(|scope| {
         (0..thread::available_parallelism().map_or(1, usize::from)).for_each(|_| drop(scope.spawn(work)));
     });
-    // Some states lie in several parts. The workers may have explored parts after the first broken
-    // one; these do not count, so that the figures are the same in each run.
+    // A state may occur in several parts, so the states are merged in a set. Parts after the first
+    // one with a violation are ignored: which of them the workers explored depends on timing, and
+    // the figures must be the same in each run.
     let (mut found, mut states) = (Found { depth: 1, ..Found::default() }, BTreeSet::new());
     for (part, of_part) in done.into_inner().expect("no worker panics").into_values() {
         states.extend(of_part);
@@ -275,8 +277,9 @@ fn resting<'a>(
     Seen { node, input, before: state, stored_before: stored, after: state, stored_after: stored, sends: &[] }
 }
 
-/// Takes a step. Returns whether it counts: it must do something, and its premises must be
-/// possible. The error says what is wrong with the step.
+/// Runs one step and checks it. Returns `Ok(false)` if the step is skipped: it changes and sends
+/// nothing, or the invariant rules out its starting state and input. Returns `Ok(true)` if it
+/// passes, and otherwise an error that describes the violation.
 fn take(
     replica: &Replica<Audit>,
     closed: &Closed<'_>,

@@ -194,8 +194,8 @@ pub(super) fn leaderships(bounds: &Bounds, node: Id, stored: &Durable<Audit>, de
         let known = operations.map(Operation::key).collect();
         Leader { next: decided + proposals.len() as Slot, proposals, known, ..empty.clone() }
     };
-    // A leader counts its own vote only if it has stored that vote for the proposed value. It has
-    // none in a second slot.
+    // A leader counts its own vote only if it has stored that vote for the proposed value. In these
+    // states it never has a vote of its own in the second slot.
     let is_own = |votes: &BTreeSet<Id>| votes.contains(&node);
     let has_stored = |entry: &Entry<Tagged>| {
         stored.accepted.get(&decided) == Some(&stored.promised) && stored.log.get(&decided) == Some(entry)

@@ -94,8 +94,8 @@ pub(super) fn scopes() -> Vec<Scope> {
                 "A new leader is told a decision below a slot that was chosen in its own ballot.",
             )
         },
-        // Nodes 3 and 4 have restarted, and no longer know that the last slot is decided. Node 0
-        // knows it, and nodes 1 and 2 never did.
+        // Nodes 3 and 4 have restarted, and have forgotten that the last slot is decided. Only node
+        // 0 still knows of that decision; nodes 1 and 2 never learned of it.
         Scope {
             replicas: 5,
             elections: vec![0, 1, 0, 0, 0],

@@ -1,5 +1,5 @@
-//! Scopes whose record keeps every vote ever cast. The other scopes forget the votes for a chosen
-//! value ([`Scope::collapse`]), which gives them fewer states.
+//! Scopes in which the checker's record of history keeps every vote ever cast. The other scopes
+//! forget the votes for a chosen value ([`Scope::collapse`]), which gives them fewer states.
 
 use super::{ballots, decisions};
 use crate::scopes::Scope;

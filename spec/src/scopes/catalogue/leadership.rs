@@ -1,5 +1,5 @@
-//! Scopes about leadership: who leads and for how long, and how a replica that is behind catches
-//! up.
+//! Scopes about leadership: which node leads and for how long, and how a replica that is behind
+//! catches up.
 
 use super::{CORE, base, elect, for_leader, item, majorities, one_operation_each, options, put, read};
 use crate::properties::participants::{Client, Want};

@@ -34,8 +34,8 @@ fn settings(options: &Options) -> Arc<Settings> {
     Arc::new(Settings::of_file(&configuration, options))
 }
 
-/// A message that gives `node` these acts to propose, if it leads. They are numbered from `first`
-/// on in the session of the first client.
+/// A `Forward` message that gives `node` the operations `acts` to propose, if it leads. They belong
+/// to the first client's session, with sequence numbers from `first` on.
 pub(super) fn acts(node: usize, first: u64, acts: Vec<Act<Tagged>>) -> (Id, Msg) {
     let operation = |(sequence, act)| {
         let id = OperationId { session: SESSION, sequence };
@@ -64,8 +64,9 @@ pub(super) fn scopes() -> Vec<Scope> {
         let registration = Registration { rpc: "a:1".into(), ..Registration::default() };
         Act::Register { based_on: 3, node: 1.into(), registration: registration.into() }
     };
-    // The client has also raised the level to 1: the leader has asked all members, and the resend
-    // timer has given it the operation again.
+    // The client opens a session and then raises the feature level to 1. In the script `raising`,
+    // the leader first asks all members which level they support. The resend timer then submits the
+    // operation to the leader again.
     let raised = |options: &Options| vec![session(), item(Want::RaiseLevel(settings(options)), &[0])];
     let raising = || vec![elect(), Play::Admit(CLIENT), Play::Admit(CLIENT), Play::Fire(0, Timer::Resend)];
     let hand_over = || Client::Source(vec![(0.into(), Message::HandOver { to: None })]);

@@ -46,8 +46,9 @@ fn name(based_on: u64, voters: &[usize], learners: &[usize]) -> Act<crate::prope
 /// The nodes of a scope: voters, learners, and nodes that are no members yet.
 type Nodes<'a> = (&'a [usize], &'a [usize], &'a [usize]);
 
-/// Node 0 leads, the feature level is 1, and the first client has a session. `earlier` lists
-/// further requests that the client has already made, each with the script lines that play it.
+/// Builds a scope whose search begins with node 0 leading, at feature level 1, and with a session
+/// open for the first client. `earlier` lists further requests that this client has made before the
+/// search, each with the script lines that carry it out.
 fn begun(
     name: &'static str,
     description: &'static str,
@@ -162,8 +163,8 @@ pub(super) fn scopes() -> Vec<Scope> {
                 vec![acts(0, 4, vec![write(1, "a")])],
             )
         },
-        // Node 2 has begun two ballots that only node 1 heard of. Node 1 does not know that node 3
-        // votes, and so never asks it.
+        // Node 2 has begun two ballots that only node 1 heard of. Node 1 missed the change that
+        // made node 3 a voter, and so never contacts node 3.
         Scope {
             slots: 13,
             elections: vec![0, 0, 0, 1],
@@ -201,9 +202,9 @@ pub(super) fn scopes() -> Vec<Scope> {
                 vec![acts(0, 3, vec![name(RAISED + 1, &[0, 1, 2], &[])])],
             )
         },
-        // Node 0 has proposed the change in slot 3, and node 1 has decided it and the next slots.
-        // Node 3 answers a heartbeat of node 0 with slots 3 and 4. Node 0 promises a new ballot
-        // after the first of them, and learns the second one in the same step.
+        // Node 0 has proposed the membership change in slot 3, and node 1 has decided that slot and
+        // the next ones. Node 3 answers a heartbeat of node 0 with the decisions for slots 3 and 4.
+        // In a single step, node 0 learns slot 3, promises a new ballot, and learns slot 4.
         Scope {
             elections: vec![1, 0, 0, 0],
             timers: Timers { resend: true, ..CORE },

@@ -10,8 +10,8 @@ use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, Timers};
 use paxos_model::replica::{Options, Timer};
 
-/// Stars and chains of five replicas. In the center is the leader, the node that wants to be the
-/// next leader, or another node.
+/// Sets of working links that connect five replicas as a star or as a chain. The node in the center
+/// is the leader, the candidate for the next leader, or another node.
 fn stars_and_chains() -> Vec<Links> {
     let chains = [[0, 1, 2, 3, 4], [2, 0, 1, 3, 4], [1, 2, 0, 3, 4], [0, 2, 1, 3, 4], [0, 2, 3, 4, 1]];
     let stars = (0..3).map(|center| Links::star(center, 5));

@@ -70,8 +70,9 @@ pub(super) fn scopes() -> Vec<Scope> {
         Scope {
             elections: vec![0, 0, 1],
             slots: 9,
-            // Node 2 has shown a put to a client. After its restart it has only its vote for that
-            // put, and node 1 has not even a vote.
+            // A client has read the result of a put at node 2. Node 2 then restarts, which leaves
+            // it with its vote for the put but not the decision. Node 1 has not even voted for the
+            // put.
             prefix: vec![
                 elect(),
                 Play::Admit(3),

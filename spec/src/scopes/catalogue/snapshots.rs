@@ -25,8 +25,8 @@ fn piecemeal() -> Options {
     Options { bytes_max: 1, ..always() }
 }
 
-/// A command of two writes with long values: its entry and its reply are larger than a message
-/// should be.
+/// A command with two puts of long values. In the scope that uses it, both its log entry and its
+/// reply exceed the size limit of a message, `bytes_max`.
 fn two_long_writes(tag: u8) -> Tagged {
     let put = |letter: &str| Put { key: "k".into(), val: letter.repeat(LONG).as_str().into(), ver: None };
     Tagged { tag, command: Command::Write { puts: vec![put("x"), put("y")], atomic: false } }

@@ -59,8 +59,8 @@ pub fn play<M: Specified>(
     Ok(stage.now)
 }
 
-/// The same violation without the steps that are not needed for it. A script that cannot be played
-/// is not shortened.
+/// Shortens a violation by removing steps, one at a time, as long as the remaining steps still
+/// violate the same property. A failure to play the script is returned unchanged.
 fn shortened<M: Specified>(parties: &[ParticipantOf<M>], judge: &Judge<M>, broken: Box<Broken<M>>) -> Box<Broken<M>> {
     let Some(property) = broken.properties.first().map(|(name, _)| *name).filter(|name| *name != BEGINNING) else {
         return broken;
@@ -269,8 +269,9 @@ impl<'a, M: Specified> Stage<'a, M> {
         Box::new(Broken { properties, steps: self.now.steps.clone() })
     }
 
-    /// Takes in the outputs of a step. Returns the messages that were sent, and whether anything
-    /// was saved.
+    /// Applies the outputs of a step of node `index`: sets and cancels timers, saves state, and
+    /// puts messages on the network. Returns the messages that were sent, and whether anything was
+    /// saved.
     fn carry_out(&mut self, index: usize, outputs: Vec<OutputOf<ParticipantOf<M>>>) -> (Vec<(Id, MsgOf<M>)>, bool) {
         let (mut sends, mut saved) = (Vec::new(), false);
         let seat = &mut self.now.seats[index];

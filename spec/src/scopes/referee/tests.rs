@@ -54,8 +54,9 @@ fn told_with_votes_of(referee: &Referee, local: &Local<Participant>, other: &Loc
     referee.facts_of_node(local.node, &local.state, &stored)
 }
 
-/// The first clause that does not hold when each topic is judged by itself, with the facts that
-/// bear on it.
+/// The first clause of the invariant that fails when each topic is checked separately, with only
+/// the facts that are relevant to it. A topic is a part of the abstract state that some clauses
+/// read.
 fn by_topics(referee: &Referee, told: &[&Told], record: &Record) -> Option<&'static str> {
     let mut topics: BTreeMap<Topic, [Vec<&Facts>; 2]> = BTreeMap::new();
     let (hinges, record) = (referee.hinges(record), referee.facts_of_record(record));
@@ -71,8 +72,9 @@ fn by_topics(referee: &Referee, told: &[&Told], record: &Record) -> Option<&'sta
     })
 }
 
-/// Judging topic by topic must give the same verdict as judging all facts together. The facts of
-/// one state are all true, so parts of two states are mixed, which mostly breaks a clause.
+/// Checking the invariant topic by topic must give the same verdict as checking all facts together.
+/// Every reachable state satisfies the invariant, so the test mixes parts of two states to get
+/// facts that often break a clause.
 #[test]
 #[ignore = "slow without optimisation: see `.ci/run`"]
 fn topic_by_topic_the_invariant_says_what_it_says_of_all_together() {
