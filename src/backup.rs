@@ -53,8 +53,8 @@ fn checksum(hasher: Hasher) -> String {
     format!("{:08x}", hasher.finalize())
 }
 
-/// The lines of a backup, part by part. Only one part is in memory at a time, beside the state
-/// machine.
+/// Yields the lines of a backup in chunks of about `PART_BYTES`. Only the state machine and one
+/// chunk are in memory at a time.
 pub struct Parts {
     machine: Machine,
     /// None once it is written.

@@ -8,8 +8,8 @@
 
 use paxos_model::OVERFLOW_CHECKS;
 
-/// Joins the texts `$before` and the line that says whether the protocol was checked. This is a
-/// macro because `concat!` takes literals only.
+/// Concatenates the literals `$before` and a line that says whether the protocol was checked. This
+/// is a macro because `concat!` takes literals only.
 macro_rules! told {
     ($($before:expr),*) => {
         match PANICS_AT_OVERFLOW {

@@ -61,8 +61,9 @@ impl DifferenceLog {
 /// and at the limit each new client evicts another's session.
 const SESSIONS_MIN: u64 = 1024;
 
-/// The changes that an operator asks for. An error says which of them cannot be made. The store has
-/// room for `snapshot_every_max` slots between snapshots.
+/// Validates the settings that an operator asks for, and returns them as changes. An error names a
+/// change that cannot be made. `snapshot_every_max` is the largest snapshot interval, in slots, for
+/// which the store has room.
 pub(crate) fn parse(
     wanted: &BTreeMap<String, u64>,
     present: &Settings,

@@ -64,8 +64,9 @@ fn read(file: &Path) -> io::Result<NewToken> {
     Ok(content)
 }
 
-/// Brings tokens from the data directory into the log, until the task is aborted. `members` is the
-/// number of nodes in the configuration file, or 0 if the node joins a cluster.
+/// Watches the data directory for a token hash that `node token` has left, and commits it to the
+/// log. Runs until the task is aborted. `members` is the number of nodes in the configuration file,
+/// or 0 if the node joins a cluster.
 pub(crate) async fn run(
     node: NodeHandle,
     versions: Arc<PeerVersions>,

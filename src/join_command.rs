@@ -7,8 +7,8 @@ fn word(text: &str) -> String {
     if is_word { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
-/// The command for node `node` of `cluster`, which has a name and a number. Other nodes reach the
-/// node at `rpc`, and clients at `http`.
+/// The shell command that starts node `node` and joins it to `cluster`, given as its name and ID.
+/// Other nodes reach the node at `rpc`, and clients at `http`. `data` is its data directory.
 pub fn join_command(cluster: (&str, u64), node: u64, rpc: &str, http: &str, data: &str) -> String {
     let (name, id) = cluster;
     let [name, rpc, http, data] = [name, rpc, http, data].map(word);

@@ -36,8 +36,9 @@ pub(crate) fn first_settings(file: &Settings, versions: &PeerVersions) -> Arc<Se
     Arc::new(Settings { snapshot_every, cluster_id, ..file.clone() })
 }
 
-/// Raises the level after all nodes have supported it for `time`, until the task is aborted.
-/// `settings` are those of this node's file.
+/// Raises the feature level once all nodes have supported the new level for `time`, if this node
+/// leads. Runs until the level is raised or the task is aborted. `settings` come from this node's
+/// configuration file.
 pub(crate) async fn run<M: Hosted>(
     node: NodeHandle<M>,
     versions: Arc<PeerVersions>,

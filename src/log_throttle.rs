@@ -38,8 +38,8 @@ impl Throttle {
 const CHANGES_MAX: u64 = 10;
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// Limits the lines about the changes of one state. When changes were left out, the state is logged
-/// once more at the end of the minute.
+/// Limits the log lines about a state that keeps changing to `CHANGES_MAX` a minute. If changes
+/// were suppressed, the caller logs the current state once more at the end of the minute.
 #[derive(Debug, Default)]
 pub(crate) struct ChangeLimit {
     /// When the present minute began, and the changes since then.

@@ -97,8 +97,8 @@ pub async fn run<M: Hosted>(node: NodeHandle<M>, limits: Limits) {
         if tombstones > limits.tombstones_max {
             collect(&node, limits.tombstones_max).await;
         }
-        // If nothing was applied since the last fill, another snapshot helps only after a log
-        // retained for a peer has been released.
+        // If nothing was applied since `fill` last ran, another snapshot frees space only once the
+        // node has released the log that it kept for a peer. So wait `FILL_AGAIN` in that case.
         if full && filled.is_none_or(|(at, slot)| slot != applied || now.duration_since(at) >= FILL_AGAIN) {
             filled = fill(&node, limits.snapshot_every).await.map(|slot| (now, slot));
         }
@@ -175,8 +175,9 @@ pub(crate) async fn submit_apart<M: Hosted>(node: &NodeHandle<M>, act: Act<M::Co
 /// An operation in a session, and the number below which that session is acknowledged.
 type InSession = Option<(OperationId, u64)>;
 
-/// Performs an act in a temporary session; `perform` submits each operation. The leader delays some
-/// acts until its peers respond, which would block other operations in the node's shared session.
+/// Performs `act` in a temporary session; `perform` submits each operation. The leader delays some
+/// kinds of `Act` until its peers respond. In the node's shared session, that delay would block the
+/// other operations.
 pub(crate) async fn apart<'a, M: Hosted, E>(
     node: &NodeHandle<M>,
     act: Act<M::Command>,

@@ -187,8 +187,8 @@ pub fn check(
             format!("node {other} does not answer at {address} ({why}), and may be the only one that has some writes. Start it first")
         })?;
         let catch_up = format!("start node {index}, wait until /readyz answers 200 at node {other}, and stop it again");
-        // The nodes other than this one and the peer may still form a majority, and can then report
-        // readiness.
+        // If the nodes other than this one and the peer form a majority, they can answer `/readyz`
+        // on their own. Otherwise, compare the numbers of decided slots.
         if others.len() > config.nodes.len() / 2 {
             is_up_to_date(address, asker).map_err(|why| format!("node {other} is not ready ({why}): {catch_up}"))?;
         } else if status["decided"].as_u64().unwrap_or(0).saturating_add(config.window) < decided {

@@ -67,8 +67,8 @@ impl Server {
         Server::run((config, index), seat, (Box::new(store), pins), sockets.into(), metrics, trace)
     }
 
-    /// Starts a node that joins a cluster as node `number`. `config` has this node alone.
-    /// `cluster_id` is the number of the cluster, or 0 if it is not known.
+    /// Starts a node that joins a cluster as node `number`. `config` lists only this node.
+    /// `cluster_id` is the cluster's ID, or 0 if it is not known.
     pub fn join<S: Store>(
         config: &Config,
         (number, cluster_id): (u64, u64),

@@ -178,8 +178,8 @@ async fn try_bind(config: &Config, index: usize) -> Result<NodeSockets, Fault> {
 
 type Listening = (Listeners, Vec<Arc<UdpSocket>>);
 
-/// Listens at each address of `listen` that this host has. Port 0 stands for any port that is free
-/// at all of them.
+/// Listens at each address of `listen` that this host has. If the port is 0, it picks one port that
+/// is free at all of these addresses.
 fn listen_on(listen: &ListenAddress, whom: &str, datagrams: bool) -> Result<Listening, Fault> {
     let mut listening = listen_once(listen, whom, datagrams);
     if listen.addresses.iter().all(|address| address.port() == 0) {

@@ -322,8 +322,9 @@ impl Config {
             batch_max: self.batch_max,
             snapshot_every: self.snapshot_every,
             tail: self.tail,
-            // These parts of the log take at most an eighth and a quarter of the store. In a small
-            // store the defaults would leave no room for the keys.
+            // The log entries kept for lagging peers take at most an eighth of the store, and those
+            // kept during a snapshot transfer at most a quarter. In a small store the defaults
+            // would leave no room for the keys.
             tail_bytes: defaults.tail_bytes.min(self.store_max_mib << 20 >> 3),
             kept_bytes: defaults.kept_bytes.min(self.store_max_mib << 20 >> 2),
             requests_max: self.requests_max,

@@ -181,8 +181,8 @@ impl Service {
         })
     }
 
-    /// Reads the entry that holds the users. One read thus both confirms that this node is up to
-    /// date and refreshes its cached rights.
+    /// Reads the entry that holds the users, and refreshes the cached rights from it. Unless
+    /// `local` is set, the read is linearizable, so it also confirms that this node is up to date.
     pub(super) async fn entry_of_users(&self, request: &HttpRequest, local: bool) -> Result<(Entry, Slot), HttpError> {
         let began = Instant::now();
         let (entry, applied) = self.entry(request, &USERS_KEY.into(), local).await?;
@@ -304,8 +304,9 @@ pub(crate) async fn warn_if_open(node: NodeHandle) {
     }
 }
 
-/// Sets a user's first or replacement token and grants `admin`. `number` identifies the change, so
-/// that node `of` applies it only once. Returns whether it succeeded.
+/// Gives the user `name` the token with this `hash`, and grants `admin`. `of` is the node at which
+/// the token was made, and `number` identifies the change, so that a retry does not apply it again.
+/// Returns whether the change is in the log.
 pub(crate) async fn set_first_token(node: &NodeHandle, number: &str, of: u64, name: &str, hash: &str) -> bool {
     let Some(entry) = entry_of_users(node).await else { return false };
     let Ok(mut users) = Users::parse(&entry.val) else { return false };

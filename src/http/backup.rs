@@ -49,8 +49,8 @@ struct BackupStream {
 impl Iterator for BackupStream {
     type Item = Result<Vec<u8>, &'static str>;
 
-    /// The next chunk. A node that is to stop returns an error instead, which breaks the connection
-    /// off, and the client sees that the end of the backup is missing.
+    /// The next chunk, or an error if the node is stopping. The error aborts the connection, so the
+    /// client sees that the backup is incomplete.
     fn next(&mut self) -> Option<Self::Item> {
         if *self.stop.borrow() {
             return Some(Err("the node stops"));
@@ -62,8 +62,9 @@ impl Iterator for BackupStream {
 }
 
 impl Service {
-    /// `GET /backup`: everything that was decided when the request arrived. The deadline is for the
-    /// beginning of the response; the client may take any time to read the rest.
+    /// `GET /backup`: streams a state that includes every write decided before the request arrived.
+    /// The deadline applies only to the start of the response; the client may take any time to read
+    /// the rest.
     pub(super) async fn backup(&self, request: &HttpRequest) -> Result<HttpResponse, HttpError> {
         request.allow_parameters(&[])?;
         let busy = |_| {
@@ -77,8 +78,9 @@ impl Service {
         Ok(response::stream(stream::iter(stream)))
     }
 
-    /// `POST /restore`: writes entries with the versions that they had, or raises the floor. An
-    /// entry that the cluster has already counts as present, so a restore may be repeated.
+    /// `POST /restore`: writes entries of a backup with their original versions, or raises the
+    /// floor, the version reported for absent keys. An entry that the cluster already has is
+    /// skipped without a conflict, so a restore may be repeated.
     pub(super) async fn restore(&self, request: &HttpRequest) -> Result<HttpResponse, HttpError> {
         request.allow_parameters(&[])?;
         match request.json::<RestoreBody>(r#"{"entries": [{"key", "val", "ver"}, …]} or {"floor"}"#)? {

@@ -49,8 +49,8 @@ const REMEMBERED: u64 = 4096;
 const PAGES_MAX: u64 = 900;
 /// The session keeps fewer pages if their values take more than this many bytes.
 const VALUES_BYTES_MAX: usize = 4 << 20;
-/// The limit on older records carried forward in one page, in bytes. They fit in a log entry
-/// together with the longest value.
+/// A page stops copying the records of older pages once the copies take this many bytes. The limit
+/// lets them fit into one log entry together with the longest value.
 const REPEATED_BYTES_MAX: usize = 64 << 10;
 /// The first words of each page.
 const MARK: &str = "paxos idempotency 1";

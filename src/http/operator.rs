@@ -1,5 +1,4 @@
-//! What operators and their tools ask a node: whether it is alive and ready, its state, its
-//! metrics.
+//! The monitoring routes: a node's liveness, readiness, status and metrics.
 
 use super::errors::{ErrorCode, HttpError};
 use super::request::HttpRequest;

@@ -31,8 +31,8 @@ const BODY_MAX: usize = 6 * VALUE_MAX + 4096;
 /// A body that is too long is read up to this many bytes and discarded, since most clients read the
 /// response only after they have sent the whole body.
 const BODY_READ_MAX: usize = 4 * BODY_MAX;
-/// Memory for the bodies of all requests together, in bytes, also of those that are still arriving.
-/// A body keeps its memory until its request is answered.
+/// The memory budget for all request bodies together, in bytes, including bodies that are still
+/// arriving. A body keeps its memory until its request is answered.
 pub(super) const BODIES_BYTES_MAX: usize = 256 << 20;
 
 /// The header that names the client's session, as `slot.position`.
@@ -43,8 +43,8 @@ const SEQUENCE: &str = "paxos-sequence";
 /// The parameter that names a key in place of the path.
 const KEY: &str = "key";
 
-/// Headers that change what a write means, and that the node does not support. Others that begin
-/// with `if-` count, too.
+/// Unsupported headers that would change the meaning of a write. A write with one of them is
+/// refused, and so is a write with an `If-*` header that its route does not support.
 pub(super) const UNSUPPORTED: &[&str] = &[
     "if",
     "range",
@@ -290,8 +290,9 @@ fn check_key(key: Arc<str>) -> Result<Arc<str>, HttpError> {
     }
 }
 
-/// Parses a session name, `slot.position`. With access control, the owner's mark follows; it has
-/// already been verified. Errors use `code`.
+/// Parses a session name, `slot.position`. With access control the name has a third part, an HMAC
+/// that ties the session to its user. That part was verified earlier, so only its form is checked
+/// here. Errors use `code`.
 pub(super) fn parse_session(text: &str, code: ErrorCode) -> Result<SessionId, HttpError> {
     let parts: Vec<&str> = text.split('.').collect();
     let session = match parts[..] {

@@ -1,5 +1,5 @@
-//! Responses to clients. Every body is JSON, also that of an error; only `/metrics` answers in
-//! text. No response may be stored by a cache on the way, since the next one may differ.
+//! Builds the responses to clients. Every body is JSON, including errors; only `/metrics` answers
+//! in text. Responses forbid caching, since the next answer to the same request may differ.
 
 use super::errors::{ErrorCode, HttpError};
 use bytes::Bytes;
@@ -136,7 +136,8 @@ impl AsRef<[u8]> for ReservedBody {
 }
 
 /// Reserves memory for `body`. Returns `None` if too little is free. A body larger than
-/// [`BODIES_BYTES_MAX`] is accepted while there is no other.
+/// [`BODIES_BYTES_MAX`] reserves the whole budget, so it is accepted only while no other body holds
+/// a share.
 fn reserve(body: Vec<u8>) -> Option<Bytes> {
     if body.len() <= SMALL_BODY_BYTES {
         return Some(body.into());

@@ -239,8 +239,9 @@ impl Service {
         }
     }
 
-    /// Performs an act through the log. `session` holds the operation's ID in a client session, and
-    /// the sequence number below which the client has all results.
+    /// Submits `act` to the log, and returns its result once it is applied. `session` holds the
+    /// operation's ID in a client session, and the sequence number below which the client has all
+    /// results.
     pub(super) async fn act(
         &self,
         request: &HttpRequest,

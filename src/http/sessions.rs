@@ -1,5 +1,5 @@
-//! `/session`: sessions of clients. A client that names its writes in a session may send a write
-//! again, to any node, and it is carried out once.
+//! `/session`: client sessions. A client that numbers its writes within a session may resend a
+//! write to any node, and the write is carried out only once.
 
 use super::errors::{ErrorCode, HttpError};
 use super::request::{self, HttpRequest};

@@ -120,8 +120,8 @@ pub trait Hosted: StateMachine {
         None
     }
 
-    /// A number stored separately from the item records. The key-value store uses it for its
-    /// version floor, so that item needs no record.
+    /// A number that is stored outside the item records. The key-value store keeps its version
+    /// floor here, so the snapshot item for the floor needs no record of its own.
     fn floor(&self) -> u64 {
         0
     }

@@ -12,8 +12,9 @@ use tokio::time::timeout;
 /// How long the node waits to see its registration before it tries again.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// The registration that node `id` must submit if the log differs from `own`, its actual addresses
-/// and store. Also returns the slot of the settings on which the change is based.
+/// The registration that node `id` must submit so that the log has `own`, its actual addresses and
+/// store. Also returns the slot of the settings on which the change is based. `None` if the log
+/// already has `own`, or if the node is not a member.
 fn missing(common: &Common, id: Id, own: &Registration) -> Option<(u64, Registration)> {
     let settings = common.settings.as_ref().filter(|settings| settings.latest().members.contains_key(&id))?;
     let present = settings.registration(id).cloned().unwrap_or_default();

@@ -227,8 +227,8 @@ impl Wish {
         Step::Act(Act::ChangeMembers { based_on: settings.since, members: members.into_iter().collect() })
     }
 
-    /// The learners awaiting promotion, other than the wish's own node. [`Wish::voters`] counts
-    /// them as voters.
+    /// The learners awaiting promotion, except the node that this request is about.
+    /// [`Wish::voters`] counts them as voters.
     pub(crate) fn not_voting_yet(&self, settings: &Settings) -> Vec<u64> {
         let members = members_of(settings);
         let about = match self {

@@ -24,8 +24,9 @@ pub enum Order<M: Hosted = Machine> {
 /// The result of an [`Order`].
 #[derive(Debug)]
 pub enum Report<M: Hosted = Machine> {
-    /// The save is synced, and the messages after it are released. Holds the messages that the node
-    /// sent to itself, the value that is stored now, and how full the store is.
+    /// The save is synced, and the messages that waited for it are released. Holds the messages
+    /// that the node sent to itself, the durable state that is now stored, and how full the store
+    /// is.
     Committed(Vec<MessageOf<M>>, StoredOf<M>, Usage),
     /// The store had no room for the save. No message was released.
     Full {
@@ -36,8 +37,8 @@ pub enum Report<M: Hosted = Machine> {
         /// The value that the store holds.
         stored: Option<StoredOf<M>>,
     },
-    /// The node must stop: a commit failed in another way, so nobody knows what is on the disk, or
-    /// the store cannot be read.
+    /// The node must stop. Either a commit failed for a reason other than lack of space, so the
+    /// content of the disk is unknown, or the store cannot be read.
     Failed(String),
     /// Answers [`Order::Probe`]: whether the store has room again, and how full it is.
     Room(bool, Usage),

@@ -66,8 +66,8 @@ impl PeerContact {
         }
     }
 
-    /// Looks for peers that have fallen silent. `hears_all` says whether this node hears every peer
-    /// that runs.
+    /// Logs the peers that have fallen silent. `hears_all` says whether this node expects messages
+    /// from every live peer; a follower does not, and so cannot detect silence.
     pub(super) fn look(&mut self, hears_all: bool, now: Instant) {
         if !hears_all {
             // A node that does not hear all peers cannot tell which of them are silent.

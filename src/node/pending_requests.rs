@@ -215,8 +215,9 @@ impl<M: Hosted> PendingRequests<M> {
         self.table().due.first().map(|(at, _)| *at)
     }
 
-    /// Answers the requests whose time is up. If the replica was given a request, its outcome is
-    /// unknown: the replica may have decided about it, but its answer still waits for the disk.
+    /// Answers the requests whose deadline has passed. A request that is still queued is refused.
+    /// For one that the replica was given, the outcome is unknown: it may have been carried out
+    /// while its answer still waits for the disk.
     pub(super) fn end_overdue(&self, now: Instant) {
         let mut table = self.table();
         while let Some((at, number)) = table.due.first().copied()

@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// A measurement is abandoned after this time, and another proposal is timed. The first was lost,
-/// or this node no longer leads.
+/// A measurement is abandoned after this time, and the next proposal is timed instead. By then the
+/// timed proposal or its vote is presumably lost, or this node has lost the leadership.
 const GIVE_UP: Duration = Duration::from_secs(10);
 
 /// One proposal at a time to each peer.

@@ -25,8 +25,9 @@ use std::sync::Arc;
 
 /// A snapshot that changes fewer bytes is written at once.
 const GRADUAL_BYTES_MIN: u64 = 16 << 20;
-/// The number of transactions over which a large snapshot is spread. More than this many occur
-/// between snapshots, because the journal is much smaller than that stretch of log.
+/// The number of LMDB transactions over which a large snapshot is spread. They finish before the
+/// next snapshot: the log between two large snapshots fills the journal more often than this, and a
+/// full journal forces a transaction.
 const PARTS: u64 = 8;
 /// Keeps a snapshot from being written in parts if it results from many small operations. Writing
 /// in parts applies every operation a second time, which would then take too long.
@@ -127,8 +128,9 @@ impl<M: Hosted> Compaction<M> {
             operations += entry.operations().len() as u64;
             bytes += entry_bytes::<M>(entry) as u64;
         }
-        // If clients wrote the same keys again and again, the parts would be much larger than the
-        // snapshot as a whole.
+        // Write in parts only if the snapshot's changes take at least half as many bytes as the log
+        // entries. If clients overwrote the same keys again and again, the parts together would be
+        // much larger than the snapshot written at once.
         let mut changed = 0;
         let is_gradual = bytes >= self.gradual_bytes_min
             && bytes >= operations * (self.gradual_bytes_min / OPERATION_PART)
@@ -152,8 +154,8 @@ impl<M: Hosted> Compaction<M> {
         }
     }
 
-    /// `value` with a later snapshot, which takes the place of about `bytes` bytes of decided
-    /// entries. The log before it is dropped. None if the log has no decided entry.
+    /// A copy of `value` with about `bytes` bytes of decided entries applied to its snapshot, and
+    /// without the log before that snapshot. None if the log has no decided entry.
     pub(super) fn compacted(&self, value: &StoredOf<M>, bytes: u64) -> Option<StoredOf<M>> {
         if value.first() == value.decided {
             return None;

@@ -133,7 +133,8 @@ impl<M: Hosted> DiskStore<M> {
     }
 
     /// The journal record that turns the committed value into `value`. None if no record can
-    /// express the change, or if the journal has no room for records of this kind.
+    /// express the change, or if the change needs a newer store format. Also None if the record
+    /// adds log entries and exceeds the journal space that is left for such records.
     fn record_of(&self, value: &Durable<M>) -> Option<Vec<u8>> {
         let delta = Delta::of(self.committed.as_ref()?, value)?;
         // LMDB raises the format of the store, before any record has such an entry.
@@ -348,8 +349,8 @@ fn journal_usage(records: &[Vec<u8>]) -> u64 {
     records.iter().map(|record| bytes_in_lmdb(record.len())).sum()
 }
 
-/// Opens the journal that continues the last transaction of LMDB, and returns its records. `synced`
-/// says that this process has synced them before.
+/// Opens the journal that continues the last transaction of LMDB, and returns it with its records.
+/// `synced` is true if this process has already synced those records.
 fn open_journal<M: Hosted>(
     path: &Path,
     lmdb: &LmdbStore<M>,

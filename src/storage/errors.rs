@@ -69,8 +69,8 @@ impl OpenError {
     /// The meaning of an `error` that LMDB returned when it opened or read its file.
     pub(super) fn from_lmdb(path: &Path, error: heed::Error) -> OpenError {
         match error {
-            // LMDB locks the byte of its reader table at the offset of the PID. A process in
-            // another container may have the same PID.
+            // LMDB locks one byte of its lock file, using the process's PID as the offset. That
+            // lock is taken if a process in another container has the same PID and uses the store.
             heed::Error::Io(error) if error.kind() == io::ErrorKind::WouldBlock => OpenError::InUse(path.into()),
             heed::Error::Mdb(MdbError::ReadersFull) => OpenError::InUse(path.into()),
             heed::Error::Io(error) if error.kind() == io::ErrorKind::OutOfMemory => {

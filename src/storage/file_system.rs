@@ -74,8 +74,8 @@ fn kind_of(mountinfo: &str, device: u64) -> Option<String> {
 
 /// Refuses a data directory on a network file system, unless the operator `allows` it.
 ///
-/// A store that is there already is only warned about, because a cluster that ran on such a disk
-/// must be able to start after an upgrade.
+/// If the directory already has a store, this only logs a warning, because a cluster that ran on
+/// such a disk must be able to start after an upgrade.
 pub fn refuse_network(path: &Path, allows: bool) -> Result<(), String> {
     let existing = path.ancestors().find(|part| part.exists()).unwrap_or(Path::new("."));
     check(path, network(existing), allows)

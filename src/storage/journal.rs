@@ -39,9 +39,9 @@ use std::path::Path;
 pub(super) const SINCE_FORMAT: u32 = 3;
 /// The name of the file in the directory of a store.
 pub(super) const FILE: &str = "journal";
-/// The length of the file. All of it is written when it is created, so that a full disk does not
-/// stop the journal later. On file systems that write changed blocks to a new place, a full disk
-/// stops it all the same.
+/// The length of the file, in bytes. The whole file is written at its creation, so that appends
+/// still succeed on a full disk. This does not help on copy-on-write file systems, which need free
+/// space to overwrite a block.
 pub(super) const BYTES: usize = 1 << 20;
 /// Journal space reserved for records without log entries, which a full store may be unable to
 /// write anywhere else.
@@ -187,8 +187,8 @@ pub(super) fn parse(bytes: &[u8], store: StoreId, base: u64, later: Option<&[u8]
     Ok(contents)
 }
 
-/// How many sectors record `number` takes, if all of its headers stand at the beginning of
-/// `headers`.
+/// The number of sectors of record `number`, if `headers` begins with the headers of all its
+/// sectors, in order. None if the record is missing or incomplete.
 fn sectors_of_whole_record(headers: &[Option<SectorHeader>], number: usize) -> Option<usize> {
     let sectors = headers.first().copied().flatten()?.sectors;
     let is_part = |(index, header): (usize, &Option<SectorHeader>)| {
@@ -203,8 +203,8 @@ fn sectors_of_whole_record(headers: &[Option<SectorHeader>], number: usize) -> O
 /// Why a record was not appended.
 #[derive(Debug)]
 pub(super) enum AppendError {
-    /// The record does not fit, or the disk is full. After a full disk no record can follow until
-    /// the journal has a new base.
+    /// The record does not fit, or the disk is full. If the disk was full, all further appends fail
+    /// until the next LMDB commit restarts the journal.
     NoRoom,
     /// The write or the sync failed. The record may be on the disk or not.
     Failed(io::Error),

@@ -349,8 +349,9 @@ fn check_transaction_number(path: &Path, env: &Env<WithoutTls>, newest: u64) -> 
     let last = txn.id() as u64 - 1;
     txn.abort();
     match last.cmp(&newest) {
-        // LMDB cannot correct the number if this process has just completed the last commit, while
-        // another process reads the store. The next commit would write over the completed one.
+        // This process has just repaired the last commit's number in the file, and LMDB cannot
+        // correct its own copy while another process reads the store. The next commit would
+        // overwrite the repaired one, so the store is refused as in use.
         Ordering::Less => Err(OpenError::InUse(path.into())),
         Ordering::Equal => Ok(()),
         Ordering::Greater => Err(OpenError::Damaged(

@@ -49,8 +49,9 @@ pub(super) fn peek<M: Hosted, T>(
     Err(OpenError::InUse(path.into()))
 }
 
-/// Reads the store in `path`. Returns none if another process has written over records of the
-/// journal that belong to the value.
+/// Makes one attempt to read the store in `path`. Returns none if reading the journal failed while
+/// another process had the store open for writing. That process may have overwritten the records,
+/// so the caller tries again.
 fn read_once<M: Hosted, T>(
     path: &Path,
     read_journal: &mut impl FnMut(&Identity, u64, bool) -> Result<T, OpenError>,

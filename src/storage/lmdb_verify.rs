@@ -258,8 +258,8 @@ impl<'f> Walk<'f> {
         let page = Page::parse(&bytes, number, if depth == 1 { PAGE_IS_LEAF } else { PAGE_IS_BRANCH })?;
         let bad = |why: &str| Err(format!("page {number}: {why}"));
         for (at, node) in page.nodes.iter().enumerate() {
-            // LMDB ignores the first key of a branch page, because the first child begins where the
-            // page does.
+            // LMDB ignores the first key of a branch page, because the first child has the same
+            // lower bound as the page itself.
             if at > 0 || depth == 1 {
                 let below = if at > usize::from(depth > 1) { Some(page.nodes[at - 1].key) } else { None };
                 let out_of_order = below.is_some_and(|below| order(below, node.key) != Ordering::Less);

@@ -86,8 +86,8 @@ pub trait Store<M: Hosted = Machine>: Send + 'static {
     /// starts, and after a commit that found no room.
     fn load(&mut self) -> Result<Option<StoredOf<M>>, OpenError>;
 
-    /// Makes all of `value` durable, or nothing of it. A store without room for values still takes
-    /// smaller commits, if the disk has room for them.
+    /// Makes all of `value` durable, or nothing of it. A store that is too full for new client data
+    /// still accepts other commits, such as promises and deletes, if the disk has room for them.
     fn commit(&mut self, value: &StoredOf<M>) -> Result<(), CommitError>;
 
     /// How full the store is.
@@ -119,14 +119,14 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// The limit for commits that bring values. The rest is for deletes, and for the snapshots that
-    /// make room again.
+    /// The limit for commits that add client data, in bytes: 95% of `limit`. The rest is kept for
+    /// deletes, and for the snapshots that free space.
     fn limit_of_values(self) -> u64 {
         self.limit - self.limit / 20
     }
 
-    /// Whether nine tenths of the limit are used. The node then refuses values of clients. The rest
-    /// is for deletes, and for requests under way.
+    /// Whether nine tenths of the limit are used. The node then refuses client writes that add
+    /// data. The last tenth is kept for deletes, and for requests that are already in flight.
     pub fn is_nearly_full(self) -> bool {
         self.used >= self.limit - self.limit / 10
     }

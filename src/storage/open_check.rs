@@ -46,8 +46,8 @@ pub(super) fn verify_beside_writer(path: &Path) -> Result<Option<(Identity, u64)
     }
 }
 
-/// The identity in a commit. Fails if the stamp of the commit has another number than its meta
-/// page, or if its tables are not those of its format.
+/// The store identity that a commit records. Fails if the commit's stamp record and its meta page
+/// have different transaction numbers, or if its tables do not match its format version.
 fn checked_identity(path: &Path, summary: &CommitSummary) -> Result<Identity, OpenError> {
     let damaged = |why: String| OpenError::Damaged(path.into(), format!("{FILE}: {why}"));
     let record = summary.meta.get(STAMP).ok_or_else(|| damaged("a commit lacks its stamp".into()))?;
@@ -106,8 +106,8 @@ pub(super) fn sync_before_use(path: &Path) -> std::io::Result<()> {
     file.sync_all()
 }
 
-/// The two meta pages in `file`, each with its place. Empty if the file has none; [`verify`] then
-/// refuses it.
+/// The two meta pages in `file`, each with its file offset. Empty if they cannot be located;
+/// [`verify`] then refuses the file.
 fn metas(file: &fs::File) -> std::io::Result<Vec<(u64, Vec<u8>)>> {
     let Ok((places, bytes)) = lmdb_layout::meta_page_places(file) else { return Ok(Vec::new()) };
     let read = |place| {

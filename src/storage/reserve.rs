@@ -31,8 +31,8 @@ const WRITTEN_BYTES: usize = 2 * journal::BYTES + SMALL_COMMIT_BYTES;
 const ENTRIES_BYTES: usize = 4 << 20;
 pub(super) const BYTES: usize = WRITTEN_BYTES + ENTRIES_BYTES;
 
-/// Makes the reserve in the directory `path`, if it is missing or too small. Fails if the disk
-/// lacks the room, and then leaves it as it was.
+/// Creates the reserve file in the directory `path`, or extends it if it is too small. If the disk
+/// lacks the room, fails and restores the file's previous size.
 pub(super) fn take(path: &Path) -> io::Result<()> {
     let file = path.join(FILE);
     let before = fs::metadata(&file).map_or(0, |metadata| metadata.len());

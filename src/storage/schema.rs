@@ -99,8 +99,8 @@ struct StateMarks<M: Hosted> {
     /// Whether the snapshot lies in the second pair.
     in_second: bool,
     snapshot: StateHeader,
-    /// The header of the arriving snapshot in the other pair, and the key of the last item that
-    /// arrived.
+    /// The snapshot that is being received from a peer into the other pair of tables: its header,
+    /// and the key of the last item received.
     arriving: Option<(StateHeader, Option<SnapshotKeyOf<M>>)>,
 }
 

@@ -194,8 +194,8 @@ impl SpaceBudget {
     pub(super) fn has_room(&mut self, free_in_file: u64) -> bool {
         let has_room = match &self.shortage {
             None | Some(Shortage::Other) => true,
-            // A little room is enough. A commit with values may then fail again, but commits that
-            // make room for values must not be held back.
+            // Report room as soon as a little is free. A commit with values may then fail again,
+            // but waiting for more would also hold back the commits that free space.
             Some(Shortage::Values) => {
                 let little = (SMALL_COMMIT_BYTES as u64).min(self.limit / 40);
                 self.used + little <= self.limit.min(self.capacity - self.margin() / REQUESTS_PART)

@@ -8,8 +8,8 @@ use imbl::ordmap::DiffItem;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::{Act, Entry, Operation};
 
-/// The most demanding change that a commit makes. A store without room for one class may still have
-/// room for the classes before it.
+/// Classifies a commit by its most demanding change. The variants are ordered from least to most
+/// demanding: a store that has no room for one class may still accept the earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum SpaceClass {
     /// Only ballots, slot numbers and counts change.

@@ -28,8 +28,8 @@ use paxos_model::replica::message::{Done, OperationId, SessionId};
 use paxos_model::replica::snapshot_items::{SnapshotItem, SnapshotItemOf, SnapshotKey, SnapshotKeyOf};
 use serde::{Deserialize, Serialize};
 
-/// The part of an applied state that lies in the marks: its slot, and the version that absent keys
-/// show.
+/// The two numbers of a snapshot that are stored in the `marks` record of the `meta` table: its
+/// slot, and the version reported for absent keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StateHeader {
     pub(super) applied: Slot,

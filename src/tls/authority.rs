@@ -367,7 +367,7 @@ fn authority_params(name: &str) -> CertificateParams {
     params
 }
 
-/// The moment in so many days.
+/// The time `days` days from now.
 #[allow(clippy::disallowed_methods, reason = "certificates are valid by the clock")]
 fn moment(days: u32) -> SystemTime {
     SystemTime::now() + DAY * days

@@ -185,8 +185,8 @@ impl Tls {
         }
     }
 
-    /// Reloads the files atomically if they have changed. With `tells`, logs the status even if
-    /// nothing changed.
+    /// Reloads the certificate files atomically if they have changed. If `tells` is set, logs the
+    /// result even if nothing changed.
     fn look(&self, tells: bool) {
         let texts = match Texts::read(&self.options) {
             Ok(texts) => {

@@ -28,8 +28,8 @@ use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-/// Lines are written once this many bytes wait in memory. The state at the head of a file may take
-/// more.
+/// Buffered lines are written out once they take this many bytes. The first line of a file holds
+/// the replica's state, and may be longer than this.
 const BUFFER_BYTES: usize = 256 << 10;
 
 /// The trace of one node, shared by its threads.
@@ -60,8 +60,8 @@ struct Writer<M: Hosted> {
 }
 
 impl Trace {
-    /// Opens a trace in `directory`, which is created if it is missing. The newest files stay, of
-    /// at most about `mib` MiB together.
+    /// Opens a trace in `directory`, which is created if it is missing. The oldest trace files are
+    /// deleted to keep the total size within about `mib` MiB.
     pub fn create(directory: &Path, cluster: &str, node: u64, mib: u64) -> Result<Trace, String> {
         let files = Files::open(directory, node, mib << 20)
             .map_err(|error| format!("--trace: cannot use {}: {error}", directory.display()))?;

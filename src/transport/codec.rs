@@ -20,7 +20,8 @@ pub const MESSAGE_MAX: usize = 72 << 20;
 /// The limit on elements across all sequences of a message. A valid message of [`MESSAGE_MAX`]
 /// bytes stays within it, since each write counts more than 16 bytes towards its entry's size.
 pub const ELEMENTS_MAX: usize = MESSAGE_MAX / 16;
-/// The largest memory overhead of a decoded element, in bytes. It bounds a decoded message to a few
+/// The most memory that one decoded element of the key-value store takes, in bytes, without its
+/// heap data. With the limit on the number of elements, this bounds a decoded message to a few
 /// hundred MiB.
 const ELEMENT_MAX: usize = 80;
 const _: () = assert!(elements_max::<Machine>() == ELEMENTS_MAX);

@@ -54,8 +54,8 @@ pub struct PeerQueues {
 }
 
 impl PeerQueues {
-    /// Makes a queue for each peer in `book`. `begin` gets the peer's number, its address and the
-    /// receiving end.
+    /// Makes a queue for each peer in `book`. For each new queue, `begin` is called with the peer's
+    /// number, its address and the queue's receiving end, to start the task that sends.
     pub(crate) fn new(
         book: &AddressBook,
         begin: impl Fn(u64, String, PeerQueueEnd) + Send + Sync + 'static,

@@ -180,8 +180,8 @@ impl Pins {
     fn pin(&self, known: &mut Known, node: u64, store: StoreId) -> bool {
         let before = known.stores.insert(node, store);
         if let Err(error) = self.write(known) {
-            // Anybody who claims to be this node can cause this error again and again, so the log
-            // is throttled.
+            // Anybody who claims to be the peer `node` can cause this error again and again, so the
+            // log is throttled.
             let why = format_args!("the store of node {node} cannot be saved, so the node is refused: {error}");
             log_throttle::warn("cannot pin", "pin", why);
             match before {

@@ -11,8 +11,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// At most this many bytes wait for one peer: the largest message and several small ones.
 pub(super) const QUEUED_BYTES: usize = MESSAGE_MAX + (8 << 20);
 
-/// The messages that wait for one peer. Clones share the same account, and a metric shows the
-/// number of bytes.
+/// The messages that are queued for one peer. Clones share the same set of messages, and a gauge
+/// reports its size in bytes.
 #[derive(Clone)]
 pub(super) struct QueuedMessages {
     account: Arc<Mutex<Account>>,

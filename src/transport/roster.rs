@@ -248,8 +248,10 @@ impl Known {
         Some(rpc).filter(|address| !address.is_empty())
     }
 
-    /// The address that a peer announced, if the peer's settings are newer than the local ones. An
-    /// address announced as new is also used until the peer's registered address changes.
+    /// The address that the peer `node` announced in its handshake, if it is more recent than the
+    /// one in the local log. That is so if the peer has applied newer settings than this node. It
+    /// is also so if the peer said that the log lacks the address, and this node has seen no change
+    /// of the peer's registered address since.
     fn told_lately(&self, node: u64) -> Option<String> {
         let told = self.told.get(&node)?;
         let is_older = self.since() < told.since;

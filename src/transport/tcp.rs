@@ -46,8 +46,8 @@ const SILENT: Duration = Duration::from_secs(60);
 /// A connection is given up if one write takes longer than this. On Linux, the system
 /// ends it sooner (see `reach.rs`).
 const WRITE_TIME: Duration = Duration::from_secs(10);
-/// At most this many incoming connections may be without an introduction. When another one comes,
-/// the oldest is closed.
+/// The most incoming connections that may be open before their handshake is complete. When another
+/// one arrives, the oldest of them is closed.
 pub const STRANGERS_MAX: usize = 32;
 /// About this many bytes are gathered for one write.
 const WRITE_BYTES: usize = 256 << 10;
@@ -347,8 +347,8 @@ async fn receive<M: Hosted>(
     }
 }
 
-/// Takes a connection, and reads and answers the peer's introduction. Returns the peer's number,
-/// the seal of its frames and the connection.
+/// Performs the handshake on an incoming connection: reads and answers the peer's introduction.
+/// Returns the peer's number, the seed for the checksums of its frames, and the connection.
 async fn welcome(stream: TcpStream, book: &AddressBook, pins: &Pins) -> Result<(Id, Seal, Secured<TcpStream>), Fault> {
     let fault = |error: io::Error| ("introduction", tls::of_io(&error));
     stream.set_nodelay(true).map_err(fault)?;

@@ -27,8 +27,8 @@ const LOOK_AGAIN: Duration = Duration::from_secs(1);
 const LOOK_UP_TIME: Duration = Duration::from_secs(1);
 /// The pause after the socket could not receive.
 const PAUSE: Duration = Duration::from_millis(20);
-/// The largest introduction in a datagram, in bytes: the name of a cluster has up to 64, and the
-/// numbers in it up to 56.
+/// The largest introduction (`Hello`) in a datagram, in bytes. The cluster's name takes up to 64
+/// bytes, and the numeric fields take up to 56.
 const HELLO_MAX: usize = 128;
 /// The largest message that is sent in a datagram, in bytes.
 pub(super) const BODY_MAX: usize = SENT_MAX - HEADER - HELLO_MAX;

@@ -105,8 +105,8 @@ impl PeerVersions {
         self.level.store(level, Ordering::Relaxed);
     }
 
-    /// Notes what `peer` has said, and refuses it if the two nodes have no version in common, or if
-    /// the peer does not support the feature level of the cluster.
+    /// Records the versions that `peer` has announced. Refuses the peer if the two nodes have no
+    /// version in common, or if the peer does not support the feature level of the cluster.
     pub(super) fn admit(&self, peer: u64, versions: Versions) -> Result<(), Rejection> {
         self.told().insert(peer, versions);
         if versions.in_common().is_none() {

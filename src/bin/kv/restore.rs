@@ -108,8 +108,8 @@ struct Restore<'a> {
 }
 
 impl Restore<'_> {
-    /// Writes entries with a value, then deleted ones, then the floor. Returns the floor that the
-    /// cluster has then.
+    /// Restores the entries that have a value, then the tombstones, and then the version floor.
+    /// Returns the cluster's resulting floor.
     fn run(&mut self, input: &mut File, head: &Head) -> Result<u64, Failure> {
         for deleted in [false, true] {
             let (mut batch, mut bytes) = (Vec::new(), 0);

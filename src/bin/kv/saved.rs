@@ -24,8 +24,9 @@ fn keep(mut input: impl Read) -> io::Result<File> {
     Ok(kept)
 }
 
-/// Reads a backup from its beginning, with the bytes that `kv backup` wrote: in UTF-8, without a
-/// byte order mark, and with plain line breaks. Editors and shells on Windows change all three.
+/// Reads a backup from its beginning, and undoes changes that editors and shells on Windows make.
+/// The reader yields the bytes as `kv backup` wrote them: UTF-8, with no byte order mark and no
+/// carriage returns.
 pub(crate) fn from_beginning(file: &mut File) -> io::Result<impl io::BufRead> {
     file.rewind()?;
     Ok(BufReader::new(PlainLineBreaks(Utf8Reader::new(file))))

@@ -20,8 +20,8 @@ pub(crate) fn start(level: &str, json: bool) -> Result<(), String> {
     let from_environment = std::env::var("RUST_LOG").ok().filter(|directives| !directives.is_empty());
     let directives = from_environment.unwrap_or_else(|| level.to_owned());
     let failed = |error: &dyn Display| format!("log level {directives:?}: {error}");
-    // `EnvFilter` takes an unknown word for the name of a module, and then logs nothing else. So a
-    // single word must be a level.
+    // `EnvFilter` treats an unknown word as a module name, so a mistyped level would silence the
+    // log. A single word is therefore accepted only if it is a level.
     if directives.chars().all(char::is_alphanumeric) {
         directives.parse::<LevelFilter>().map_err(|_| failed(&"it must be off, error, warn, info, debug or trace"))?;
     }
@@ -29,8 +29,8 @@ pub(crate) fn start(level: &str, json: bool) -> Result<(), String> {
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(output::log)
-        // By default a line that cannot be written is reported with `eprintln!`, which waits for a
-        // reader.
+        // By default, a failure to write a line is reported with `eprintln!`, which blocks if
+        // nobody reads the standard error.
         .log_internal_errors(false)
         .with_ansi(io::stderr().is_terminal());
     if json {

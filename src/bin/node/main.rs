@@ -195,8 +195,8 @@ fn count_of_nodes(text: &str) -> Result<usize, String> {
 fn main() -> ExitCode {
     let cli = Cli::parse();
     if cli.command.is_some() && cli.config.is_some() {
-        // `args_conflicts_with_subcommands` would do this, but it forbids the flags of the log
-        // before a subcommand, too.
+        // clap's `args_conflicts_with_subcommands` would make this check, but it would also forbid
+        // the logging flags before a subcommand.
         Cli::command().error(ErrorKind::ArgumentConflict, "a configuration file goes after the command").exit();
     }
     if let Err(error) = output::start() {

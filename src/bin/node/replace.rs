@@ -12,8 +12,8 @@ use paxos::replacement;
 use paxos::storage::Store;
 use std::path::Path;
 
-/// Makes node `index` of the configuration in `file` expect a new store of `peer`.
-/// `accept_lost_writes` has it accept that store whatever may be lost.
+/// Makes node `index` of the configuration in `file` expect a new store of `peer`. With
+/// `accept_lost_writes`, the node accepts that store even if acknowledged writes may be lost.
 pub(crate) fn replace(file: &Path, index: usize, peer: usize, accept_lost_writes: bool) -> Result<(), String> {
     let config = Config::read(file).map_err(|error| error.to_string())?;
     let data = &config.node(index).map_err(|error| error.to_string())?.data;

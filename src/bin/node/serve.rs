@@ -171,8 +171,9 @@ fn secure(config: &mut Config, root: &Path) -> Result<String, String> {
     first_token::make(first, "admin")
 }
 
-/// Refuses to serve other hosts without TLS. Only warns if `--insecure` was given, if the
-/// configuration is one of the first release, or if TLS is partly enabled, as during a migration.
+/// Refuses to serve other hosts without TLS. It warns instead of refusing in three cases:
+/// `--insecure` was given, the first release could read the configuration file, or TLS is partly
+/// enabled, as during a migration.
 fn refuse_insecure(config: &Config, seat: Seat, is_wanted: bool) -> Result<(), String> {
     let is_encrypted = |tls: &TlsOptions| tls.peers == TlsMode::Required && tls.clients == TlsMode::Required;
     if config.tls.as_ref().is_some_and(is_encrypted) {
@@ -188,8 +189,8 @@ fn refuse_insecure(config: &Config, seat: Seat, is_wanted: bool) -> Result<(), S
     Err(format!("{why}. Make certificates with `node certs`, or allow this with --insecure"))
 }
 
-/// Raises the limit of open files as far as the system allows. Lowers `connections_max` if that is
-/// still too little for `nodes` nodes in this process.
+/// Raises the limit of open files as far as the system allows. If the limit is still too low for
+/// `nodes` nodes with `connections_max` connections each, lowers `connections_max`.
 fn limit_connections(config: &mut Config, nodes: usize) -> Result<(), String> {
     let limit =
         rlimit::increase_nofile_limit(u64::MAX).map_err(|error| format!("cannot raise the limit of files: {error}"))?;
@@ -252,8 +253,9 @@ async fn name_leader(number: u64, status: watch::Receiver<Status>) {
     }
 }
 
-/// Says that the nodes serve, and where. Runs until a signal arrives, and then stops all nodes. If
-/// a node fails by itself, returns its error at once.
+/// Prints the URL of each node, and tells the service manager that the process is ready. Runs until
+/// a signal asks it to stop, and then stops all nodes. If a node fails before that, returns its
+/// error at once.
 async fn until_stopped(
     servers: Vec<(u64, Server)>,
     signals: Signals,

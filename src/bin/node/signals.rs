@@ -1,10 +1,5 @@
-//! The signals that a node takes.
-//!
-//! | signal | what the node does |
-//! |---|---|
-//! | SIGTERM, SIGINT | answers the open requests, and ends; a second one ends it at once |
-//! | SIGHUP | reads its certificates again; without any, it does nothing |
-//! | SIGUSR1, SIGUSR2 | says in the log that it did nothing |
+//! Handles the signals that the process receives. The section "Stop a node" of `docs/operating.md`
+//! lists each signal and its effect.
 
 use crate::{output, service_manager};
 use paxos::tls;
@@ -20,8 +15,8 @@ use tokio::time::Instant;
 /// process and then its whole group.
 const SAME_SIGNAL: Duration = Duration::from_millis(100);
 
-/// Signals that have no meaning here, and would end the process by default. Tools that replace log
-/// files send them.
+/// Signals that would end the process by default, and that log rotation tools send. The node only
+/// logs them, except that SIGHUP reloads its certificates if it has any.
 const IGNORED: [(SignalKind, &str); 3] = [
     (SignalKind::hangup(), "SIGHUP"),
     (SignalKind::user_defined1(), "SIGUSR1"),
