@@ -1,5 +1,5 @@
-//! Whether disk and memory stay bounded over many writes, and how fast a node that was away catches
-//! up while writes go on.
+//! Measures whether disk and memory use stay bounded over many writes, and how fast a node that was
+//! down catches up while writes go on.
 //!
 //! ```bash
 //! # 1,000,000 writes of 10,000 keys; one node misses 200,000 more
@@ -8,11 +8,11 @@
 //! cargo run --release --example endurance -- 300000 10000 50000
 //! ```
 //!
-//! Starts three nodes with the limits that ship, and prints their data directories, memory,
-//! throughput and latencies. Ends with status 1 in any of these cases:
+//! Starts three nodes with the default limits, and prints the sizes of their data directories,
+//! their memory use, the throughput and the latencies. Ends with status 1 in any of these cases:
 //!
 //! - After the last fifth of the writes, a directory or the memory of a node is more than twice as
-//!   large as after the first fifth.
+//!   large as after the first fifth, plus 16 MiB.
 //! - The node that was away does not serve again within 10 seconds.
 //! - The median latency of writes more than doubles while that node catches up.
 

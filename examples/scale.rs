@@ -72,8 +72,9 @@ fn main() -> Result<ExitCode, Box<dyn Error>> {
     Ok(if child.success() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// The value that a node saves after one write of each of `keys` keys. Also returns the size of the
-/// live data in bytes.
+/// Builds the durable state of a node after `keys` keys were each written once, `per_slot` of them
+/// in each slot. Also returns the size of the live data in bytes: all keys and values, plus 64
+/// bytes per key.
 fn data(keys: u64, per_slot: u64) -> (Stored, u64) {
     let session = SessionId { slot: 0, position: 0 };
     let (options, rules) = (Options::default(), Configuration::of_voters(3));

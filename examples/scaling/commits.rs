@@ -1,5 +1,6 @@
-//! The cost of a commit. The values that a follower saved, slot after slot, are committed to one
-//! store, or to several stores on the same disk at the same time.
+//! Measures the cost of a commit to disk. The input is the sequence of durable states that a
+//! follower saved, one for each slot. They are committed in order to one store, or concurrently to
+//! several stores on the same disk.
 
 use crate::{Failure, cpu};
 use paxos::Stored;
@@ -18,8 +19,8 @@ pub(crate) const ROOM: usize = 4 << 30;
 const BYTES: usize = 24 << 20;
 const COMMITS_MIN: usize = 24;
 
-/// The mean time and processor time of a commit, in seconds. Some commits also write to LMDB, which
-/// takes longer.
+/// The cost of a commit, in seconds: the mean elapsed time and processor time, and the median and
+/// longest elapsed time. Times vary because some commits write to LMDB as well as to the journal.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Commit {
     pub(crate) time: f64,
@@ -28,8 +29,8 @@ pub(crate) struct Commit {
     pub(crate) longest: f64,
 }
 
-/// How many saved values to keep, if each slot has `slot_bytes` bytes. The first one only fills the
-/// store.
+/// How many of a follower's saved states `measure` needs, if each slot has `slot_bytes` bytes. The
+/// count includes the first state, which only initialises the store and is not timed.
 pub(crate) fn kept(slot_bytes: usize) -> usize {
     (BYTES / slot_bytes).max(COMMITS_MIN) + 1
 }
@@ -63,8 +64,8 @@ pub(crate) fn measure(directory: &Path, stores: usize, saved: &VecDeque<Stored>)
     })
 }
 
-/// Commits all values except for the first. Returns the time of each commit, and the processor time
-/// of all of them together.
+/// Commits the `saved` states in order, except for the first, which the store already holds.
+/// Returns the time of each commit, and the processor time of all of them together.
 fn commit_all(store: &mut DiskStore, saved: &VecDeque<Stored>, begin: &Barrier) -> Result<(Vec<f64>, f64), Failure> {
     begin.wait();
     let before = cpu::of_thread()?;

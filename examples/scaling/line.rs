@@ -1,5 +1,5 @@
-//! The cost of a stage as a line: a fixed part for each slot, and a part for each operation in the
-//! slot.
+//! Models the cost of one stage of a write as a linear function: a fixed cost for each slot, plus a
+//! cost for each operation in the slot.
 
 /// The line `fixed + each * count`.
 #[derive(Clone, Copy, Debug, Default)]

@@ -1,5 +1,6 @@
-//! The cost of the steps of leader and followers. One thread drives the loops of a whole cluster,
-//! slot by slot, with stores in memory. So each phase of a slot can be timed, and nothing waits.
+//! Measures the cost of the protocol steps at the leader and at the followers. One thread drives
+//! all nodes of a cluster, slot by slot, with their stores in memory. So each phase of a slot can
+//! be timed alone, without any wait for a disk, the network or another thread.
 
 use crate::line::Line;
 use crate::load::TIMEOUT_MS;
@@ -40,8 +41,8 @@ pub(crate) struct Steps {
 
 const PHASES: usize = 8;
 
-/// The mean time of each phase for slots of `count` operations, and the last values that a follower
-/// saved.
+/// The mean time of each phase for slots of `count` operations, and the last durable states that a
+/// follower saved. Those states are the input for measuring disk commits.
 pub(crate) struct Measured {
     pub(crate) count: usize,
     phases: [f64; PHASES],
@@ -147,7 +148,8 @@ impl Group {
     }
 
     /// Writes `count` values of `value_bytes` bytes in one slot, and adds the time of each phase to
-    /// `total`. Also keeps the last `kept` values that a follower saved there.
+    /// `total`. Also appends the first follower's durable state to `total.saved`, and trims that
+    /// list to its last `kept` states.
     fn slot(&mut self, count: usize, value_bytes: usize, kept: usize, total: &mut Measured) {
         let now = self.now;
         let requests: Vec<_> = (0..count as u64).map(|at| write(self.written + at, value_bytes)).collect();
@@ -206,7 +208,7 @@ fn timed<T>(work: impl FnOnce() -> T) -> (T, f64) {
 }
 
 /// Measures the phases of `slots` slots with `count` writes each, in a cluster of `nodes` nodes.
-/// Keeps the last `kept` values that a follower saved.
+/// Also returns the last `kept` durable states that a follower saved.
 pub(crate) fn measure(nodes: usize, count: usize, value_bytes: usize, slots: usize, kept: usize) -> Measured {
     let mut group = Group::new(nodes);
     let mut total = Measured { count, phases: [0.0; PHASES], saved: VecDeque::new() };

@@ -12,7 +12,8 @@ const REQUEST_BYTES: f64 = 256.0;
 /// How many bytes an operation counts besides its key and value, towards the size of an entry.
 const OPERATION_BYTES: f64 = 64.0;
 /// How many threads are woken one after the other between a request and its answer: the leader's
-/// loop, a link, the follower's loop, its disk, a link, the leader's loop, and the client.
+/// event loop, the thread that delivers the `Accept`, the follower's event loop, its disk thread,
+/// the thread that delivers the vote, the leader's event loop, and the client.
 const WAKES: f64 = 7.0;
 /// How many messages the leader and one follower exchange for a slot: accept, accepted, heartbeat,
 /// and acknowledgement.
@@ -60,8 +61,8 @@ struct Group {
     count: f64,
 }
 
-/// The time from the proposal of a group until its clients have sent their next requests, in
-/// seconds, divided into named parts.
+/// The time of one cycle of a group of operations that share a commit: from their proposal until
+/// their clients have sent the next requests. Returns the named parts of that time, in seconds.
 fn in_turn(costs: &Costs, setting: &Setting, &Group { size, count }: &Group) -> [(&'static str, f64); 5] {
     let steps = costs.steps[&(setting.nodes, setting.value)];
     let (commits, together) = (commits(costs, setting), setting.deployment == Deployment::Together);
@@ -110,15 +111,16 @@ fn work(costs: &Costs, setting: &Setting, size: f64) -> f64 {
     let leads = steps.propose.at(size) + steps.own_vote.at(size) + steps.decide.at(size) + steps.encode.at(size);
     if setting.deployment == Deployment::Together {
         let follows = steps.vote.at(size) + steps.learn.at(size) + steps.decode.at(size);
-        // Each node wakes its disk and then its loop. Each message wakes a link and a loop. In the
-        // end the leader's loop and the client are woken.
+        // Counts thread wake-ups. A commit wakes each node's disk thread and then its event loop.
+        // Each message wakes the thread that delivers it and the receiver's event loop. The last
+        // two are the leader's event loop and the client.
         let wakes = 2.0 * nodes + 2.0 * MESSAGES * others + 2.0;
         leads + others * follows + nodes * commit + wakes * busy.cpu + size * costs.request
     } else {
         // Only one end of each message is on this machine.
         let messages = MESSAGES * others * costs.socket.cpu / 2.0;
-        // The leader's loop is woken for requests, for votes and by the disk. The disk is woken
-        // once.
+        // The leader's event loop is woken three times: by the requests, by the votes and by its
+        // disk thread. The disk thread is woken once.
         let wakes = 4.0;
         leads + commit + wakes * busy.cpu + messages + size * costs.http[&setting.value]
     }
@@ -142,8 +144,8 @@ fn groups(costs: &Costs, setting: &Setting) -> Group {
     let most = (options.batch_max as f64).min((options.bytes_max as f64 / (OPERATION_BYTES + bytes)).floor());
     let requests = (setting.requests.min(options.requests_max) as f64).min(ADMITTED_BYTES / (REQUEST_BYTES + bytes));
     let mut group = Group { size: 1.0, count: 1.0 };
-    // With more groups, each one is smaller and faster. A few rounds are enough to find the
-    // balance.
+    // The count and the size depend on each other: with more groups, each is smaller and commits
+    // faster, which allows more groups. A few iterations approximate the fixed point.
     for _ in 0..20 {
         let under_way = setting.round_trip / commits(costs, setting).time.at(group.size);
         group.count = (1.0 + under_way).min(setting.pipeline as f64);

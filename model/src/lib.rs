@@ -23,9 +23,9 @@
 //! | How does a request reach the leader? | [`replica::forwarding`] |
 //! | What does each message mean, and what is saved before it? | [`replica::message`] |
 //! | What is in the log? | [`replica::operation`] |
-//! | What do all nodes have in common, whatever their files say? | [`replica::settings`] |
+//! | Which settings are replicated through the log? | [`replica::settings`] |
 //! | How do the members change while the cluster serves? | [`replica::members`] |
-//! | Where is a member reached, and which store has it? | [`replica::registration`] |
+//! | Where are a member's address and store identity recorded? | [`replica::registration`] |
 //! | What is left after a majority was lost for good? | [`replica::recovery`] |
 //! | How does the leadership move without a pause? | [`replica::handover`] |
 //! | How is a replica found whose state differs? | [`replica::comparison`] |
@@ -60,6 +60,6 @@ pub mod trace;
 #[allow(deprecated, reason = "programs of the first release use it")]
 pub use released_names::mark;
 
-/// Whether the arithmetic of this crate panics at an overflow, as it does when it is checked. The
-/// build profile decides that. `None` if it can't be known.
+/// Whether integer overflow panics in this crate, as it does during a model check. This depends on
+/// the build profile. `None` if the compiler's flags do not reveal the setting.
 pub const OVERFLOW_CHECKS: Option<bool> = compiler_flags::overflow_checks!();

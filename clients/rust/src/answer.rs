@@ -19,13 +19,15 @@ pub enum Failure {
     Conflict(Value),
     /// Nobody knows whether it was done. It was done once or not at all.
     Unknown(String),
-    /// The same, because the session of the write has ended. It will not be done any more.
+    /// The write's session has ended. The write may have been done before, but will not be now.
     SessionLost(String),
 }
 
 impl Failure {
-    /// The failure of a write of which another attempt may have been done, for the reason
-    /// `unknown`. A refusal covers one attempt only. A conflict is the session's answer to all.
+    /// Combines this failure with the outcome of another attempt of the same write. `unknown` is
+    /// the reason why that attempt's outcome is unknown, or `None` if there is no such attempt. A
+    /// refusal then becomes `Unknown`, because it covers only its own attempt. A conflict stays a
+    /// conflict, because the session gives every attempt of a write the same result.
     pub fn after_unknown(self, unknown: Option<&str>) -> Failure {
         let Some(unknown) = unknown else { return self };
         match self {
@@ -36,7 +38,7 @@ impl Failure {
         }
     }
 
-    /// The same for a request that changes no key: if its outcome is unknown, nothing was done.
+    /// Turns an unknown outcome into a refusal, for a request that changes no key in any case.
     pub fn without_effect(self) -> Failure {
         match self {
             Failure::Unknown(why) | Failure::SessionLost(why) => Failure::Refused(why),

@@ -19,14 +19,15 @@
 //! # }
 //! ```
 //!
-//! Every call asks one node after the other, and ends by itself. [`Error`] tells what was not done
-//! from what may have been done.
+//! A request tries the nodes in turn, each with a timeout; only a watch waits indefinitely.
+//! [`Error`] distinguishes a request that was certainly not carried out from one whose outcome is
+//! unknown.
 //!
 //! | question | module |
 //! |---|---|
 //! | How are requests of any kind sent? | [`nodes`] |
 //! | What does an answer mean? | [`answer`] |
-//! | Whom does a client believe? | [`tls`], [`pem`] |
+//! | Which certificates does a client trust? | [`tls`], [`pem`] |
 //! | Why is there no answer? | [`no_answer`] |
 
 #![forbid(unsafe_code)]

@@ -1,8 +1,9 @@
 //! Sends requests to the nodes.
 //!
-//! An endpoint that hangs costs a short wait: the next one is asked, too, and the first answer
-//! counts. The endpoint that answered is asked first from then on. A write may be sent to several
-//! nodes in this way, because it is an operation of a session, which is done once.
+//! If a node does not answer within a short time, the client also sends the request to the next
+//! node, and uses the first answer. Later requests go first to the node that answered. A write can
+//! safely reach several nodes in this way: it carries a session and a sequence number, so the
+//! cluster applies it at most once.
 
 use crate::answer::{self, Failure, judge};
 use crate::no_answer::{self, InWords};
@@ -23,13 +24,14 @@ const RESPONSE_MAX: u64 = 1 << 30;
 const STREAM_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// How long one endpoint has for a read before the next one is asked, too.
 const READ_PATIENCE: Duration = Duration::from_millis(250);
-/// How long a write waits before the next node is also asked. This is longer than for a read: a
-/// write sent to two nodes is decided twice, and a responsive node is already known by then.
+/// How long a write waits before the next node is also asked. This is longer than for a read, for
+/// two reasons. A write that is sent to two nodes may enter the log twice, although it is applied
+/// only once. And opening the write's session has already found a node that responds.
 const WRITE_PATIENCE: Duration = Duration::from_secs(1);
 /// The time for ending a session, in milliseconds. Nodes end unused sessions by themselves.
 const END_SESSION_MS: u32 = 1000;
 
-/// By what a client is known, and whom it believes.
+/// The client's means of authentication, and the certificate authorities that it trusts.
 #[derive(Clone, Debug, Default)]
 pub struct Credentials {
     /// The token of a user.
@@ -79,8 +81,9 @@ impl Request {
 }
 
 impl Endpoint {
-    /// Sends a request, and returns when the response begins. `whole` says that the response must
-    /// also end within the time of the request.
+    /// Sends a request, and returns once the head of the response has arrived. If `whole`, the
+    /// request's timeout also covers reading the body. Otherwise the body may take any time, as
+    /// long as no pause in it exceeds `STREAM_PAUSE_MAX`.
     fn begin(&self, request: &Request, path: &str, whole: bool) -> Result<Response<ureq::Body>, Failure> {
         let timeout_ms = request.timeout_ms;
         let uri = format!("{}{}", self.address, with(path, &format!("timeout_ms={timeout_ms}")));
@@ -315,9 +318,9 @@ impl Client {
         begun.map_err(Failure::without_effect)
     }
 
-    /// Retries an idempotent request until a node has carried it out. The next node is asked only
-    /// after the current one has failed, because a late duplicate could undo another client's
-    /// change.
+    /// Sends an idempotent request to the nodes in turn, each at most once, until one carries it
+    /// out. The next node is asked only after the current one has failed, because a late duplicate
+    /// could undo another client's change.
     pub fn repeat(&self, request: Request) -> Result<Value, Failure> {
         self.try_each(Effect::Writes, Duration::MAX, move |endpoint| endpoint.ask(&request))
     }

@@ -48,8 +48,9 @@ impl Session {
         self.write(key, val, ver, until)
     }
 
-    /// Replaces a value by `function(value)`, and returns the new entry. If somebody else writes
-    /// the key meanwhile, `function` is called again with what it then has, so no write is lost.
+    /// Replaces a value by `function(value)`, and returns the new entry. If another client writes
+    /// the key in between, `function` is called again with that client's value, so no write is
+    /// lost. Fails with `Error::NotDone` if such conflicts last until the timeout.
     pub fn update(&mut self, key: &str, mut function: impl FnMut(&str) -> String) -> Result<Entry, Error> {
         let until = Instant::now() + Duration::from_millis(self.store.client.timeout_ms.into());
         let mut present = self.store.get(key)?;
@@ -102,7 +103,7 @@ impl Session {
                 }
                 Err(failure) => {
                     match failure {
-                        // A later write of this session would say that this one was answered.
+                        // Abandon the session: its next write would acknowledge this one.
                         Failure::Unknown(_) => self.left = self.name.take(),
                         Failure::SessionLost(_) => self.name = None,
                         Failure::Refused(_) | Failure::Declined(_) | Failure::Usage(_) | Failure::Conflict(_) => {}
@@ -141,7 +142,7 @@ impl Session {
     }
 }
 
-/// The error of a write that may have been done before, if that was `lost`.
+/// Turns `error` into an unknown outcome if an earlier attempt was in a session that was `lost`.
 fn after(lost: &Option<String>, error: Error) -> Error {
     match lost {
         Some(why) => Error::Unknown(format!("{why}; then {error}")),

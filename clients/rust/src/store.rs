@@ -71,7 +71,7 @@ impl From<Failure> for Error {
     }
 }
 
-/// By what a client is known, whom it believes, and how long it waits.
+/// A client's credentials, the certificate authorities that it trusts, and its timeout.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The token of a user, if the cluster has users.

@@ -64,7 +64,7 @@ pub fn of_files(ca: Option<&Path>, own: Option<(&Path, &Path)>) -> Result<TlsCon
     let text = pem::read_pem(key)?;
     let wrong = |why: String| format!("{}: {why}", key.display());
     let (chain, parsed) = (read(certificate)?, pem::key(&text).map_err(wrong)?);
-    // The agent would panic.
+    // Checks the key against the certificate now, because `ureq` would panic on a bad pair.
     let builder = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| error.to_string())?.with_root_certificates(RootCertStore::empty());
     builder.with_client_auth_cert(chain.clone(), parsed).map_err(|error| match error {

@@ -254,8 +254,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         (life > self.state.durable.incarnation).then_some(life)
     }
 
-    /// Numbers a request and sets its deadline. The request is handed on together with the others
-    /// that arrive now.
+    /// Assigns a local request number, starts the request's deadline timer, and returns the number.
+    /// Also schedules a flush, so that requests which arrive together go to the leader together.
     fn take_request(&mut self, timeout: Duration) -> u64 {
         self.claim_incarnation();
         let gateway = &mut self.state.to_mut().gateway;

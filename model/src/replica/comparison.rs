@@ -34,14 +34,16 @@ pub struct Comparison<S: StateMachine> {
     pub slot: Slot,
     /// The key after which the compared items begin; `None` for the beginning.
     pub after: Option<SnapshotKeyOf<S>>,
-    /// The key of the last one; `None` if no item is left after them.
+    /// The key of the last compared item; `None` if the range reaches the end of the snapshot.
     pub up_to: Option<SnapshotKeyOf<S>>,
     /// The digest that each member gave.
     pub digests: BTreeMap<Id, u64>,
 }
 
-/// The digest of the items of `state` that follow `after`, and the key of the last one; `None` if
-/// no item is left. Programs from different compilers give the same digest.
+/// Hashes the items of `state` that follow the key `after`, and stops once it has covered about
+/// `COMPARED_BYTES` bytes. Returns the digest and the key of the last item hashed, after which the
+/// next range begins. The key is `None` if the range reached the end of the state. The digest does
+/// not depend on the compiler, so nodes from different builds can compare theirs.
 fn digest<S: StateMachine>(state: &Executor<S>, after: Option<&SnapshotKeyOf<S>>) -> (u64, Option<SnapshotKeyOf<S>>) {
     let (mut hasher, mut bytes) = (Fnv::default(), 0);
     let mut items = state.pieces(after).peekable();

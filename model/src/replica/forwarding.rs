@@ -1,6 +1,7 @@
 //! How requests reach the leader. A node forwards its clients' requests to the leader that it
-//! follows. When its resend timer fires, it sends the unanswered ones to every other member, and a
-//! follower that receives them passes them on to its leader, once.
+//! follows. When its resend timer fires, it sends the unanswered ones to every other member, in
+//! case it cannot reach the leader directly. A follower that receives them relays them to its
+//! leader. No message is relayed twice, so none can circulate.
 
 use super::client_requests::{NodeSession, ReadStage};
 use super::message::{Message, ReadId};
@@ -120,8 +121,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         operations.into_iter().map(|(_, operation)| operation).collect()
     }
 
-    /// Assigns operation ids to the acts that wait for this node's session, up to the number of
-    /// results that the session can keep. Opens the session first if necessary.
+    /// Assigns operation ids in this node's session to the pending writes that have none. Stops
+    /// when the session could not keep another result. If the session is not open, assigns no ids
+    /// and only marks the session as opening; the caller then sends the operation that opens it.
     fn number_acts(&mut self) {
         let gateway = &self.state.gateway;
         let unnamed: Vec<u64> =
@@ -204,8 +206,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         numbers.into_iter().map(|number| ReadId { origin: self.id, incarnation, number }).collect()
     }
 
-    /// Takes operations from another node: a leader queues them, and a follower passes them on to
-    /// its leader, once.
+    /// Handles operations that another node has forwarded. A leader queues them. A follower relays
+    /// them to its leader, unless they were already `relayed` or came from that leader.
     pub(super) fn on_forward(&mut self, src: Id, operations: Arc<[Operation<S::Command>]>, relayed: bool) {
         match (&self.state.role, self.state.following) {
             (Role::Leading(_), _) => {
@@ -221,8 +223,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// Takes a round of reads from another node: a leader confirms it, and a follower passes it on
-    /// to its leader, once.
+    /// Handles another node's request for a read index. A leader queues the request, and answers
+    /// once a quorum has confirmed its leadership. A follower relays the request to its leader,
+    /// unless it was already `relayed` or came from that leader.
     pub(super) fn on_read_index(&mut self, src: Id, read: ReadId, relayed: bool) {
         match (&self.state.role, self.state.following) {
             (Role::Leading(_), _) => self.enqueue_read(src, read),

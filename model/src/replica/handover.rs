@@ -41,8 +41,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// The leader that this replica follows asks it to lead. It begins a ballot without asking for
-    /// pre-votes, since no voter grants one while it follows a leader.
+    /// Handles a `TakeOver`, by which the leader of `ballot` asks this follower to lead. The
+    /// follower begins a ballot without asking for pre-votes, because the other voters still follow
+    /// the old leader and would grant none.
     ///
     /// A follower that is far behind ignores the request: it would have to catch up before it could
     /// lead.

@@ -167,8 +167,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.state.executor.settings.as_ref().map_or(0, |settings| settings.complete_at())
     }
 
-    /// Proposes no-ops until the latest change of the members is complete, unless there is
-    /// something else to propose.
+    /// Proposes no-ops while the leader's queue is empty and a membership change is incomplete. A
+    /// change completes only after enough further slots are decided, and an idle cluster would
+    /// otherwise never fill those slots.
     pub(super) fn fill_up(&mut self) {
         while let Role::Leading(leader) = &self.state.role
             && leader.queue.is_empty()

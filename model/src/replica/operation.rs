@@ -19,8 +19,9 @@ use std::sync::Arc;
 #[allow(clippy::derived_hash_with_manual_eq, reason = "they are equal where they would be by derivation")]
 #[serde(bound = "C: Value")]
 pub enum Entry<C: Value> {
-    /// No operation. A new leader proposes it in a hole, which is a slot without a value below one
-    /// that has a value.
+    /// No operation. A new leader proposes it in each hole: a slot for which phase 1 reported no
+    /// vote, although it reported one for a later slot. A leader also proposes it to fill the slots
+    /// that complete a membership change.
     Noop,
     /// Operations, which are applied in order.
     Batch(Arc<[Operation<C>]>),
@@ -217,8 +218,8 @@ pub enum Act<C: Value> {
 }
 
 impl<C: Value> Act<C> {
-    /// The feature level that introduced this act. Versions that do not support the level do not
-    /// know the act, neither in messages nor on disk.
+    /// The feature level that introduced this act. A node must support that level to decode the
+    /// act, whether from a message or from its disk.
     pub fn level(&self) -> u32 {
         match self {
             Act::OpenSession | Act::ExpireSession(_) | Act::ExpireUnused(_) | Act::Apply(_) => 0,

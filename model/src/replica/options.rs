@@ -56,8 +56,8 @@ pub struct Options {
     /// It must be the same at every node. Otherwise the nodes still agree, but none can continue a
     /// snapshot transfer that another one began.
     pub snapshot_every: u64,
-    /// The most decided entries that stay in the log before the snapshot, for replicas that are
-    /// only a little behind.
+    /// Truncation keeps up to this many of the last entries before the snapshot. A replica that is
+    /// only a little behind can then fetch those entries instead of a whole snapshot.
     pub tail: u64,
     /// The most bytes of operations in those entries.
     pub tail_bytes: usize,

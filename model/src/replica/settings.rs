@@ -7,8 +7,8 @@
 //!   So nodes with different files still have one state. The settings travel in snapshots.
 //!
 //! A level is never lowered. A leader proposes to raise it only once every member has said that it
-//! supports the next one ([`super::level`]). Until then, each node can go back to the version
-//! before.
+//! supports the next one ([`super::level`]). Until the level is raised, each node can be downgraded
+//! to the previous release.
 
 use super::ballot::Slot;
 use super::configuration::{Configuration, Configurations, Role};
@@ -24,8 +24,9 @@ use std::sync::Arc;
 
 /// The highest feature level that this version of the replica supports.
 pub const LEVEL: u32 = 1;
-/// The largest window. A promise reports the votes of all slots up to the horizon, and with this
-/// window it still fits into one message.
+/// The upper limit on `window`, the number of slots that a leader may have undecided at a time. A
+/// promise reports all of an acceptor's votes in undecided slots, and the limit keeps it small
+/// enough for one message.
 pub const WINDOW_MAX: u64 = 32;
 
 /// The furthest horizon.

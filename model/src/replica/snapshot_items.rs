@@ -97,7 +97,8 @@ impl<S: StateMachine> Executor<S> {
     }
 
     /// The items of the applied state, in the order of their keys, beginning with the first key
-    /// above `after`. The slot is not among them.
+    /// above `after`. No item holds `applied`, so the caller must store or send that slot
+    /// separately.
     pub fn pieces(
         &self,
         after: Option<&SnapshotKeyOf<S>>,
@@ -136,8 +137,8 @@ impl<S: StateMachine> Executor<S> {
         items.chain(sessions).chain(done)
     }
 
-    /// Inserts one of [`Executor::pieces`]. An item under a key of another kind is left out, and so
-    /// is a result whose session is missing.
+    /// Inserts one of [`Executor::pieces`]. The item is ignored if its variant does not match that
+    /// of `key`, or if it is an operation's result whose session has not been inserted.
     pub fn put(&mut self, key: SnapshotKeyOf<S>, item: SnapshotItemOf<S>) {
         match (key, item) {
             (SnapshotKey::Item(place), SnapshotItem::Item(part)) => self.machine.put(place, part),

@@ -78,8 +78,8 @@ pub enum Line<S: StateMachine> {
     },
     /// Messages are about to leave the node.
     Released {
-        /// The total number of messages that have been cleared for sending since this life of the
-        /// node began.
+        /// The total number of messages that have been cleared for sending since the replica last
+        /// started from its stored state.
         messages: u64,
         /// The time, in microseconds since the node began its trace.
         us: u64,

@@ -69,8 +69,8 @@ fn a_deposed_leader_serves_no_old_value() {
     }
 }
 
-/// A confirmed read waits for a slot that only a deposed leader has proposed in, and that stays
-/// empty.
+/// The read index covers a proposal that is lost when its leader is deposed, and the idle cluster
+/// never fills that slot. The read must still be answered, with the new leader's lower index.
 #[test]
 fn a_confirmed_read_outlives_its_leader() {
     let mut cluster = Cluster::new(3, options());

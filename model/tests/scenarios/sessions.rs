@@ -154,8 +154,9 @@ fn a_duplicate_opening_does_not_stop_the_node() {
     );
 }
 
-/// Otherwise the client's operation could take the number of another client's write, and that write
-/// would be answered as done without being applied.
+/// If a client could write in a node's session, it could use a sequence number that the node later
+/// assigns to another client's write. That write would then count as a duplicate, and be answered
+/// as done without being applied.
 #[test]
 fn a_client_cannot_use_a_nodes_session() {
     let mut cluster = Cluster::new(3, options());

@@ -110,8 +110,8 @@ fn a_member_may_fall_behind_further_as_it_receives_more_of_a_snapshot() {
     for (behind, stays) in [(KEPT + 40_000, true), (KEPT + 60_000, false)] {
         let mut cluster = led(3, &[2], Options { kept_bytes: KEPT, ..short() }, 80);
         ask(&mut cluster, 2, fetch(0));
-        // Pretends that this much of the snapshot was sent and that this much of the log has grown
-        // since.
+        // Pretends that node 2 has received 50,000 bytes of the snapshot, and that the log has
+        // grown by `behind` bytes since the snapshot.
         let served = cluster.nodes[0].serving.get_mut(&Id::from(2)).expect("a transfer to node 2 is under way");
         (served.given, served.behind) = (50_000, behind);
         decide(&mut cluster, 88);
@@ -174,8 +174,8 @@ fn chunks_are_limited_in_bytes() {
     assert_eq!(cluster.nodes[2].executor, cluster.nodes[0].executor);
 }
 
-/// Another node's later snapshot replaces the arriving one only if the sender of that one is
-/// silent.
+/// A later snapshot from another node replaces a partly received snapshot only after the first
+/// sender has sent no chunk for `source_patience` resend ticks.
 #[test]
 fn a_snapshot_that_arrives_slowly_is_not_replaced_by_a_later_one() {
     let mut cluster = led(3, &[2], Options { source_patience: 3, bytes_max: 200, ..short() }, 80);

@@ -1,4 +1,5 @@
-//! Visits every state of the replicas that run the queue, in a few scopes.
+//! Model-checks the replicated queue: visits every reachable state of a few small, bounded systems
+//! of replicas and clients, called scopes.
 //!
 //! `--help` shows the options. `run --replicas 4 --clients 2` checks other bounds, and
 //! `explore requests` walks through the states in a browser.
