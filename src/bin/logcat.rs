@@ -34,8 +34,8 @@ struct Cli {
     /// The data directories of the nodes.
     #[arg(required = true)]
     directories: Vec<PathBuf>,
-    /// Prints operations in words, and long values in part, as on a terminal. In a file or a pipe,
-    /// each line has the form that programs know.
+    /// Prints operations in words, and shortens long values. This is the default on a terminal; a
+    /// file or a pipe gets the fixed format for programs.
     #[arg(long)]
     words: bool,
 }

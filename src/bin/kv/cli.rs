@@ -231,7 +231,8 @@ pub(crate) enum MemberTask {
         address: String,
         /// The address at which clients will reach it: HOST:PORT
         ///
-        /// Without it, the port differs from the other one as at the node that is asked.
+        /// By default, this port is as far from the peer port as on the node that takes the
+        /// request.
         #[arg(long, value_name = "HOST:PORT")]
         http: Option<String>,
         /// It learns only, and does not vote.

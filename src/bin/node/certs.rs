@@ -26,7 +26,7 @@ pub(crate) struct Certs {
     #[arg(long, value_name = "DAYS", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=3650))]
     days: u32,
     /// Replaces all certificates in the directory, and makes those that nodes in the file lack.
-    /// Revoked ones of others stay as they are.
+    /// A revoked certificate is replaced only if it belongs to a node in the file.
     #[arg(long)]
     renew: bool,
     /// Makes another authority, which signs from now on. The present one is still believed.
