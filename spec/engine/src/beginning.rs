@@ -21,8 +21,9 @@ pub struct Beginning<A: Subject, R> {
 }
 
 impl<A: Subject, G: Ghost<A>> System<A, G> {
-    /// This system, but beginning in the given state. The allowances for steps and restarts are all
-    /// still unused there.
+    /// Returns this system with `beginning` as its initial state. The counters that bound a run
+    /// (`Settings::caps` and `Settings::restarts_max`) do not count the steps that led to that
+    /// state.
     pub fn beginning(mut self, beginning: Beginning<A, G::Record>) -> Self {
         let universe = Arc::clone(&self.universe);
         let mut state = State {

@@ -1,5 +1,5 @@
-//! Each thread's copy of what it has looked up in the shared memo tables, so that it needs no lock
-//! to look the same thing up again.
+//! A per-thread cache of the results in the tables that all threads share. A thread that repeats a
+//! lookup finds the result here, without taking a lock.
 
 use crate::reduction::Expansion;
 use crate::state::Key;
@@ -52,8 +52,9 @@ pub(crate) struct Cache {
     /// For each local state, by number, the steps on its inputs. Each local state has a small table
     /// of its own, because a search asks about many inputs of the same local state in a row.
     steps: Vec<FxHashMap<InputNumber, CachedStep>>,
-    /// For each pair of a record and an effect, the record after the step and the rules that the
-    /// step breaks. The key has both numbers of the pair in one integer.
+    /// Caches `Ghost::observe`. The key packs two numbers into one integer: that of a recorded
+    /// history and that of a step's effect. The value holds the number of the history after the
+    /// step, and a bit mask of the rules that the step breaks.
     pub(crate) observed: FxHashMap<u64, (u32, u32)>,
     /// For each local state, a bit for each single-node predicate that holds there.
     pub(crate) truths: FxHashMap<u32, u64>,

@@ -32,8 +32,9 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
     /// The record before any node has started.
     fn initial(&self) -> Self::Record;
 
-    /// The effect of a step on the record. `None` if the step changes no record and breaks no rule
-    /// because of one.
+    /// Extracts from a step the data that `observe` needs to update the recorded history. Returns
+    /// `None` if `observe` can be skipped: whatever the history is, the step leaves it unchanged
+    /// and breaks none of the rules that depend on it.
     fn effect(&self, step: &StepView<'_, A>) -> Option<Self::Effect>;
 
     /// Adds a step to the recorded history, by applying the step's `effect` to `record`. Returns
@@ -237,8 +238,9 @@ pub enum Cost {
     Forbidden,
     /// The step uses no allowance.
     Free,
-    /// The step uses one unit of the allowance with this index in
-    /// [`Settings::caps`](crate::Settings::caps).
+    /// The step counts against the limit with this index in
+    /// [`Settings::caps`](crate::Settings::caps). It is out of bounds once the run has reached that
+    /// limit.
     Counter(usize),
 }
 
@@ -282,8 +284,9 @@ pub enum Depends {
     /// and groups them by topic. [`Ghost::evaluate_facts`] checks each topic separately. A message
     /// that the engine has removed because it can have no more effect yields no facts.
     Facts,
-    /// The whole state, with the messages in flight: evaluated in each state. The reduction has
-    /// removed dead messages from it.
+    /// The predicate looks at the whole state, including the messages in flight, and is evaluated
+    /// in every state. It does not see messages that the engine has removed because they can have
+    /// no more effect.
     All,
 }
 

@@ -30,8 +30,8 @@ use rustc_hash::FxHashMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-/// The step leads from one local state to another, and the graveyard has followed the dead messages
-/// along it.
+/// A flag in `Step::marks`: the step changes a node's local state, and the messages that were dead
+/// before the step have been checked in the state after it.
 const TAKEN: u8 = 1;
 /// A message came back to life when the step was first followed.
 const TAKEN_WRONGLY: u8 = 2;
@@ -51,8 +51,8 @@ pub(crate) struct Graveyard {
 
 #[derive(Default)]
 struct Burials {
-    /// For each local state, the messages that are dead there, each with its known outputs in
-    /// order.
+    /// Maps a local state to the messages that are dead in it. Each message maps to the sorted list
+    /// of replies that its delivery may send without harm (its known outputs).
     graves: FxHashMap<u32, FxHashMap<u32, Numbers>>,
     /// For each local state, the steps that lead from it to another one.
     edges: FxHashMap<u32, Vec<u32>>,
@@ -93,8 +93,9 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         wrong
     }
 
-    /// Records that a node has taken a step. Returns whether a message that was dead before the
-    /// step comes back to life.
+    /// Records that a node has taken `step`. Returns true if that violates `dead-stays-dead`: a
+    /// message that was dead before the step has an effect after it, or after further steps that
+    /// are already known.
     #[inline]
     pub(crate) fn note_step(&self, step: u32) -> bool {
         let marks = &self.step(step).marks;
@@ -146,8 +147,10 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         wrong
     }
 
-    /// Follows a dead message along one step. Returns whether the graveyard learned something new
-    /// about the local state after the step, or `None` if the message comes back to life there.
+    /// Checks that `message`, which is dead before `step`, is still dead after it, and records it
+    /// as dead there. Returns `None` if the message has an effect after the step. Otherwise returns
+    /// whether the entry for the new local state changed, in which case the caller must check that
+    /// state's successors again.
     #[inline]
     fn carry(&self, known: &mut Burials, step: u32, message: u32) -> Option<bool> {
         let taken = self.step(step);
@@ -169,8 +172,9 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         None
     }
 
-    /// Says how a dead message comes back to life by a step: its delivery then changes the
-    /// receiver, or sends `new_output`.
+    /// Describes a violation of `dead-stays-dead`: `message` was dead before `step` and has an
+    /// effect after it. `new_output` is the new reply that its delivery sends. It is `None` if the
+    /// delivery changes the receiver, breaks a rule or panics.
     #[cold]
     fn revival_in_words(&self, step: u32, message: u32, new_output: Option<u32>) -> String {
         let tell = |message: &A::Msg| self.ghost.tell_message(message);
@@ -199,8 +203,8 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     }
 }
 
-/// Records a message as dead in a local state. Returns whether it is new there or has fewer known
-/// outputs than before.
+/// Records `message` as dead in `local`. If it already was, keeps only those of its known outputs
+/// (its harmless replies) that are also in `outputs`. Returns whether the entry is new or changed.
 #[inline]
 fn lay(known: &mut Burials, local: u32, message: u32, outputs: &Numbers) -> bool {
     let graves = known.graves.entry(local).or_default();

@@ -45,8 +45,8 @@ pub struct StepRecord<A: Subject> {
     pub panicked: Option<String>,
 }
 
-/// The steps of a path from the state in which the scope begins. They end early at an action that
-/// does nothing.
+/// Applies `actions` from the state in which the search begins (`System::start`), and returns a
+/// record of each step. Stops before the first action that has no successor state.
 pub fn replay<A: Subject, G: Ghost<A>>(system: &System<A, G>, actions: &[Action]) -> Vec<StepRecord<A>> {
     replay_from(system, system.start(), actions)
 }
@@ -69,8 +69,9 @@ pub(crate) fn replay_from<A: Subject, G: Ghost<A>>(
     records
 }
 
-/// The states of a path, beginning with the state in which the scope begins. They end early at an
-/// action that does nothing.
+/// Applies `actions` from the state in which the search begins (`System::start`). Returns that
+/// state and the state after each action. Stops before the first action that has no successor
+/// state.
 pub fn walk<A: Subject, G: Ghost<A>>(system: &System<A, G>, actions: &[Action]) -> Vec<State> {
     let mut states = vec![system.start().clone()];
     for action in actions {

@@ -12,8 +12,8 @@ use smallvec::SmallVec;
 use stateright::{Expectation, Property};
 use std::sync::atomic::Ordering;
 
-/// The rule that makes the reduction sound: the delivery of a message that was removed as dead
-/// would never again have an effect.
+/// The name of the rule that makes it sound to remove dead messages from the network. It requires
+/// that a removed message would have no effect in any later state either.
 pub const DEAD_STAYS_DEAD: &str = "dead-stays-dead";
 /// The rule that no handler panics.
 pub const NO_PANIC: &str = "no-panic";
@@ -75,8 +75,9 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         properties
     }
 
-    /// Whether a state keeps every rule, and the names of the witnesses that are found here for the
-    /// first time.
+    /// Evaluates the properties in `state`. Returns false if the state is the first violation that
+    /// this run finds. Also returns the names of the `Sometimes` predicates that hold here and in
+    /// no state visited earlier.
     #[inline]
     pub(crate) fn judge(&self, state: &State) -> (bool, impl Iterator<Item = &'static str>) {
         let truth = self.truth(state, asked(self));
@@ -95,8 +96,8 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
                 state.broken & focus.broken == 0 && truth & focus.always == focus.always && truth & focus.never == 0
             }
         };
-        // Only the first violation is reported. Otherwise a checker would replace it with later
-        // ones until its block of states ends.
+        // Report only the first violation. stateright's checkers finish their current block of
+        // states before they stop, and would overwrite the first counterexample with later ones.
         holds || control.violated.swap(true, Ordering::Relaxed)
     }
 
@@ -234,8 +235,8 @@ fn bits(mask: u64) -> impl Iterator<Item = usize> {
     (0..u64::BITS as usize).filter(move |index| mask & 1 << index != 0)
 }
 
-/// The predicates that a run still has to evaluate. A witness that was found is not looked for
-/// again.
+/// A bit mask of the predicates that the run still has to evaluate. A `Sometimes` predicate is
+/// dropped once some state has satisfied it. A search for one property evaluates no other.
 #[inline]
 fn asked<A: Subject, G: Ghost<A>>(system: &System<A, G>) -> u64 {
     let control = &system.control;

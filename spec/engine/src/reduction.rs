@@ -66,8 +66,8 @@ impl Expansion {
         Some(self.deliveries[place])
     }
 
-    /// The live messages in flight whose destination is not `node`. They stay live as long as their
-    /// destinations do not change.
+    /// The live messages in flight (those whose delivery has an effect), except those addressed to
+    /// `node`. A step of `node` changes no other node, so these messages are still live after it.
     #[inline]
     pub(crate) fn live_without(&self, node: Option<usize>) -> impl Iterator<Item = u32> {
         self.live.iter().filter(move |(dst, _)| Some(*dst) != node).map(|(_, message)| *message)
@@ -75,8 +75,8 @@ impl Expansion {
 }
 
 impl<A: Subject, G: Ghost<A>> Universe<A, G> {
-    /// The data that all successors of a state share. The thread keeps it until it expands another
-    /// state.
+    /// Looks up the effect of delivering each message in flight in `state`. All successors of the
+    /// state need this data, so the thread caches it until it expands another state.
     #[inline]
     pub(crate) fn expand(&self, state: &State) -> Rc<Expansion> {
         let known = cache::with(self.number, |cache| {
@@ -103,8 +103,9 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         })
     }
 
-    /// The number of the step that delivers `message` in the local state `local`, and what the
-    /// delivery sends if the message is quiet.
+    /// Returns the number of the step that delivers `message` to a node in the local state `local`.
+    /// If the message is quiet (it leaves the node unchanged and breaks no rule), also returns the
+    /// messages that the node sends in response.
     #[inline]
     fn delivery(&self, local: u32, message: u32) -> (u32, Option<&Numbers>) {
         let known = cache::with(self.number, |cache| cache.step(local, message));
@@ -236,8 +237,9 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         broken
     }
 
-    /// Remembers for this thread that a message is dead, if its delivery sends nothing. Then the
-    /// rest of the network does not matter.
+    /// Notes in this thread's cache that `message` is dead in `local`, provided that its delivery
+    /// sends nothing. Only then is the result independent of the other messages in flight, so that
+    /// it can be reused in other states.
     #[inline]
     fn note_buried(&self, local: u32, message: u32) {
         if let (number, Some(outputs)) = self.delivery(local, message)

@@ -4,8 +4,8 @@ use stateright::actor::{Actor, Id};
 
 /// The bounds of a system, and whether it is reduced.
 pub struct Settings<A: Actor> {
-    /// A number that goes into every fingerprint. Runs with different salts must give the same
-    /// counts, unless fingerprints collided.
+    /// A number that is mixed into the hash of every state. Runs with different salts must find the
+    /// same number of states, so a difference reveals a hash collision.
     pub salt: u64,
     /// Whether dead messages are removed: see the module `reduction`.
     pub reduce: bool,
@@ -13,13 +13,14 @@ pub struct Settings<A: Actor> {
     pub restarts: Vec<bool>,
     /// How many restarts a run may have in all; `None` for any number.
     pub restarts_max: Option<u8>,
-    /// The allowances that [`Cost::Counter`](crate::Cost::Counter) uses up: how many such steps a
-    /// run may have.
+    /// Limits on the number of steps in a run. `caps[i]` limits the steps whose cost is
+    /// [`Cost::Counter`](crate::Cost::Counter) with index `i`.
     pub caps: Vec<u8>,
     /// Whether a message may be removed once it is dead.
     pub reducible: fn(&A::Msg) -> bool,
-    /// Whether a message is delivered at most once. This is true of a client's request, since it
-    /// comes over a stream.
+    /// Whether a message is delivered at most once; the network may duplicate all others. A
+    /// client's request is such a message, because it arrives over a connection that does not
+    /// duplicate data.
     pub once: fn(src: Id, &A::Msg) -> bool,
     /// Whether the network always loses this message.
     pub lost: fn(src: Id, dst: Id, &A::Msg) -> bool,

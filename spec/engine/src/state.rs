@@ -1,5 +1,5 @@
-//! States and actions. Both are made of numbers that stand for the components in a
-//! [`Universe`](crate::Universe).
+//! The states and actions of the model. To keep them small, they refer to node states, messages and
+//! timers by number. A [`Universe`](crate::Universe) stores the values behind the numbers.
 
 use smallvec::SmallVec;
 use std::fmt::{self, Debug, Formatter};
@@ -102,8 +102,8 @@ pub(crate) trait Describe: Send + Sync {
     fn describe(&self, state: &State, f: &mut Formatter<'_>) -> fmt::Result;
 }
 
-/// All universes by number. With it a state can be printed although it only stores the number of
-/// its universe.
+/// Every `Universe` of this process, by number. A `State` holds only numbers, so its `Debug`
+/// implementation looks up its universe here to print the values behind them.
 static UNIVERSES: RwLock<Vec<Option<Weak<dyn Describe>>>> = RwLock::new(Vec::new());
 
 /// Reserves a number for a universe. Numbers start from 1.

@@ -14,8 +14,8 @@ use std::sync::atomic::AtomicU8;
 /// A node's reaction to one input in one local state.
 pub(crate) struct Step {
     pub(crate) node: usize,
-    /// The number of the local state before the step. At a first start it is the one after the
-    /// step.
+    /// The number of the node's local state before the step. A node has no state before its first
+    /// start, so for that step this field equals `next`.
     pub(crate) local: u32,
     pub(crate) input: InputNumber,
     /// The number of the local state after the step.

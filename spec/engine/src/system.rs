@@ -54,8 +54,9 @@ pub(crate) struct Shared {
 /// Data that a run shares with the threads of its checker.
 #[derive(Default)]
 pub(crate) struct Control {
-    /// Whether to use the short property list of an exhaustive run instead of the Explorer's full
-    /// list.
+    /// Whether all invariants are combined into one property, which makes a search faster. If
+    /// false, each property is listed under its own name, as stateright's web interface (the
+    /// Explorer) needs.
     pub(crate) lean: bool,
     /// Set to end the run: states have no successors any more.
     pub(crate) stop: AtomicBool,
@@ -69,8 +70,8 @@ pub(crate) struct Control {
     pub(crate) focus: Option<Focus>,
 }
 
-/// The one property that a search looks for. Each mask has the property's bit if the property is of
-/// that kind.
+/// The single property that a search is restricted to. One of the three masks holds the property's
+/// bit, depending on the kind of property. The other two are zero.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Focus {
     /// The name of the property.

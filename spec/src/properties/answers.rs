@@ -28,8 +28,9 @@ use paxos_model::replica::{Role, State, Timer};
 use paxos_model::trace::Input;
 use stateright::actor::Id;
 
-/// A leader whose `Flush` timer runs out begins a round for the waiting reads, unless a round is
-/// under way. It must do so even if it cannot propose anything.
+/// Reports a leader that leaves reads waiting. When its `Flush` timer fires, a leader must begin a
+/// heartbeat round to confirm the waiting reads, unless a round is already under way. It must do so
+/// even if it cannot propose anything.
 pub fn reads_starve<S: Judged>(seen: &Seen<'_, S>, after: &State<S>) -> Option<String> {
     let Role::Leading(leader) = &after.role else { return None };
     let flushed = *seen.input == Input::Timeout(Timer::Flush);
@@ -44,8 +45,9 @@ fn waiting<S: Judged>(state: &State<S>) -> impl Iterator<Item = (Id, u64)> {
     clients.chain(gateway.reads.values().map(|read| read.client)).map(|client| (client.id, client.number))
 }
 
-/// Every request that waited before the step, or arrived in it, is answered in the step or waits
-/// after it, exactly once. Only a crash ends the wait without an answer.
+/// Reports a request that the step loses or answers twice. Each request that was pending before the
+/// step or arrived in it must either get one answer in the step or still be pending after it. Only
+/// a crash may drop a request without an answer.
 pub fn miscounted<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
     let mut due: Vec<(Id, u64)> = if seen.is_restart() { Vec::new() } else { waiting(before).collect() };
     if let Some((client, Message::Request { number, .. })) = seen.delivered() {
@@ -118,8 +120,10 @@ pub fn forgets_hand_on<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: 
     Some(format!("has handed on {}, but does not remember that", operation(forgotten)))
 }
 
-/// A node marks an operation as handed on only if it really handed it on. Otherwise it would call
-/// an outcome unknown although it can refuse the request for certain.
+/// Reports a node that sets a pending write's `handed_on` flag although it has not forwarded the
+/// operation. With the flag set, the node would answer a timeout with "outcome unknown" where it
+/// could give a definite refusal. Leaders are not checked, because they queue operations
+/// themselves.
 pub fn imagines_hand_on<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
     if matches!(after.role, Role::Leading(_)) {
         return None;
@@ -155,8 +159,9 @@ pub fn numbers_fall<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: &St
     }
 }
 
-/// The name of the operation that carries out a client's request, and whether it belongs to the
-/// node's own session.
+/// Finds the write request `attempt` of `client`, which either arrives in this step or was pending
+/// before it. Returns the id of its operation, if it has one yet, and whether the operation uses
+/// the node's session instead of the client's. Returns `None` if there is no such write.
 fn named<M: Specified>(
     seen: &Seen<'_, AuditOf<M>>,
     before: &State<AuditOf<M>>,
@@ -239,8 +244,8 @@ pub fn misfit<M: Specified>(
     })
 }
 
-/// Whether this step can be the cause of such an outcome. A refusal because of the deadline, for
-/// example, needs a deadline that runs out.
+/// Whether this step contains the event that justifies `outcome`. For example, a node may refuse a
+/// request with `Deadline` only in the step in which that request's deadline timer fires.
 fn is_caused<M: Specified>(
     seen: &Seen<'_, AuditOf<M>>,
     (before, after): (&State<AuditOf<M>>, &State<AuditOf<M>>),
@@ -254,8 +259,9 @@ fn is_caused<M: Specified>(
     };
     match outcome {
         Outcome::Done(_) | Outcome::Answer { .. } => true,
-        // A retry needs no room: the session has its answer, or it takes the place of the attempt
-        // that waits here.
+        // A node may refuse a request as `Busy` only on arrival, and only if the operation is new
+        // to it. A retry needs no free capacity: either the session already holds its answer, or it
+        // replaces the pending attempt.
         Outcome::Refused(Refusal::Busy) => {
             let is_known = |name: OperationId| {
                 before.executor.answer(&name, false).is_some() || before.gateway.named.contains_key(&(name, false))
@@ -293,8 +299,10 @@ fn is_lost_sight_of<M: Specified>(
     installs && name.is_some_and(|name| !after.executor.sessions.contains_key(&name.session))
 }
 
-/// The answer to `query` from the state in which exactly the slots below `applied` are applied. A
-/// step may decide several slots, and answer after any of them.
+/// Computes the expected answer to `query` in the state in which exactly the slots below `applied`
+/// are applied. A step may apply several slots and answer a read after any of them, so this may be
+/// an intermediate state. Returns `None` if the step did not pass through that state, or if a slot
+/// needed to rebuild it has no chosen value.
 fn answer_at<M: Specified>(
     (rules, record): (&Configuration, &RecordOf<M>),
     (before, after): (&State<AuditOf<M>>, &State<AuditOf<M>>),
@@ -321,8 +329,8 @@ fn handed_on<M: Specified>(before: &State<AuditOf<M>>, client: Id, attempt: u64)
     before.gateway.writes.values().find(attempt).is_some_and(|write| write.handed_on)
 }
 
-/// Whether the slots below `applied` hold this operation. If it opened a session, its position in
-/// the log must match the session's id.
+/// Whether the operation `name` is chosen in a slot below `applied`. If the operation opened the
+/// session `opened`, it must be at the slot and position that make up the session's id.
 fn holds<M: Specified>(
     record: &RecordOf<M>,
     applied: Slot,

@@ -25,8 +25,8 @@ use paxos_model::trace::Input;
 use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The first limit that a replica exceeds after a step, or by the messages that it sends in the
-/// step.
+/// Describes the first limit that the replica exceeds, either in its state after the step or in the
+/// messages that it sends. Returns `None` if it keeps all limits.
 pub fn broken<S: Judged>(
     (options, configuration): (&Options, &Configuration),
     seen: &Seen<'_, S>,
@@ -159,8 +159,9 @@ fn together<S: Judged>(options: &Options, message: &MessageOf<S>) -> Option<Stri
     })
 }
 
-/// The total size of the messages resent to one node in one step stays within the byte limit.
-/// Otherwise a slow node would get more than it can take.
+/// Reports a replica that resends more than `bytes_max` bytes of operations to one node when its
+/// resend timer fires. Such a burst could overload a slow node. A single message may exceed the
+/// limit.
 fn too_much_again<S: Judged>(options: &Options, seen: &Seen<'_, S>) -> Option<String> {
     if *seen.input != Input::Timeout(Timer::Resend) {
         return None;
@@ -287,8 +288,8 @@ fn sent<S: Judged>(options: &Options, delivered: Option<&MessageOf<S>>, message:
     }
 }
 
-/// A leader proposes in a slot only if a value is chosen in every slot that lies `window` or more
-/// below it. Those slots determine the configuration of this one.
+/// Reports a leader that proposes too far ahead. It may propose in slot `s` only if a value is
+/// chosen in every slot up to `s - window`, because those slots determine the membership of `s`.
 pub fn proposed_beyond_window<M: Specified>(
     window: u64,
     record: &RecordOf<M>,

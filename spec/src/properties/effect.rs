@@ -28,11 +28,11 @@ pub struct Effect<M: Specified = Kv> {
     pub node: Id,
     /// The votes that the node cast: slot, ballot, and the entry in its log.
     pub votes: Vec<(Slot, Ballot, Option<EntryOf<M>>)>,
-    /// The slots that the node newly takes for decided, each with the entry in its log, or `None`
-    /// if the entry is truncated. After a restart these are all its decided slots.
+    /// The slots that the node learned to be decided in this step, each with the entry in its log,
+    /// or `None` if the entry is truncated. After a restart, all its decided slots are listed.
     pub decided: Vec<(Slot, Option<EntryOf<M>>)>,
-    /// The applied state and the state in the snapshot, each paired with its digest. A state
-    /// without applied slots, or one that the step did not change, is left out.
+    /// Up to two states, each with its digest: the node's applied state and its snapshot. A state
+    /// is listed only if it has at least one applied slot, and the step changed it or is a restart.
     pub applied: Vec<(u64, Executor<AuditOf<M>>)>,
     /// For each command, by its tag, how many times it was applied. Empty if the step did not
     /// change the applied state.
@@ -75,8 +75,8 @@ impl<M: Specified> Effect<M> {
             Message::Accept { ballot, slot, entry } => Some((*slot, *ballot, entry.clone())),
             _ => None,
         });
-        // The record already knows the state before the step, from the step that led to it. A
-        // restart is judged by its whole state.
+        // An unchanged state is left out, because the step that produced it has already been
+        // checked. After a restart, both states are checked again.
         let is_other = |now: &Executor<AuditOf<M>>, then: &Executor<AuditOf<M>>| seen.is_restart() || now != then;
         let applies = is_other(&after.executor, &before.executor);
         let keeps = is_other(&after.durable.snapshot, &before.durable.snapshot);
@@ -99,8 +99,9 @@ impl<M: Specified> Effect<M> {
         }
     }
 
-    /// Whether this effect leaves every record unchanged and breaks no rule. A rule that the record
-    /// alone breaks was reported at the step that changed the record.
+    /// Whether the engine can skip this effect, because it changes no recorded history and breaks
+    /// no rule. Skipping hides nothing: if the history itself violates a rule, the step that last
+    /// changed the history has reported that.
     pub fn is_nothing(&self) -> bool {
         let Effect { node: _, votes, decided, applied, counts, proposed, settings: _, asked, answering } = self;
         let voted = !votes.is_empty() || !proposed.is_empty() || !decided.is_empty();

@@ -65,8 +65,9 @@ impl Topic {
     }
 }
 
-/// The clause on `topic` that does not hold for these facts together, if there is one. `forgets`
-/// says whether the record forgets the votes for a chosen value and the proposals of it.
+/// Checks the invariant's clauses for `topic` against the union of `facts`, and returns the name of
+/// the first clause that fails. `forgets` says whether the recorded history drops a value's votes
+/// and proposals once the value is chosen.
 pub fn broken<'a>(
     configuration: &Configuration,
     forgets: bool,
@@ -116,8 +117,9 @@ fn first_broken(
     }
     decided.extend(chosen.iter().map(|(slot, value)| (*slot, Some(*value))));
     known.decided = decided;
-    // A proposal is judged against every lower ballot. Of the ballots without votes, the highest
-    // one below the proposal is the strictest, so the others are left out.
+    // `ProposalIsSafe` quantifies over every ballot below a proposal's. It suffices to check the
+    // ballots with votes and the ballot just below the proposal's: if the clause holds for that
+    // one, it holds for all lower ballots without votes.
     let voted = known.votes.iter().map(|(ballot, ..)| *ballot);
     let ballots: BTreeSet<Ballot> = known.proposals.iter().map(|(ballot, ..)| ballot.before()).chain(voted).collect();
     let quorums = match all.ruling.as_slice() {

@@ -54,8 +54,8 @@ pub struct Judge<M: Specified = Kv> {
     pub levels: BTreeMap<Id, u32>,
     /// Whether any client of the scope reads locally.
     pub reads_locally: bool,
-    /// Whether the record forgets the votes for a chosen value and the proposals of it: see
-    /// [`RecordOf::vote`].
+    /// Whether the recorded history drops a value's votes and proposals once the value is chosen.
+    /// This reduces the number of states: see [`RecordOf::vote`].
     pub collapse: bool,
 }
 
@@ -82,8 +82,8 @@ impl<M: Specified> Judge<M> {
         (after, broken)
     }
 
-    /// The rules that a step breaks whatever happened before it, each with a sentence that says
-    /// how.
+    /// Checks the rules that need only this step and no history. Returns each violated rule with a
+    /// sentence that explains the violation.
     pub fn broken_anyway(&self, seen: &Seen<'_, AuditOf<M>>) -> Vec<(Rule, String)> {
         let replica = self.differing.get(&seen.node).unwrap_or(&self.replica);
         let mut broken = step::broken_anyway(replica, &self.configuration, seen, Extent::Everywhere);
@@ -343,8 +343,8 @@ impl<M: Specified> Judge<M> {
             Outcome::Done(Done::Opened(session)) => Some(RetOf::Session(*session)),
             Outcome::Done(Done::Expired | Done::Set { .. }) => None,
             Outcome::Answer { applied, answer } => {
-                // To save states, the record tracks what reads have returned only in scopes with
-                // local reads.
+                // Track each node's latest read only if some client reads locally. In other scopes
+                // this would only add states.
                 if self.reads_locally {
                     let shown = record.shown.entry(seen.node).or_default();
                     if applied < shown {
@@ -366,8 +366,8 @@ impl<M: Specified> Judge<M> {
                     broken.push((Rule::OneAnswer, why));
                 }
                 progress.refused.insert(number);
-                // The operation counts as refused once every attempt was refused. Another attempt
-                // could still carry it out.
+                // The operation counts as refused only once every attempt in the client's script
+                // has been refused. Until then, another attempt could still carry it out.
                 if progress.refused.len() == item.nodes.len() && !progress.returned {
                     if let WantOf::Command(command) | WantOf::Named(_, command) = &item.want {
                         record.refused.insert(command.tag);

@@ -23,8 +23,8 @@ use std::time::Duration;
 
 /// A message of the scopes of a machine.
 pub type MsgOf<M> = MessageOf<AuditOf<M>>;
-/// A message of the scopes of the key-value store. Like every alias without the suffix `Of`, it
-/// fixes the machine to `Kv`.
+/// A message between participants when the state machine is the key-value store. Like every alias
+/// here without the suffix `Of`, it fixes the machine to `Kv`.
 pub type Msg = MsgOf<Kv>;
 /// An operation that a client asks for.
 pub type Want = WantOf<Kv>;
@@ -52,8 +52,8 @@ pub enum WantOf<M: Specified> {
     Members(u64, Vec<(Id, Role)>),
     /// Apply a command.
     Command(Tagged<M::Command>),
-    /// Apply a command as the operation with this name. A client whose memory cannot be trusted
-    /// might send such a request.
+    /// Apply a command under this operation id, instead of the next id in the client's session.
+    /// This models a faulty client, for example one that has lost track of the ids that it used.
     Named(OperationId, Tagged<M::Command>),
     /// Read linearizably.
     Read(M::Query),

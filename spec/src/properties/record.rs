@@ -178,8 +178,8 @@ impl<M: Specified> RecordOf<M> {
     }
 }
 
-/// Whether these voters are a quorum. This does not use the replica's own code, which might count
-/// wrongly.
+/// Whether `voters` include a majority of the configuration's voters. This avoids the replica's own
+/// quorum code, so that a bug in that code cannot hide itself.
 fn is_quorum(voters: &BTreeSet<Id>, configuration: &Configuration) -> bool {
     let all: Vec<Id> = configuration.voters().collect();
     majorities(&all).iter().any(|quorum| quorum.is_subset(voters))

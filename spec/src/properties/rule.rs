@@ -86,8 +86,8 @@ pub enum Rule {
     /// `same-answer-again`: a prepare or accept that arrives a second time gets the same answer and
     /// changes nothing. See [`again`](super::again).
     SameAnswerAgain,
-    /// `timers-as-long`: every timer lasts as long as the options, or the client's request, say.
-    /// See [`timers`](super::timers).
+    /// `timers-as-long`: every timer is set to the duration that the options specify, or for a
+    /// deadline, the client's request. See [`timers`](super::timers).
     TimersAsLong,
     /// `snapshots`: every snapshot is taken at the slot where it is due, holds exactly the state
     /// applied there, and is kept as long as another member needs it. See
@@ -99,8 +99,8 @@ pub enum Rule {
     /// `sent-once`: no step sends the same message twice to one receiver. See
     /// [`sent_once`](super::sent_once).
     SentOnce,
-    /// `level-is-supported`: the feature level is raised only once every member supports the next
-    /// one. See [`settings`](super::settings).
+    /// `level-is-supported`: the feature level is raised only once every member supports the new
+    /// level. See [`settings`](super::settings).
     LevelIsSupported,
     /// `members`: a node that proposes in a slot uses the membership that the log defines for that
     /// slot, and a learner becomes a voter only once it has caught up. See

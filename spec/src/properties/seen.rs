@@ -36,8 +36,9 @@ impl<S: StateMachine> Seen<'_, S> {
         }
     }
 
-    /// Whether the step certainly changed nothing and sent nothing. In a scope equal states are one
-    /// value in memory, so comparing addresses suffices.
+    /// Whether the step is known to have changed nothing and sent nothing. The model checker stores
+    /// equal states only once, so comparing addresses suffices. For states stored elsewhere, this
+    /// may return false although they are equal.
     pub(super) fn is_idle(&self) -> bool {
         let stays = ptr::eq(self.before, self.after) && ptr::eq(self.stored_before, self.stored_after);
         stays && self.sends.is_empty() && !self.is_restart()

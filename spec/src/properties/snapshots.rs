@@ -60,8 +60,9 @@ fn goes_back<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>)
     (is < was && !seen.is_restart()).then(|| format!("knew {was} slots to be decided, and goes back to {is}"))
 }
 
-/// The slot of the latest snapshot that is due at a replica. `None` if it was due under earlier
-/// settings than the present ones.
+/// The slot at which the replica's latest snapshot should be: the last multiple of `snapshot_every`
+/// that it has reached. Returns `None` if that slot lies before the current settings took effect,
+/// because another interval may have applied then.
 fn due<S: Judged>(options: &Options, state: &State<S>) -> Option<Slot> {
     let slot = state.durable.decided.checked_div(options.snapshot_every);
     let slot = slot.map_or(0, |times| times * options.snapshot_every);
@@ -139,8 +140,8 @@ fn cut_elsewhere<S: Judged>(
     let needed = after.serving.values().map(|served| served.needs()).min().unwrap_or(slot);
     let bytes = |slot| before.durable.log.get(&slot).or(durable.log.get(&slot)).map(entry_bytes::<S>);
     let left = |(node, served): (&Id, &OutgoingTransfer<S>)| {
-        // If this node had no vote in a slot, the slot's entry arrives and is cut off in the same
-        // step. Its size is then unknown.
+        // If this node had no vote in a slot, it may receive the slot's entry and truncate it in
+        // the same step. The entry's size is then unknown, so this transfer is not checked.
         let needs = (served.needs()..slot).map(bytes).sum::<Option<usize>>()?;
         let is_left = !after.serving.contains_key(node);
         (is_left != (needs > options.kept_bytes + served.given)).then(|| {
@@ -167,8 +168,8 @@ fn cut_elsewhere<S: Judged>(
         .then(|| format!("cuts slot {last} off the log, which belongs to the tail before slot {slot}"))
 }
 
-/// For each outgoing transfer, a replica counts the log bytes that the receiver lacks and the
-/// snapshot bytes that it has received.
+/// Checks two counters that a replica keeps for each outgoing transfer, by computing them again:
+/// the log bytes that the receiver still lacks, and the snapshot bytes that it has received.
 fn miscounted<S: Judged>(before: &State<S>, after: &State<S>, extent: Extent) -> Option<String> {
     let durable = &after.durable;
     let is_same =
@@ -212,22 +213,27 @@ fn gone_too_soon<S: Judged>(seen: &Seen<'_, S>, state: &State<S>) -> Option<Stri
     ))
 }
 
-/// A partly received snapshot is kept until it is complete, or the replica has decided its slot, or
-/// no part has arrived for `source_patience` resend ticks, or the sender has a later snapshot.
+/// Reports a replica that discards a partly received snapshot too early. It must keep the received
+/// chunks until one of these happens:
+///
+/// - The snapshot is complete, or the replica has decided all slots that it covers.
+/// - No chunk has arrived for `source_patience` resend ticks.
+/// - The sender starts to send a later snapshot.
 fn given_up<S: Judged>(options: &Options, seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
     let (was, is) = (before.durable.arriving.as_ref()?, after.durable.arriving.as_ref());
     let slot = was.executor.applied;
     let goes_on = is.map_or(after.durable.decided >= slot, |is| is.executor.applied == slot && is.after >= was.after);
-    // The sender has a later snapshot. After a restart the replica does not know its sender any
-    // more, and accepts any.
+    // The sender may replace the snapshot with a later one. After a restart the replica no longer
+    // knows the sender, so it accepts a later snapshot from any node.
     let replaced = is.is_some_and(|is| is.executor.applied > slot)
         && matches!(seen.delivered(), Some((src, Message::Part { .. })) if before.source.is_none_or(|source| source == src));
     (!goes_on && !replaced && before.stalled < options.source_patience)
         .then(|| format!("gives up the snapshot of slot {slot}, which is still arriving"))
 }
 
-/// A transfer ends after `patience` resend ticks without progress. Only a request for later data
-/// counts as progress.
+/// Checks that a sender drops an outgoing transfer after `patience` resend ticks without progress.
+/// Each tick must raise the transfer's counter `silent`. The counter may fall only when the
+/// receiver asks for later data.
 fn helped_on<S: Judged>(options: &Options, seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
     let resends = *seen.input == Input::Timeout(Timer::Resend);
     let asked = |node| matches!(seen.delivered(), Some((src, Message::Fetch { .. } | Message::Heartbeat { .. })) if src == node);
@@ -253,8 +259,9 @@ fn helped_on<S: Judged>(options: &Options, seen: &Seen<'_, S>, before: &State<S>
     before.serving.iter().find_map(aged).or_else(|| after.serving.iter().find_map(waited_for))
 }
 
-/// A replica remembers the sender of the last part, to ask it again. Fetches alternate between this
-/// sender and the leader.
+/// Checks that a replica remembers which node sent the latest chunk of its incoming snapshot. If
+/// the transfer stalls, the replica's `Fetch` requests must alternate between that node and the
+/// leader.
 fn forgotten<S: Judged>(options: &Options, seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
     match seen.delivered()? {
         (src, Message::Part { slot, after: place, .. }) => {
@@ -353,8 +360,8 @@ fn hurried<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -
     })
 }
 
-/// A part of a snapshot is saved in the step in which it arrives. So is the complete snapshot, when
-/// the last part arrives.
+/// Checks that a replica saves each snapshot chunk in the step in which it accepts the chunk. When
+/// the last chunk arrives, it must save the complete snapshot.
 fn not_saved<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
     let Some((_, Message::Part { .. })) = seen.delivered() else { return None };
     let stored = stored_or_empty(seen.stored_after);

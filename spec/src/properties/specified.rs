@@ -11,8 +11,8 @@ use stateright::semantics::SequentialSpec;
 use std::fmt::Debug;
 use std::hash::Hash;
 
-/// A user-defined state machine. It only has to list some sample commands and queries for its
-/// replicas to be checked: see [`crate::check`].
+/// A user-defined state machine that can be model-checked. It only has to list some sample commands
+/// and queries: see [`crate::check`].
 pub trait Checkable: StateMachine {
     /// The commands that clients send, assigned round-robin. Choose a few that affect each other's
     /// results, and begin with one that puts something into an empty machine.
@@ -29,8 +29,9 @@ pub trait Checkable: StateMachine {
     /// The check panics if there are none.
     fn queries() -> Vec<Self::Query>;
 
-    /// Scopes in addition to those that every machine has. [`ScopeOf::own`] makes one from its
-    /// bounds. Give it a name of its own; each other field can be changed, too.
+    /// Extra scopes (bounded systems to check) for this machine, beyond the standard ones.
+    /// [`ScopeOf::own`] builds a scope from its bounds. Give each scope a unique name; its other
+    /// fields can be changed, too.
     fn scopes() -> Vec<ScopeOf<Self>> {
         Vec::new()
     }

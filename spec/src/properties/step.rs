@@ -14,8 +14,9 @@ use super::{again, answers, bounds, refines, sent_once, settings, snapshots, tim
 use paxos_model::replica::Replica;
 use paxos_model::replica::configuration::Configuration;
 
-/// How a step goes back on the replica's stored promises and votes, or acts on an answer that the
-/// replica did not ask for.
+/// Checks the rule `promises-kept`. Describes the violation if the step goes back on a promise or
+/// vote, announces one that is not stored, or acts on an answer that is not for the replica's
+/// current ballot.
 pub fn breaks_promises<S: Judged>(seen: &Seen<'_, S>) -> Option<String> {
     let (before, after) = (stored_or_empty(seen.stored_before), stored_or_empty(seen.stored_after));
     let step = ReplicaStep { node: seen.node, before: &before, after: &after, state: seen.after, sends: seen.sends };

@@ -41,8 +41,8 @@ pub fn broken<S: Judged>(step: &ReplicaStep<'_, S>) -> Option<String> {
         .or_else(|| step.sends.iter().find_map(|(_, m)| announced(step, m)))
 }
 
-/// A replica acts on an answer only if it has asked for it in its present ballot. A late answer for
-/// another ballot changes nothing.
+/// Reports a replica that acts on an answer, such as a promise or a vote, that it did not ask for
+/// in its current role and ballot. Such a late answer must change nothing and trigger no message.
 pub fn heeds_another_ballot<S: Judged>(seen: &Seen<'_, S>, before: &State<S>) -> Option<String> {
     let (_, message) = seen.delivered()?;
     let wanted = match (&before.role, message) {
@@ -153,8 +153,8 @@ pub(crate) fn storage_goes_back<S: Judged>(before: &Durable<S>, after: &Durable<
         .map(|slot| format!("stores slot {slot} as decided, but neither its entry nor a snapshot that covers it"))
 }
 
-/// The replica's memory holds the same durable state as its storage, except that it may know
-/// further decisions.
+/// Reports a difference between the replica's durable state in memory and its storage. Memory may
+/// be ahead only by decisions, which need not be stored at once.
 fn not_stored<S: Judged>(step: &ReplicaStep<'_, S>) -> Option<String> {
     let (memory, stored) = (&step.state.durable, step.after);
     if memory.promised != stored.promised {

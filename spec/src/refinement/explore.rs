@@ -88,8 +88,8 @@ impl Instance {
         0..self.plain + self.members.len() as u8
     }
 
-    /// The ballots and slots within these bounds, and the quorums that follow from what is decided
-    /// in `state`.
+    /// The ballots and slots of this instance, with the quorums of each slot. The quorums depend on
+    /// `state`, because decided values can change the membership.
     pub fn domain(&self, state: &Protocol<u8>) -> Domain {
         let ballots = (1..=self.ballots).map(|round| Ballot { round, node: Id::from(0) }).collect();
         let quorums = |members: &BTreeSet<&BTreeSet<Id>>| {

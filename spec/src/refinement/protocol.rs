@@ -64,8 +64,8 @@ pub struct Protocol<V: Ord> {
     pub first: Slot,
     /// For each node, the values that it has stored as decided, from slot `first` on.
     pub log: BTreeMap<Id, Vec<V>>,
-    /// For each promise of a node and each slot that the promise covers, the vote that it reports
-    /// there.
+    /// The contents of all promises (phase 1b). Maps a node, its promised ballot and a slot to the
+    /// vote that the promise reports for that slot, or to `None` if it reports no vote.
     pub reports: BTreeMap<(Id, Ballot, Slot), Option<Vote<V>>>,
     /// The values that leaders proposed: ballot, slot, value.
     pub proposals: BTreeSet<(Ballot, Slot, V)>,
@@ -98,8 +98,8 @@ pub enum Action<V> {
 }
 
 impl<V> Action<V> {
-    /// The action as a phrase: `votes for a in slot 0 at ballot 1.0`. `tell` puts a value into
-    /// words.
+    /// Describes the action as a phrase, such as `votes for a in slot 0 at ballot 1.0`. `tell`
+    /// formats a value.
     pub fn phrase(&self, tell: impl Fn(&V) -> String) -> String {
         match self {
             Action::Promise { ballot, .. } => format!("promises ballot {ballot}"),

@@ -40,8 +40,8 @@ pub enum Topic {
 pub struct ClauseFacts {
     /// The topic.
     pub topic: Topic,
-    /// If set, these facts are checked separately from the topic's other flagged sets. Sets without
-    /// the flag take part in every check of the topic.
+    /// If true, these facts get a check of their own, together with all facts on the topic for
+    /// which this field is false. If false, they take part in every check of the topic.
     pub alone: bool,
     /// Marks facts that stand in for a proposal or vote which the record, the checker's history of
     /// the run, may have dropped. Holds the hash of the slot and value of that proposal or vote.
@@ -143,8 +143,9 @@ impl Facts {
         all
     }
 
-    /// The facts that the record shows: its proposals and votes, and the values that they chose.
-    /// `ruling` has the voters if the log names members.
+    /// Turns the run's recorded proposals, votes and chosen values into facts for the invariant.
+    /// `ruling` lists each set of voters with the first slot that it governs; it is empty unless
+    /// the log names members.
     pub fn of_record_with_voters<M: Specified>(
         configuration: &Configuration,
         ruling: &[(Slot, Vec<Id>)],
@@ -194,8 +195,10 @@ impl Facts {
         all
     }
 
-    /// Whether these facts about a chosen value can change the verdict of [`broken`](super::broken)
-    /// when combined with the record's facts on the same topic.
+    /// Whether these facts, which concern a chosen value, can change the result of
+    /// [`broken`](super::broken). `record` holds the facts on the same topic from the run's
+    /// recorded history. The engine skips facts that cannot, so that more states share a cached
+    /// result.
     pub fn bears(&self, topic: Topic, alone: bool, record: &Facts) -> bool {
         let proposed = &record.known.proposals;
         // Whether a proposal in the record conflicts with one in `self.claimed`: the slots are
@@ -231,8 +234,9 @@ impl Facts {
         known.accepted.extend(&own.accepted);
         known.log.extend(own.log.iter().map(|(node, log)| (*node, log.clone())));
         for (place, vote) in &own.reports {
-            // Two reports for one promise should be equal, and `refines-spec` judges that. If they
-            // differ, the lower vote is taken, which proves less.
+            // Two reports for the same promise and slot should be equal; `refines-spec` checks
+            // that. If they differ, keep the lower vote, which is the stricter test of
+            // `ReportIsLatest`.
             known.reports.entry(*place).and_modify(|known| *known = (*known).min(*vote)).or_insert(*vote);
         }
         known.proposals.extend(&own.proposals);
@@ -277,8 +281,8 @@ fn value_of((_, slot, value): Proposal) -> Option<u64> {
     Some(digest(&(slot, value)))
 }
 
-/// The facts that follow if the leader of a ballot says that the slots below `mark` are decided.
-/// There are none if `mark` is the first slot.
+/// The facts that follow if the leader of `ballot` says that the slots below `mark` are decided.
+/// Returns `None` if `mark` is 0, because the leader then claims nothing.
 fn marks(ballot: Ballot, mark: Slot) -> Option<ClauseFacts> {
     let known = Protocol { marks: [(ballot, mark)].into(), ..Protocol::default() };
     (mark > 0).then(|| given(Topic::Decisions, Facts { known, ..Facts::default() }))

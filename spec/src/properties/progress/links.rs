@@ -65,8 +65,8 @@ impl Links {
         (0..1 << all.len()).map(|bits| Links::directed(subset(bits))).filter(|l| l.reach_quorum(count)).collect()
     }
 
-    /// Whether some node and a quorum of `count` replicas hear each other. Then a leader must
-    /// emerge.
+    /// Whether some node has two-way links to a quorum of the `count` replicas, itself included.
+    /// With such links, `progress` requires that a leader emerges.
     pub fn reach_quorum(&self, count: usize) -> bool {
         let configuration = Configuration::of_voters(count);
         let near = |node: Id| self.nodes().filter(move |other| self.both(node, *other)).collect();

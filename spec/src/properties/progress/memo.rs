@@ -24,8 +24,9 @@ use smallvec::SmallVec;
 use stateright::actor::{Command, Id};
 use std::sync::Arc;
 
-/// The results that all threads of a check share: states and inputs by number, steps, and the
-/// situations from which a schedule succeeds.
+/// The caches of the `progress` rule, shared by all threads. They store each replica state and
+/// input once, under a number. They also store the results of handler calls, and the situations
+/// from which a schedule has succeeded.
 pub struct Memo<M: Specified = Kv> {
     replicas: Vec<Replica<AuditOf<M>>>,
     states: Arena<State<AuditOf<M>>>,
@@ -36,8 +37,8 @@ pub struct Memo<M: Specified = Kv> {
     passed: DashMap<Situation, u64, FxBuildHasher>,
 }
 
-/// A moment between two rounds, before any leader has served every request. It holds everything
-/// that the rest of the schedule depends on.
+/// The state of a schedule between two rounds, before any leader has answered every request. It
+/// determines the rest of the schedule, so it serves as the key for caching a success.
 #[derive(PartialEq, Eq, Hash)]
 pub(super) struct Situation {
     pub(super) links: Links,
@@ -129,8 +130,8 @@ impl<M: Specified> Memo<M> {
         self.passed.get(situation).is_some_and(|enough| *enough <= left)
     }
 
-    /// Records that a schedule succeeded. `situations` are those that it went through, each with
-    /// the rounds that were left.
+    /// Records that a schedule succeeded. `situations` lists each situation that the schedule went
+    /// through, with the number of rounds that it had left at that point.
     pub(super) fn pass(&self, situations: Vec<(Situation, u64)>) {
         for (situation, left) in situations {
             let mut enough = self.passed.entry(situation).or_insert(left);

@@ -61,16 +61,17 @@ pub(super) struct Schedule<'a, M: Specified> {
     pub(super) timeouts: Timeouts,
     /// The messages under way: the destination, and the number of the delivery as an input.
     pub(super) network: VecDeque<(Id, u32)>,
-    /// The requests that waited when faults ended and have no answer yet: the node, the client, and
-    /// the client's number.
+    /// The unanswered requests that were already pending when faults ended. Each is given as the
+    /// node, the client, and the client's number for the request.
     pub(super) earlier: BTreeSet<(Id, Id, u64)>,
     pub(super) unanswered: BTreeSet<(Id, u64)>,
     pub(super) unsent: BTreeSet<(Id, u64)>,
     /// Whether the nodes have been given the probes.
     pub(super) probed: bool,
     pub(super) taken: Option<Vec<Taken<M>>>,
-    /// The situations before any leader had served every request, each with the number of rounds
-    /// that were left.
+    /// The situations that this schedule went through before any leader had answered every request,
+    /// each with the number of rounds left. If the schedule succeeds, they are cached in the
+    /// `Memo`.
     pub(super) trail: Vec<(Situation, u64)>,
 }
 
@@ -98,8 +99,9 @@ impl Timeouts {
         ELECTION_ROUNDS + SPREAD * (if self.others_are_equal { rank.min(1) } else { rank }) as u64
     }
 
-    /// Within how many rounds a leader must have answered every request. Equal timeouts run out
-    /// together, so those nodes may have to try once more.
+    /// The number of rounds within which a leader must have answered every request: three times the
+    /// longest election timeout. If the other nodes have equal timeouts, it is four times, because
+    /// their elections start together and they may need one more attempt.
     pub(super) fn rounds_to_answer(self, nodes: usize) -> u64 {
         let longest = self.rounds(Id::from(self.first + nodes - 1), nodes);
         longest * if self.others_are_equal { 4 } else { 3 }

@@ -10,8 +10,9 @@ use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// A leader that has answered every request must remain for this many rounds, which is longer than
-/// every election timeout.
+/// The number of rounds for which a leader must stay in office after it has answered every request.
+/// This is longer than any election timeout, so a node that would depose the leader has time to
+/// try.
 const STABLE_ROUNDS: u64 = 20;
 
 /// How it was found out that the schedule succeeds.
@@ -214,8 +215,8 @@ impl<M: Specified> Schedule<'_, M> {
         self.configuration().is_quorum(nodes)
     }
 
-    /// A node with an unanswered request that should have been answered: the node and the leader
-    /// hear each other, directly or through one other node.
+    /// Finds a member that still has an unanswered request although it can reach `leader`. That
+    /// means that two-way links connect them, directly or through one other node.
     fn unserved(&self, leader: Id) -> Option<Id> {
         let near = |id: Id| {
             self.links.both(id, leader)
@@ -231,15 +232,15 @@ impl<M: Specified> Schedule<'_, M> {
         self.nodes.keys().copied().find(|id| near(*id) && waits(id) && !self.is_out(*id))
     }
 
-    /// Whether `leader` and a quorum hear each other. A leader without this loses its followers
-    /// later.
+    /// Whether `leader` has two-way links to a quorum, itself included. A leader without such links
+    /// eventually loses its followers, so it is not required to stay in office.
     fn reaches_quorum(&self, leader: Id) -> bool {
         let near = self.nodes.keys().copied().filter(|id| self.links.both(*id, leader)).collect();
         self.is_quorum(&near)
     }
 
-    /// Whether a node that does not yet want to lead has promised a higher ballot than the
-    /// leader's. Such a node will depose the leader once, and that is no failure.
+    /// Whether some follower has promised a higher ballot than the leader's. That follower will
+    /// depose the leader once, which does not count as a failure.
     fn promised_above(&self, leader: Id) -> bool {
         let waits = |node: &State<AuditOf<M>>| matches!(node.role, Role::Following);
         self.nodes().any(|(_, node)| waits(node) && node.durable.promised > self.ballot(leader))

@@ -48,8 +48,10 @@ pub(super) fn take_actions<S: Judged>(
             take(known, Action::Mark { ballot: led.ballot, slot, value })?;
         }
     }
-    // A leader that learns a change of the members promises a new ballot at once, and may learn
-    // more slots in the same step. Its promise reports on those slots, so they are stored after it.
+    // A leader that learns of a membership change promises a new ballot at once, and may learn more
+    // decisions in the same step. Its promise must still report on those later slots. So the
+    // `Store` actions for slots below `promised_at` come before the `Promise` action, and the rest
+    // after it.
     let promised_at = stored.promised_at.min(stored.decided).max(stored_before.decided);
     for slot in stored_before.decided..promised_at {
         let value = decision::<S>(known, slot)?;
@@ -77,8 +79,8 @@ pub(super) fn take_actions<S: Judged>(
     for (ballot, slot, entry) in proposed.chain(sent) {
         let proposal = (ballot, slot, Some(entry));
         if !known.proposals.contains(&proposal) {
-            // Only the leader of the ballot knows what else was proposed in it, and what it has
-            // marked as decided. The guards need both.
+            // The guards of `Propose` need the ballot's earlier proposals and the slots marked as
+            // decided in it. Only the ballot's leader knows both, so no other node may propose.
             if !leads_in(seen, ballot) {
                 return Err(format!("proposes in slot {slot} at ballot {ballot}, but does not lead in that ballot"));
             }

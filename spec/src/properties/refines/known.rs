@@ -50,8 +50,8 @@ pub(super) fn leads_in<S: StateMachine>(seen: &Seen<'_, S>, ballot: Ballot) -> b
     left(seen).and_then(begun) == Some(ballot) || begun(seen.after) == Some(ballot)
 }
 
-/// The smallest quorums of the voters. The replica's own code is not asked, since it might count
-/// wrongly.
+/// The minimal majorities of the voters. They are computed here, not by the replica's own quorum
+/// code, so that a bug in that code cannot hide itself.
 fn quorums(configuration: &Configuration) -> Vec<BTreeSet<Id>> {
     majorities(&configuration.voters().collect::<Vec<_>>())
 }
@@ -61,8 +61,8 @@ pub(crate) fn quorums_always(configuration: &Configuration) -> Quorums {
     BTreeMap::from([(0, quorums(configuration))])
 }
 
-/// The smallest quorums of each slot, as a replica knows them. The rule `members` checks that
-/// knowledge.
+/// The minimal quorums of each slot, according to the membership that this replica knows. The rule
+/// `members` checks separately that this membership is right.
 pub(super) fn quorums_of<S: StateMachine>(configuration: &Configuration, state: &State<S>) -> Quorums {
     match &state.executor.settings {
         Some(settings) => settings.configurations.iter().map(|(from, of)| (from, quorums(of))).collect(),

@@ -16,8 +16,8 @@ use paxos_model::replica::message::{Message, MessageOf};
 use paxos_model::replica::{Role, State};
 use stateright::actor::Id;
 
-/// Judges everything that is stored, sent and known after a step. The error says what is not true
-/// of the abstract state `known`.
+/// Checks that everything the replica stores, sends and knows after a step is true in `known`, the
+/// abstract state after the step's actions. The error describes the first mismatch.
 pub(crate) fn has_come_about<S: Judged>(
     configuration: &Configuration,
     domain: &Domain,
@@ -91,8 +91,8 @@ fn is_sent<S: Judged>(
             let is_begun = leaders.into_iter().any(|leader| leader.ballot == *ballot && *round <= leader.round);
             dst != node && leads_in(seen, *ballot) && known.marked(*ballot) >= *decided && is_begun
         }
-        // This answer confirms reads of the round. They miss nothing only if this node has promised
-        // no higher ballot since the round began.
+        // The leader uses this acknowledgement to confirm the reads of the round. Those reads are
+        // sure to see every chosen value only if this node has promised no higher ballot.
         Message::HeartbeatAck { ballot, round } => {
             let asked = matches!(seen.delivered(), Some((src, Message::Heartbeat { ballot: b, round: r, .. }))
                 if (src, b, r) == (dst, ballot, round));
@@ -123,8 +123,9 @@ fn is_sent<S: Judged>(
     }
 }
 
-/// A ballot belongs to its node, is begun by the step that promises it, and is over once the node
-/// promises a higher one.
+/// Checks the ballot of a candidate or leader. The ballot must belong to the node and equal its
+/// stored promise. The node must either have held it before the step, or promise it for the first
+/// time in this step. A leader must not return to phase 1 in the same ballot.
 fn is_begun_once<S: Judged>(
     node: Id,
     (before, stored_before): (Option<&State<S>>, &Durable<S>),
@@ -163,8 +164,9 @@ pub(crate) fn remembers<S: Judged>(known: &Known<S>, state: &State<S>) -> Result
     }
 }
 
-/// If a node could still repeat its promise, the original promise must have covered every slot that
-/// the repetition would report.
+/// Checks that resending a promise would reveal nothing new. If the node could still resend its
+/// promise, the abstract state must already hold that promise's report for every slot that the node
+/// has not stored as decided.
 fn may_report<S: Judged>(domain: &Domain, known: &Known<S>, node: Id, stored: &Durable<S>) -> Result<(), String> {
     let mut slots = domain.slots.clone().filter(|slot| reports(stored) && *slot >= stored.decided);
     match slots.find(|slot| !known.reports.contains_key(&(node, stored.promised, *slot))) {
@@ -177,7 +179,8 @@ fn may_report<S: Judged>(domain: &Domain, known: &Known<S>, node: Id, stored: &D
 }
 
 /// Checks the replica's memory against the abstract state: its decisions, the promises and votes
-/// that it counts, and the slots that it found free.
+/// that it has counted, and, for a leader, that a quorum reported no vote in the slots that it has
+/// not used yet.
 fn is_known<S: Judged>(domain: &Domain, known: &Known<S>, node: Id, after: &State<S>) -> Result<(), String> {
     let durable = &after.durable;
     let vote = |vote: Option<&(Ballot, Value<S>)>| match vote {

@@ -14,8 +14,9 @@ use paxos_model::replica::message::{Message, MessageOf};
 use paxos_model::replica::{Role, State};
 use stateright::actor::Id;
 
-/// The part of the abstract state that is known before a step, and the slots, ballots and quorums
-/// that matter to the step.
+/// Builds the starting point for checking a step. Returns the slots and quorums that matter to the
+/// step, and the part of the abstract state that follows from the replica's storage, its memory and
+/// the delivered message.
 pub(crate) fn premises<S: Judged>(
     configuration: &Configuration,
     seen: &Seen<'_, S>,
@@ -101,8 +102,9 @@ fn knows<S: Judged>(domain: &Domain, known: &mut Known<S>, state: &State<S>) {
                 known.votes.extend(proposal.votes.iter().map(|node| (leader.ballot, *slot, value.clone(), *node)));
             }
             known.marks.insert(leader.ballot, state.durable.decided);
-            // Some quorum has promised the ballot and reported no votes from the leader's next slot
-            // on. It does not matter which quorum is taken.
+            // A leader does not remember who promised its ballot. It only knows that some quorum
+            // did, and reported no votes from slot `leader.next` on. Any quorum serves, so take the
+            // first.
             for slot in domain.slots.clone().filter(|slot| *slot >= leader.next) {
                 for node in domain.quorums_at(slot).first().into_iter().flatten() {
                     known.reports.insert((*node, leader.ballot, slot), None);
@@ -179,8 +181,8 @@ fn domain<S: Judged>(
     after: &State<S>,
     extent: Extent,
 ) -> Domain {
-    /// A message about a slot more than this far past the end of the log is ignored: no log
-    /// contains that slot.
+    /// A message extends the range of checked slots only if it refers to a slot at most this far
+    /// past the end of the replica's log. This keeps the range small.
     const AHEAD: Slot = 256;
     let stored = [seen.stored_before, seen.stored_after];
     let stored = stored.iter().filter_map(|stored| stored.as_ref()?.log.get_max().map(|(slot, _)| slot + 1)).max();
@@ -233,8 +235,9 @@ pub(crate) fn end_of_message<S: Judged>(message: &MessageOf<S>) -> Slot {
     }
 }
 
-/// The first slot that a step mentions. The slots before it are decided, and the step leaves them
-/// as they are.
+/// The lowest slot that the step can affect: the minimum of the replica's first undecided slot and
+/// the first slots that the step's messages mention. All earlier slots are decided, and the step
+/// leaves them unchanged.
 fn first_of<S: Judged>(seen: &Seen<'_, S>, before: Option<&State<S>>) -> Slot {
     let stored = |stored: &Option<Stored<S>>| stored.as_ref().map_or(0, |stored| stored.decided);
     let own = stored(seen.stored_before).min(stored(seen.stored_after)).min(seen.after.durable.decided);

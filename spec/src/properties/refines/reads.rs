@@ -43,8 +43,8 @@ pub(super) fn keeps<S: Judged>(
     seen: &Seen<'_, S>,
 ) -> Result<(), String> {
     let led = left(seen).and_then(leader);
-    // Any node, even a removed one, may request a read or relay an answer. Only members
-    // acknowledge.
+    // Any node, even a removed one, may request a read or relay an answer. But an acknowledgement
+    // of a round counts only if it comes from a member.
     let delivered = seen.delivered();
     let by_member = delivered.filter(|(src, _)| is_member(configuration, seen.before, *src));
     let reads = Reads { domain, seen, led, delivered, acknowledged: acknowledged::<S>(led, by_member) };
@@ -146,8 +146,8 @@ impl<S: Judged> Reads<'_, S> {
                 usize::from(*node)
             ));
         }
-        // A new leader first takes over the slots with earlier votes, so its first round begins
-        // after them.
+        // A new leader first proposes again in the slots with earlier votes, so the read index of
+        // its first round must lie above those slots.
         let (before, next) = led.map_or((0, leads.next), |led| (led.round, led.next));
         let is_so = |round: u64, slot: Slot, reads: &[(Id, ReadId)]| match led.and_then(|led| led.rounds.get(&round)) {
             Some((begun_at, asked)) => slot == *begun_at && reads == asked.as_slice(),
@@ -244,8 +244,8 @@ impl<S: Judged> Reads<'_, S> {
         Ok(())
     }
 
-    /// Rule 4, for answers: a read is answered only after everything below a confirmed slot is
-    /// applied.
+    /// Rule 4, for answers to clients: a read is answered only once a quorum has confirmed its read
+    /// index and all slots below that index are applied.
     fn answers(&self) -> Result<(), String> {
         let is_served = |stage: ReadStage, applied: Slot| {
             let told = |round| self.told(round).iter().any(|slot| *slot <= applied);
