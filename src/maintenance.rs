@@ -40,8 +40,8 @@ const COLLECT_MAX: usize = 4096;
 /// A node saves a new snapshot together with its next votes. So every node has saved it once this
 /// many further slots are decided.
 const SAVED_AFTER: Slot = 2;
-/// The delay before [`fill`] is retried on an idle cluster. The log may have been retained for a
-/// peer that is receiving a snapshot; it is released once that peer has stalled for this long.
+/// How long an idle cluster waits before it retries [`fill`]. A node keeps its log for a peer that
+/// is receiving a snapshot, and frees it once that transfer has stalled for this long.
 const FILL_AGAIN: Duration = Duration::from_secs(20);
 /// The time that one command may take, in milliseconds.
 const TIMEOUT_MS: u32 = 5000;

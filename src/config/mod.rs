@@ -323,8 +323,8 @@ impl Config {
             snapshot_every: self.snapshot_every,
             tail: self.tail,
             // The log entries kept for lagging peers take at most an eighth of the store, and those
-            // kept during a snapshot transfer at most a quarter. In a small store the defaults
-            // would leave no room for the keys.
+            // kept during a snapshot transfer at most a quarter, plus the bytes that the peer has
+            // received. In a small store the defaults would leave no room for the keys.
             tail_bytes: defaults.tail_bytes.min(self.store_max_mib << 20 >> 3),
             kept_bytes: defaults.kept_bytes.min(self.store_max_mib << 20 >> 2),
             requests_max: self.requests_max,

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | 503 | it was not carried out, and never will be |
 //! | 504 | it was carried out once, or not at all: nobody can tell |
-//! | 4xx | it was not carried out, since the request itself is wrong |
+//! | 4xx | it was not carried out |
 //! | 500 | it may have been carried out: the node has a bug |
 
 use paxos_model::replica::message::{Refusal, Uncertainty};

@@ -45,6 +45,7 @@ const KEY: &str = "key";
 
 /// Unsupported headers that would change the meaning of a write. A write with one of them is
 /// refused, and so is a write with an `If-*` header that its route does not support.
+/// `Content-Encoding: identity` is accepted.
 pub(super) const UNSUPPORTED: &[&str] = &[
     "if",
     "range",

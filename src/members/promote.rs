@@ -20,8 +20,8 @@ use tokio::time::sleep;
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// The learners awaiting promotion. Each must have registered its store, because a voter must keep
-/// the same store.
+/// The learners that wait to become voters. A learner is listed only after it has registered its
+/// store's ID, because a voter's store must never change.
 fn waiting(settings: &Settings) -> Vec<Id> {
     let is_learner = |node: &Id| settings.latest().members.get(node) == Some(&Role::Learner);
     let waits = settings.registered.iter().filter(|(node, registration)| {

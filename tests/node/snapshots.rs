@@ -263,8 +263,9 @@ fn a_node_that_had_begun_to_receive_what_nobody_keeps_any_more_is_brought_up_whe
     assert_eq!(arriving(&cluster, 2), None, "a node that votes has caught up");
 }
 
-/// A node keeps log entries for a lagging peer only up to a quarter of its store's size. Here the
-/// clients write that amount in a fraction of a second.
+/// A node keeps log entries for a lagging peer only up to a quarter of its store's size, plus the
+/// snapshot bytes that the peer has received. Here the clients write that amount in a fraction of a
+/// second.
 #[test]
 #[ignore = "a load test: see CONTRIBUTING.md"]
 fn a_node_is_brought_up_while_others_write_without_a_pause_more_than_is_kept_for_it() {

@@ -25,8 +25,8 @@ use std::sync::Arc;
 /// The highest feature level that this version of the replica supports.
 pub const LEVEL: u32 = 1;
 /// The upper limit on `window`, the number of slots that a leader may have undecided at a time. A
-/// promise reports all of an acceptor's votes in undecided slots, and the limit keeps it small
-/// enough for one message.
+/// promise reports votes up to the horizon, which a node sets to at most twice this limit. So a
+/// promise fits into one message.
 pub const WINDOW_MAX: u64 = 32;
 
 /// The furthest horizon.

@@ -7,8 +7,9 @@
 use super::diff::{Hunk, Kind};
 
 impl Hunk {
-    /// A hunk that adds the same imports above the first import of `text`. `None` if this hunk
-    /// changes other lines too. Imports that this hunk removes stay, since they do no harm.
+    /// Rewrites this hunk to insert its new imports above the first `use` line of `text`. Its
+    /// removals are dropped, since a spare import does no harm. `None` if the hunk changes other
+    /// lines too.
     pub(super) fn as_new_imports(&self, text: &str) -> Option<Hunk> {
         let of = |wanted: Kind| -> Option<Vec<String>> {
             let lines = self.lines.iter().filter(|(kind, _)| *kind == wanted).map(|(_, line)| imports(line));

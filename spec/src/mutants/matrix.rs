@@ -137,8 +137,8 @@ pub(super) fn markdown(rows: &[Row]) -> String {
     text
 }
 
-/// `document` with `table` between the two markers. The error, one line, says that a marker is
-/// missing.
+/// Returns `document` with the text between `BEGIN` and `END` replaced by `table`. Fails if either
+/// marker is missing.
 pub(super) fn replaced(document: &str, table: &str) -> Result<String, String> {
     let place = document.split_once(BEGIN).and_then(|(before, rest)| Some((before, rest.split_once(END)?.1)));
     let Some((before, after)) = place else {

@@ -232,9 +232,10 @@ fn put_in_order(node: Id, parts: &mut [Part], empty: &BTreeSet<(Id, Number)>) ->
 /// `before`. Also returns true if `number` comes after `before`, and it and all files between the
 /// two are empty.
 ///
-/// A file is numbered by its life (one run of the node's process) and its position in that life. An
-/// empty file has no header that names its predecessor, so the predecessor is inferred: the
-/// previous file of the same life or, for the first file of a life, any file of the previous life.
+/// A file is numbered by its life (the time from one start of the replica to the next) and its
+/// position in that life. An empty file has no header that names its predecessor, so the
+/// predecessor is inferred: the previous file of the same life or, for the first file of a life,
+/// any file of the previous life.
 fn follows(number: Number, before: Number, is_empty: &impl Fn(Number) -> bool) -> bool {
     let (life, file) = number;
     number == before

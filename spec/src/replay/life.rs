@@ -1,6 +1,6 @@
-//! Follows one *life* of a node, which is one run of its process. Checks that the node's messages
-//! leave only after the state that they depend on is durable, and that the next life starts from a
-//! state that the node saved.
+//! Follows one *life* of a node: the time from one start of its replica to the next. Checks that
+//! the node's messages leave only after the state that they depend on is durable, and that the next
+//! life starts from a state that the node saved.
 
 use super::history::History;
 use super::verdicts::{AT_BORDER, Broken};
@@ -47,8 +47,7 @@ pub(super) struct Life {
     saved_by: Option<u64>,
     committed: Option<u64>,
     /// The latest saved state that is known to be durable; `Some(None)` if the disk is empty.
-    /// `None` if it is unknown, as when the trace begins in the middle of a run of the node's
-    /// process.
+    /// `None` if it is unknown, as when the trace begins in the middle of a life.
     durable: Option<Option<Stored>>,
     /// The value that was saved last before a file that begins in the middle.
     before: Option<Stored>,
@@ -144,9 +143,9 @@ impl Life {
         }
     }
 
-    /// Checks the state `stored` from which a later life (a later run of the node's process)
-    /// starts, when the traces of the lives in between are missing. That state must not be older
-    /// than the state that this life made durable.
+    /// Checks the state `stored` from which a later life starts, when the traces of the lives in
+    /// between are missing. That state must not be older than the state that this life made
+    /// durable.
     pub(super) fn leads_to(&self, stored: &Option<Stored>, broken: &mut Broken) {
         let Some(durable) = &self.durable else { return };
         if let Some(why) = storage_goes_back(&stored_or_empty(durable), &stored_or_empty(stored)) {

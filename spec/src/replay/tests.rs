@@ -227,9 +227,9 @@ fn a_node_starts_from_what_was_durable_or_about_to_be() {
     assert_eq!(start(Some(Arc::new(voted(&[(0, ballot(1, 0), "b")]))), true), Some("starts-from-what-it-saved"));
 }
 
-/// If the trace misses the beginning of a life (one run of a node's process), no earlier save is
-/// known to be durable. But the state from which the next life starts is durable, so its votes
-/// count.
+/// If the trace misses the beginning of a life (the time from one start of a replica to the next),
+/// no earlier save is known to be durable. But the state from which the next life starts is
+/// durable, so its votes count.
 #[test]
 fn what_the_next_life_starts_from_was_voted_for() {
     let (mut history, mut found) = (history(), Broken::default());

@@ -1,5 +1,5 @@
-//! The violations of a run as they are printed: the shortest counterexample whole, and a line for
-//! each other one.
+//! Prints a run's violations: the shortest counterexample in full, and one line for each of the
+//! others.
 
 use super::{Counterexample, CounterexampleSummary, story};
 use std::fmt::Write;

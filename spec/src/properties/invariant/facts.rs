@@ -43,12 +43,11 @@ pub struct ClauseFacts {
     /// If true, these facts get a check of their own, together with all facts on the topic for
     /// which this field is false. If false, they take part in every check of the topic.
     pub alone: bool,
-    /// Marks facts that stand in for a proposal or vote which the record, the checker's history of
-    /// the run, may have dropped. Holds the hash of the slot and value of that proposal or vote.
+    /// The checker's history may drop the proposals and votes of a chosen value. If these facts
+    /// replace such a proposal or vote, this is the hash of its slot and value.
     ///
-    /// Marked facts are used only if two conditions hold. The record has dropped the votes for the
-    /// value because it is chosen ([`forgotten`]), and the facts can change the verdict
-    /// (`Facts::bears`). Facts with `None` are always used.
+    /// Such facts are used only if the history has dropped the proposal or vote ([`forgotten`]),
+    /// and if they can change the verdict (`Facts::bears`). With `None`, the facts are always used.
     pub of: Option<u64>,
     /// The facts.
     pub facts: Facts,

@@ -24,8 +24,8 @@ use stateright::actor::{Actor, Id, Out};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-/// The number of slots that may be decided after the truncated ones. [`Bounds`] limits the slots
-/// with votes and proposals; messages may refer to one more slot.
+/// A listed state has at most this many decided slots after `bounds.first`. A listed message may
+/// mention one slot more.
 const SLOTS: Slot = 1;
 
 /// The listed states and messages of one node, by what the abstract protocol asks about them.
