@@ -29,9 +29,9 @@ macro_rules! told {
 /// The digest of the protocol: of the model's sources, of the dependencies with their features and
 /// versions, and of the compiler. `unknown` if it could not be taken.
 pub const DIGEST: &str = env!("PAXOS_PROTOCOL_DIGEST");
-/// Whether this program runs the protocol as the last successful check did: [`DIGEST`] equals the
-/// digest in `spec/record.json`, and arithmetic panics at an overflow. This guards against a
-/// forgotten check, not against an attacker, who could change the record, too.
+/// Whether this build has the same protocol code as the last successful model check. That requires
+/// two conditions: [`DIGEST`] equals the digest in `spec/record.json`, and integer overflow panics.
+/// This guards against a forgotten check, not against an attacker, who could change that file, too.
 pub const CHECKED: bool = RECORDED && matches!(PANICS_AT_OVERFLOW, Some(true));
 /// [`DIGEST`] and [`CHECKED`] as one line of text.
 pub const TOLD: &str = told!();
@@ -40,8 +40,9 @@ pub const VERSION: &str = told!(env!("CARGO_PKG_VERSION"), "\n");
 
 const RECORDED: bool = matches!(env!("PAXOS_PROTOCOL_CHECKED").as_bytes(), b"true");
 
-/// Whether arithmetic panics at an overflow, in the model and in this crate. Generic code of the
-/// standard library, such as `sum`, behaves like the crate that calls it.
+/// Whether integer overflow panics both in the model and in this crate; `None` if unknown. This
+/// crate matters too, because generic code of the standard library, such as `sum`, uses the
+/// overflow setting of the crate that calls it.
 const PANICS_AT_OVERFLOW: Option<bool> = match (OVERFLOW_CHECKS, compiler_flags::overflow_checks!()) {
     (Some(model), Some(node)) => Some(model && node),
     _ => None,

@@ -19,16 +19,16 @@ use tokio::time::{Instant, sleep};
 /// The time between two looks at what the peers support.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// The peers that are not connected, or do not support this program's feature level. `members` is
-/// the number of nodes in the cluster, and `this_node` one of them.
+/// Returns the peers that are not connected, or do not support this program's feature level. The
+/// nodes are numbered `0..members`, and `this_node` is skipped.
 pub(crate) fn behind(versions: &PeerVersions, members: u64, this_node: u64) -> Vec<u64> {
     let levels = versions.levels();
     let supports = |peer: &u64| levels.get(peer).is_some_and(|level| *level >= LEVEL);
     (0..members).filter(|peer| *peer != this_node && !supports(peer)).collect()
 }
 
-/// The initial cluster-wide settings: those of this node's `file`, capped to fit the smallest
-/// store, plus a cluster ID.
+/// Builds the initial cluster-wide settings from those in this node's configuration `file`. It caps
+/// `snapshot_every` to fit the smallest store among the members, and draws a random cluster ID.
 pub(crate) fn first_settings(file: &Settings, versions: &PeerVersions) -> Arc<Settings> {
     let members = file.latest().members.keys().map(|node| usize::from(*node) as u64);
     let snapshot_every = file.snapshot_every.min(versions.snapshot_every_max(members));

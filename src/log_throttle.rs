@@ -82,8 +82,9 @@ impl LossReasons {
         self.logged.len() < REASONS_MAX && self.logged.insert(why.to_owned())
     }
 
-    /// Records that the peer is connected. The last reason for disconnection stays suppressed,
-    /// since the peer may keep accepting and closing connections.
+    /// Records that the peer is connected, so that earlier reasons for losing it may be logged
+    /// again. The most recent reason stays suppressed: a peer that keeps accepting and closing
+    /// connections would otherwise cause a log line each time.
     pub(crate) fn connected(&mut self) {
         self.logged.clear();
     }
@@ -94,8 +95,8 @@ impl LossReasons {
     }
 }
 
-/// The label `reason` of `paxos_dropped_total`, with its meaning. A reason that is not in this
-/// table is counted, too, but the documentation lacks it.
+/// The values of the label `reason` of the metric `paxos_dropped_total`, each with its meaning. A
+/// reason that is missing from this table is still counted, but is not documented.
 pub const DROP_REASONS: &[(&str, &str)] = &[
     ("not_connected", "the peer could not be reached, and what waited for it was old"),
     ("unreachable", "the system could not send a datagram to the peer"),
@@ -121,8 +122,8 @@ pub const DROP_REASONS: &[(&str, &str)] = &[
     ("store", "a peer has another store than before: see *A lost disk* in the page about operating"),
 ];
 
-/// Counts a dropped message or connection in the metrics. `reason` becomes a label, so there must
-/// be few different ones, and [`DROP_REASONS`] has each.
+/// Counts a dropped message or connection in the metrics. `reason` becomes a metrics label, so keep
+/// the set of reasons small, and list each one in [`DROP_REASONS`].
 pub(crate) fn count_dropped(reason: &'static str) {
     metrics::counter!("paxos_dropped_total", "reason" => reason).increment(1);
 }

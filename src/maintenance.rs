@@ -37,11 +37,12 @@ const STEP_MIN: Duration = Duration::from_millis(50);
 /// The most deleted keys that one command forgets. A longer command would delay the heartbeats of
 /// the node that applies it.
 const COLLECT_MAX: usize = 4096;
-/// A node saves a new snapshot together with its next votes. So every node has saved it once this
-/// many further slots are decided.
+/// How many slots must be decided after a snapshot's slot before every node has saved that
+/// snapshot. A node does not save a new snapshot at once, but together with its next votes.
 const SAVED_AFTER: Slot = 2;
-/// How long an idle cluster waits before it retries [`fill`]. A node keeps its log for a peer that
-/// is receiving a snapshot, and frees it once that transfer has stalled for this long.
+/// How long the leader of an idle cluster waits before it runs [`fill`] again to free space. A node
+/// keeps its log while a peer is receiving a snapshot from it, so an earlier retry might free
+/// nothing. The node releases that log once the transfer has stalled for this long.
 const FILL_AGAIN: Duration = Duration::from_secs(20);
 /// The time that one command may take, in milliseconds.
 const TIMEOUT_MS: u32 = 5000;
@@ -97,8 +98,9 @@ pub async fn run<M: Hosted>(node: NodeHandle<M>, limits: Limits) {
         if tombstones > limits.tombstones_max {
             collect(&node, limits.tombstones_max).await;
         }
-        // If nothing was applied since `fill` last ran, another snapshot frees space only once the
-        // node has released the log that it kept for a peer. So wait `FILL_AGAIN` in that case.
+        // If the store is nearly full, `fill` forces a snapshot to free log space. If nothing was
+        // applied since its last run, wait `FILL_AGAIN` first: another snapshot then frees space
+        // only once the node has released the log that it kept for a peer.
         if full && filled.is_none_or(|(at, slot)| slot != applied || now.duration_since(at) >= FILL_AGAIN) {
             filled = fill(&node, limits.snapshot_every).await.map(|slot| (now, slot));
         }
@@ -175,9 +177,11 @@ pub(crate) async fn submit_apart<M: Hosted>(node: &NodeHandle<M>, act: Act<M::Co
 /// An operation in a session, and the number below which that session is acknowledged.
 type InSession = Option<(OperationId, u64)>;
 
-/// Performs `act` in a temporary session; `perform` submits each operation. The leader delays some
-/// kinds of `Act` until its peers respond. In the node's shared session, that delay would block the
-/// other operations.
+/// Opens a temporary session, performs `act` in it, and ends the session. `perform` is the function
+/// that submits an operation.
+///
+/// The leader delays some kinds of `Act` until its peers respond. In the session that the node's
+/// requests share, such a delay would block the other operations.
 pub(crate) async fn apart<'a, M: Hosted, E>(
     node: &NodeHandle<M>,
     act: Act<M::Command>,

@@ -117,8 +117,8 @@ pub const METRICS: &[Metric] = &[
 
 /// The upper bounds of the histograms' buckets, in seconds.
 const BUCKETS: [f64; 14] = [0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0];
-/// How often measured values are moved into the histograms. Until then, each takes memory of its
-/// own.
+/// How often recorded samples are merged into the histograms. Each sample occupies memory until it
+/// is merged.
 const UPKEEP: Duration = Duration::from_secs(5);
 
 /// Starts to record metrics for this process. Must be called within a tokio runtime.

@@ -51,8 +51,9 @@ struct Asker {
     token: Option<String>,
 }
 
-/// Admits newcomers whenever it is safe, until the task is aborted. `token` finds the token with
-/// which nodes ask each other over HTTP, if the machine has one.
+/// Admits peers that come back with a new store, each as soon as that is safe. Runs until the task
+/// is aborted. `token` looks up the access token for HTTP requests between nodes in the state
+/// machine, if there is one.
 pub(crate) async fn run<M: Hosted>(
     pins: Arc<Pins>,
     node: NodeHandle<M>,
@@ -187,8 +188,9 @@ pub fn check(
             format!("node {other} does not answer at {address} ({why}), and may be the only one that has some writes. Start it first")
         })?;
         let catch_up = format!("start node {index}, wait until /readyz answers 200 at node {other}, and stop it again");
-        // If the nodes other than this one and the peer form a majority, they can answer `/readyz`
-        // on their own. Otherwise, compare the numbers of decided slots.
+        // Check that `other` is up to date. Its `/readyz` needs a quorum, so ask it only if the
+        // nodes besides this one and the replaced peer form a majority. Otherwise, compare the
+        // number of slots that `other` has decided with this node's.
         if others.len() > config.nodes.len() / 2 {
             is_up_to_date(address, asker).map_err(|why| format!("node {other} is not ready ({why}): {catch_up}"))?;
         } else if status["decided"].as_u64().unwrap_or(0).saturating_add(config.window) < decided {

@@ -53,14 +53,16 @@ pub(crate) struct Seat {
     pub(crate) cluster_id: u64,
 }
 
-/// The cluster name used in introductions and in stores. It depends on the state machine, so that
-/// nodes and stores of a custom machine are never mistaken for those of the key-value store.
+/// Returns the cluster name that a node sends when it connects to a peer, and records in its store.
+/// A custom state machine's name is appended, so that its nodes and stores are never mistaken for
+/// those of the key-value store.
 pub(crate) fn cluster_of<M: Hosted>(config: &Config) -> String {
     if M::NAME == Machine::NAME { config.cluster.clone() } else { format!("{}/{}", config.cluster, M::NAME) }
 }
 
-/// Opens the store of node `number` and its file of pinned peer stores, using the options in
-/// `config.nodes[index]`. With `joins`, membership comes from the log instead of the configuration.
+/// Opens the store of node `number`, and the file in which the node records its peers' store IDs.
+/// The options come from `config.nodes[index]`. With `joins`, membership comes from the log instead
+/// of the configuration.
 pub fn open_store<M: Hosted>(
     config: &Config,
     index: usize,

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
 
-/// Deserializes a `T` from a JSON object only. The fields of `T` are not wrapped by this: a struct
-/// in a field needs its own `Object`.
+/// Deserializes a `T` from a JSON object, and refuses an array. This does not extend to the fields
+/// of `T`: a nested struct needs its own `Object` wrapper.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Object<T>(pub(crate) T);
 

@@ -3,8 +3,8 @@
 use futures_util::future::BoxFuture;
 use tokio::net::{TcpListener, UdpSocket};
 
-/// The sockets of a node that listens at one address for each purpose.
-/// [`NodeSockets`](super::NodeSockets) may have several.
+/// The sockets of a node that listens at one address for peers and one for clients. For several
+/// addresses of each kind, see [`NodeSockets`](super::NodeSockets).
 #[derive(Debug)]
 pub struct Sockets {
     /// For the connections of other nodes.

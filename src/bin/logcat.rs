@@ -64,8 +64,8 @@ fn print_log(out: &mut impl Write, directory: &Path, in_words: bool) -> io::Resu
     out.flush()
 }
 
-/// Explains why the store cannot be read. The store's own error text is meant for a node, which can
-/// also create a store.
+/// Explains why the store cannot be read. The store's own error text can mislead here: it is
+/// written for a node, which creates a missing store, whereas this program only reads.
 fn why_unreadable(directory: &Path, error: &OpenError) -> String {
     let path = directory.display();
     match error {

@@ -29,11 +29,11 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::Duration;
 
-/// The largest `window`. A promise reports the votes of all undecided slots, so it grows with the
-/// window. With this one it still fits into one message between nodes.
+/// The largest allowed `window`. A promise reports the votes of all undecided slots, so it grows
+/// with the window. At this limit, a promise still fits into one message between nodes.
 pub const WINDOW_MAX: u64 = settings::WINDOW_MAX;
-/// The largest `snapshot_every` for each MiB of the store. A slot takes space even without a value,
-/// and the log between two snapshots must not fill the store.
+/// Limits `snapshot_every` to this many slots per MiB of store size. The log between two snapshots
+/// must not fill the store, and even a slot without a value takes space.
 const SLOTS_PER_MIB: u64 = 1024;
 /// The longest cluster name, in bytes. A datagram has no room for a longer one.
 pub(crate) const CLUSTER_NAME_MAX: usize = 64;
@@ -118,8 +118,8 @@ options! {
     resend_ms: u64 = ms(replica().resend),
         check |config| at_least(1, config.resend_ms);
 
-    /// How many slots may be proposed and undecided at a time. The same at every node. From feature
-    /// level 1 on, the log sets it.
+    /// How many slots may be proposed and undecided at a time. It must be the same at every node.
+    /// From feature level 1 on, the value is replicated through the log instead of taken from here.
     window: u64 = replica().window,
         check |config| between(1..=WINDOW_MAX, config.window);
 
@@ -131,8 +131,8 @@ options! {
     batch_max: usize = replica().batch_max,
         check |config| at_least(1, config.batch_max);
 
-    /// The number of slots from one snapshot to the next. The same at every node. From feature
-    /// level 1 on, the log sets it.
+    /// The number of slots from one snapshot to the next. It must be the same at every node. From
+    /// feature level 1 on, the value is replicated through the log instead of taken from here.
     snapshot_every: u64 = replica().snapshot_every,
         check |config| {
             between(1..=1 << 20, config.snapshot_every)?;
@@ -242,8 +242,9 @@ impl Config {
         // The nodes are read twice, since `NodeConfig` has only a part of their options.
         let (mut config, nodes) = if text.trim_start().starts_with('[') {
             let nodes: Vec<Object<NodeConfig>> = json::parse(text).map_err(|ConfigError(why)| {
-                // The path of an error in this array begins with an index, as in `nodes[0].rpc`. An
-                // error in the array as a whole has no path.
+                // Prefix the error with `nodes`. An error in one element begins with its index, so
+                // the result is, for example, `nodes[0].rpc`. An error about the whole array needs
+                // a colon after the prefix.
                 let join = if why.starts_with('[') { "" } else { ": " };
                 ConfigError(format!("nodes{join}{why}"))
             })?;
@@ -322,9 +323,9 @@ impl Config {
             batch_max: self.batch_max,
             snapshot_every: self.snapshot_every,
             tail: self.tail,
-            // The log entries kept for lagging peers take at most an eighth of the store, and those
-            // kept during a snapshot transfer at most a quarter, plus the bytes that the peer has
-            // received. In a small store the defaults would leave no room for the keys.
+            // Cap the log that is kept for lagging peers, because in a small store the default
+            // limits would leave no room for the keys. The cap is an eighth of the store. During a
+            // snapshot transfer it is a quarter, plus the bytes that the peer has received.
             tail_bytes: defaults.tail_bytes.min(self.store_max_mib << 20 >> 3),
             kept_bytes: defaults.kept_bytes.min(self.store_max_mib << 20 >> 2),
             requests_max: self.requests_max,

@@ -183,8 +183,10 @@ impl Config {
         format!("nodes[{index}].{name}")
     }
 
-    /// The option name and `host:port` on which node `index` listens for peers (`rpc`) or clients
-    /// (`store`). `None` if it listens on its advertised address.
+    /// Looks up the `listen` option of node `index`. `name` is `rpc` for the peer address, or
+    /// `store` for the client address. Returns the option's path in the file and its value as
+    /// `host:port`. Returns `None` if the option is not set: the node then listens on its
+    /// advertised address.
     pub(crate) fn listen(&self, index: usize, name: &str) -> Option<(String, String)> {
         let (Listen { rpc, http }, node) = (self.details(index).listen, self.nodes.get(index)?);
         let (name, listen, told) = if name == "rpc" { ("rpc", rpc, &node.rpc) } else { ("http", http, &node.store) };
@@ -201,8 +203,8 @@ impl Config {
 
 /// Checks the options of all nodes.
 pub(super) fn check_nodes(config: &Config) -> Result<(), ConfigError> {
-    // Port 0 means any free port. A node prints its client address at startup, but its peers have
-    // no way to learn such a port.
+    // Port 0 means any free port. That works for the client address, which the node prints at
+    // startup. It does not work for the peer address, because peers cannot learn the chosen port.
     let any_port = |here: &str| {
         error(format!("{here}: port 0 stands for any free port, but others must know the port. Write one from 1 on"))
     };

@@ -152,15 +152,16 @@ impl Service {
                 let present = puts.len().saturating_sub(restored);
                 return Ok(json_of(200, &json!({"restored": restored, "present": present})));
             }
-            // The session has cached this result, so retry outside the session. That is safe
-            // because versioned writes are idempotent.
+            // The write had a conflict. In a client's session, a retry would only get that cached
+            // conflict again, so retry outside the session. That is safe because versioned writes
+            // are idempotent.
             (session, confirmed) = (None, 0);
         }
     }
 }
 
-/// The writes whose entries `machine` lacks. If one of them conflicts with the present entry,
-/// returns that entry.
+/// Returns those of `puts` that `machine` does not have yet. If a put conflicts with an existing
+/// entry, returns that entry as the error.
 fn lacking(mut machine: Machine, puts: &[Put]) -> Result<Vec<Put>, Entry> {
     let mut lacking = Vec::new();
     for put in puts {
@@ -169,8 +170,9 @@ fn lacking(mut machine: Machine, puts: &[Put]) -> Result<Vec<Put>, Entry> {
         };
         match written.into_iter().next() {
             Some(Written::Conflict(found)) => {
-                // A key that is deleted on both sides may differ in version: once its tombstone is
-                // collected, the cluster reports the floor.
+                // If the key is deleted both in the backup and in the cluster, the versions may
+                // differ without a conflict. Once the cluster has collected the key's tombstone, it
+                // reports the version floor instead of the key's own version.
                 let both_deleted = found.val.is_empty() && put.val.is_empty();
                 if !both_deleted && (&found.val, Some(found.ver)) != (&put.val, put.ver) {
                     return Err(found);

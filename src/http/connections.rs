@@ -202,8 +202,9 @@ where
             // A client that has closed its sending half may still read, so its request is answered.
             .half_close(true)
             .serve_connection(TokioIo::new(Muted::new(stream)), service);
-        // A new connection's first request may be in flight. Closing now would leave the client
-        // unsure whether it was carried out.
+        // At shutdown, keep the connection open until it is at least `YOUNG` old. Its first request
+        // may be in flight, and closing earlier would leave the client unsure whether that request
+        // was carried out.
         let young = sleep(YOUNG);
         let mut end = tokio::select! {
             biased;

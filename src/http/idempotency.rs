@@ -240,8 +240,8 @@ mod tests {
         }
     }
 
-    /// Whether other nodes accept the command: its keys are within the limits, and the largest
-    /// promise has room for 64 such entries.
+    /// Whether other nodes would accept the command. Its keys must have a valid length, and it must
+    /// be small enough that 64 such commands fit into the largest allowed promise message.
     fn is_let_in(command: &Command) -> bool {
         let Command::Write { puts, .. } = command else { return false };
         puts.iter().all(|put| (1..=KEY_MAX).contains(&put.key.len())) && Machine::size(command) < (72 << 20) / 64
@@ -271,8 +271,8 @@ mod tests {
         assert!(page.is_of(7, 1) && !page.is_of(8, 1) && !page.is_of(7, 2));
         assert!(b.read(&log.0));
         assert_eq!((b.record(7).map(|record| (record.request, record.ver)), b.record(8)), (Some((1, 1)), None));
-        // A client that guesses the session's name invalidates the ledger. All nodes then switch to
-        // the other ledger.
+        // Simulate a client that guesses the name of the ledger's session and writes in it. This
+        // invalidates the ledger, so nodes switch to the second ledger that was opened above.
         for acknowledged_below in [1 << 60, u64::MAX] {
             let foreign = (OperationId { sequence: u64::MAX, ..id }, acknowledged_below);
             log.act(foreign, Act::Apply(Command::RaiseFloor { to: 0 }));
@@ -282,8 +282,9 @@ mod tests {
         assert_ne!(next.session, id.session);
     }
 
-    /// The ledger remembers thousands of keys, although the session caches fewer results,
-    /// especially with large values. A node that reads the ledger later finds the same keys.
+    /// The ledger remembers thousands of idempotency keys, although its session caches far fewer
+    /// results, especially when values are large. A node that reads the ledger from scratch finds
+    /// the same keys as a node that followed every write.
     #[test]
     fn a_key_is_remembered_for_thousands_of_pages_whatever_the_size_of_the_values() {
         let mut log = Log::default();

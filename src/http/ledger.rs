@@ -49,8 +49,9 @@ const REMEMBERED: u64 = 4096;
 const PAGES_MAX: u64 = 900;
 /// The session keeps fewer pages if their values take more than this many bytes.
 const VALUES_BYTES_MAX: usize = 4 << 20;
-/// A page stops copying the records of older pages once the copies take this many bytes. The limit
-/// lets them fit into one log entry together with the longest value.
+/// Each page (one write in a ledger) may carry copies of the idempotency records of older pages. It
+/// takes no more copies once they reach this many bytes, so that they fit into one log entry
+/// together with the longest value.
 const REPEATED_BYTES_MAX: usize = 64 << 10;
 /// The first words of each page.
 const MARK: &str = "paxos idempotency 1";
@@ -105,8 +106,8 @@ pub(super) struct Ledger {
     records: BTreeMap<u128, Record>,
 }
 
-/// The ledgers as far as this node has read them. A write locks its ledger until its page is
-/// written.
+/// This node's cached view of each ledger, up to the last page that it has read. A write request
+/// holds the lock of its ledger until it has written its page.
 pub(super) type Ledgers = [Mutex<Option<Ledger>>; LEDGERS];
 
 /// The next word of a text as a number, from hexadecimal digits.

@@ -64,9 +64,9 @@ fn own_answer(bytes: &[u8]) -> Option<(u16, usize)> {
     bytes[..length].windows(empty.len()).any(|line| line == empty).then_some((status, length))
 }
 
-/// The error to answer with when a connection ended with `error`; `None` if there was no request to
-/// answer. `held_back` is the status of hyper's own answer. `unread` are the bytes that hyper did
-/// not accept as a request.
+/// Chooses the error response for a connection that hyper ended with `error`. Returns `None` if
+/// there was no request to answer. `held_back` is the status of the response that hyper generated
+/// and that we suppressed. `unread` holds the bytes that hyper did not accept as a request.
 pub(super) fn error_of(error: &hyper::Error, held_back: Option<u16>, unread: &[u8]) -> Option<HttpError> {
     let answer = |code, message: String| Some(HttpError::new(code, message));
     let unreadable = || answer(ErrorCode::Malformed, format!("this cannot be read as a request of HTTP/1.1: {error}"));
@@ -74,8 +74,9 @@ pub(super) fn error_of(error: &hyper::Error, held_back: Option<u16>, unread: &[u
         Some(414) => {
             answer(ErrorCode::TargetTooLong, format!("the target of the request is longer than {TARGET_MAX} bytes"))
         }
-        // hyper answers 431 to a long head, and also to a content-length above the range of its
-        // integers. In the latter case it has consumed the head.
+        // hyper answers 431 in two cases: the request head is too long, or its content-length is
+        // too large for hyper's integers. In the second case hyper has consumed the head, so
+        // `unread` does not hold one.
         Some(431) if !is_head(unread) => {
             answer(ErrorCode::TooLarge, "the content-length is more than any body may have".into())
         }

@@ -282,8 +282,9 @@ impl Service {
         }
     }
 
-    /// Describes a membership change: the voters and tolerated failures before and after it. A
-    /// completed change also reports the node and, for a new node, its start command.
+    /// Builds the JSON response to a membership request. It gives the number of voters and of
+    /// tolerated failures, before and after the change. If the change is complete, it also names
+    /// the node and, for a new node, the command that starts it.
     fn granted(&self, wish: &Wish, before: &Arc<Settings>, done: Option<(Id, &Arc<Settings>)>) -> Value {
         let (voters, then) = wish.voters(before);
         let may_fail = |voters| Configuration::of_voters(voters).may_fail();

@@ -75,8 +75,8 @@ pub async fn serve(service: Service, listeners: impl Into<Listeners>, connection
     let (node, queued, stop) = (service.node.clone(), service.queued.clone(), service.stop.clone());
     let tls = service.tls.clone();
     let (watches, watched) = (service.watches.clone(), node.clone());
-    // This runs in a separate task, because comparing states after a snapshot is installed is slow.
-    // The task ends with this function.
+    // The watches run in a task of their own: they compare the old state with the new one, which is
+    // slow after a snapshot is installed. The task is aborted when this function returns.
     let mut tasks = JoinSet::new();
     tasks.spawn(async move { watches.run(watched).await });
     tokio::select! {

@@ -205,8 +205,8 @@ impl Places {
         Occupied { places: self.clone(), number, activity }
     }
 
-    /// Asks the connection that has been unused for the longest time to give way. Returns false if
-    /// there is none.
+    /// Asks the connection that has been unused for the longest time to close, to make room for a
+    /// new client. Returns false if no unused connection was found.
     pub(super) fn make_room(&self) -> bool {
         let mut table = self.table();
         if table.ask_found() {

@@ -172,8 +172,8 @@ fn parse_timeout_ms(query: &BTreeMap<String, String>, default: u32) -> Result<u3
     })
 }
 
-/// Whether the client waits for `100 Continue` before sending a body that is too long. Such a
-/// client sends no body unless it gets that response.
+/// Whether the client has announced a body that is too long, and is waiting for `100 Continue`
+/// before it sends that body. Without that response, the body will not arrive.
 fn waits_in_vain(headers: &HeaderMap) -> bool {
     let text = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
     text(EXPECT).is_some_and(|expected| expected.eq_ignore_ascii_case("100-continue"))
@@ -229,8 +229,8 @@ async fn read_body<B: Buf, E: Display>(
     })
 }
 
-/// Decodes percent-encoded text. Each `%` must begin an escape, and the result must be UTF-8. An
-/// error has `code`, and begins with `what`, the name of the text.
+/// Decodes percent-encoded text. Each `%` must begin an escape, and the result must be UTF-8. On
+/// failure, `code` is the error code, and `what` names the text in the error message.
 pub(super) fn decode(encoded: &str, code: ErrorCode, what: &str) -> Result<String, HttpError> {
     let bytes = encoded.as_bytes();
     let is_escape = |at: usize| bytes.get(at + 1..at + 3).is_some_and(|hex| hex.iter().all(u8::is_ascii_hexdigit));
@@ -384,8 +384,9 @@ impl HttpRequest {
         text.map_err(|_| HttpError::new(ErrorCode::BadHeader, format!("the header {name} is not text")))
     }
 
-    /// The name of the operation in the client's own session, and the sequence number below which
-    /// the client has all answers. `None` if the request has no session.
+    /// Parses the session headers. Returns the operation's ID in the client's session, and the
+    /// sequence number below which the client has received all answers. Returns `None` if the
+    /// request has no session.
     pub(super) fn session(&self) -> Result<Option<(OperationId, u64)>, HttpError> {
         match (self.header(SESSION)?, self.header(SEQUENCE)?) {
             (None, None) => Ok(None),

@@ -111,8 +111,9 @@ pub(super) fn response(status: u16, content_type: &'static str, body: Vec<u8>) -
 #[derive(Clone)]
 struct NoRoom;
 
-/// Replaces a response that is marked with [`NoRoom`] by an error. A read is answered with 503. A
-/// write is answered with 504, since its result cannot be sent.
+/// Replaces `response` by an error if its body did not fit into the memory budget, as the marker
+/// [`NoRoom`] shows. A read gets 503. A write gets 504 (outcome unknown), since its result cannot
+/// be sent.
 pub(super) fn or_no_room(response: HttpResponse, is_read: bool) -> HttpResponse {
     if response.extensions().get::<NoRoom>().is_none() {
         return response;

@@ -39,8 +39,9 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::timeout_at;
 
-/// Backups that one node streams at a time. A backup shares its memory with the state machine,
-/// which cannot free overwritten entries until the client has read them.
+/// The most backups that one node streams at a time. Each backup holds a copy of the state that
+/// shares memory with the live state. So entries that are overwritten meanwhile cannot be freed
+/// until the client has read the backup.
 pub(super) const BACKUPS_MAX: usize = 2;
 /// Listings that one node builds at a time. Each keeps its body in memory while it grows.
 const LISTINGS_MAX: usize = 4;
@@ -183,8 +184,8 @@ impl Service {
         Service { guard: Some(Arc::default()), ..self }
     }
 
-    /// The members that reject this node's store, excluding any that were never started in this
-    /// cluster.
+    /// Returns the peers that currently refuse this node's store. Peers that were never started in
+    /// this cluster, and so have registered no store of their own, are left out.
     pub(super) fn refused_by(&self) -> Vec<u64> {
         let common = self.node.common();
         let settings = common.borrow().settings.clone();

@@ -111,8 +111,9 @@ async fn a_read_never_shows_less_than_an_earlier_one() {
     }
 }
 
-/// A tombstone may be collected after the node has determined the missing entries. The session then
-/// caches a conflict, although the key matches the backup.
+/// During a restore, the cluster may collect tombstones between the node's search for missing
+/// entries and its write. The write then conflicts, and the session caches that conflict. The
+/// restore must still succeed, because the key is deleted both in the cluster and in the backup.
 #[tokio::test]
 async fn a_deleted_key_that_is_forgotten_meanwhile_does_not_stop_a_restore() {
     let node = Arc::new(FakeLoop::new());

@@ -120,8 +120,9 @@ pub trait Hosted: StateMachine {
         None
     }
 
-    /// A number that is stored outside the item records. The key-value store keeps its version
-    /// floor here, so the snapshot item for the floor needs no record of its own.
+    /// One number of the machine's state that the store saves separately from the snapshot items.
+    /// The key-value store uses it for its version floor, the version reported for absent keys. The
+    /// snapshot item that holds the floor then needs no record of its own on disk.
     fn floor(&self) -> u64 {
         0
     }
@@ -129,8 +130,9 @@ pub trait Hosted: StateMachine {
     /// Takes over the number that [`Hosted::floor`] gave.
     fn set_floor(&mut self, _floor: u64) {}
 
-    /// The storage key of the item at `place`, or `None` if the item is stored as
-    /// [`Hosted::floor`]. Keys must be unique to their place, and at most 511 bytes long.
+    /// Returns the key under which the snapshot item at `place` is stored on disk. Returns `None`
+    /// if the item is stored through [`Hosted::floor`] instead. Different places must have
+    /// different keys, and a key may be at most 511 bytes long.
     fn key(place: &Self::Place) -> Option<Cow<'_, [u8]>> {
         let mut key = in_bytes(place, vec![0]);
         if key.len() > KEY_BYTES_MAX {

@@ -12,9 +12,9 @@ use tokio::time::timeout;
 /// How long the node waits to see its registration before it tries again.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// The registration that node `id` must submit so that the log has `own`, its actual addresses and
-/// store. Also returns the slot of the settings on which the change is based. `None` if the log
-/// already has `own`, or if the node is not a member.
+/// Compares `own`, the actual addresses and store of node `id`, with the registration that the log
+/// has for it. If they differ, returns the slot of the current settings and the registration to
+/// submit. Returns `None` if they agree, or if the node is not a member.
 fn missing(common: &Common, id: Id, own: &Registration) -> Option<(u64, Registration)> {
     let settings = common.settings.as_ref().filter(|settings| settings.latest().members.contains_key(&id))?;
     let present = settings.registration(id).cloned().unwrap_or_default();
@@ -22,8 +22,9 @@ fn missing(common: &Common, id: Id, own: &Registration) -> Option<(u64, Registra
     (present != wanted).then_some((settings.since, wanted))
 }
 
-/// Registers `own` for node `id`, and calls `done` once it is in the log. Later changes to the
-/// registration are left alone until the node restarts.
+/// Submits `own`, the addresses and store of node `id`, to the log, and calls `done` once the log
+/// has them. It then returns, so a later change to the registration is not corrected until the node
+/// restarts.
 pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, id: Id, own: Registration, done: impl Fn()) {
     let mut common = node.common();
     let is_member =

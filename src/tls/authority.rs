@@ -122,8 +122,8 @@ impl Authority {
         Authority::make(&self.directory, &self.cluster, &self.believed)
     }
 
-    /// Stops trusting all but the newest CA. An error lists the certificates that this would
-    /// invalidate.
+    /// Stops trusting all but the newest CA. Fails if certificates signed by an older CA are still
+    /// present, and lists them in the error.
     pub fn forget_others(&mut self) -> Result<(), String> {
         let issuer = self.name()?;
         let old = self.present()?.into_iter().filter(|present| present.issuer != issuer);
@@ -267,8 +267,9 @@ impl Authority {
         Ok(self.directory.join(format!("{name}.pem")))
     }
 
-    /// Revokes the certificate in `file` and its predecessors. Only the issuing CA can revoke a
-    /// certificate. Other CAs' revocation lists are unchanged.
+    /// Revokes the certificate in `file`, and the earlier certificates of the same subject that it
+    /// replaced. Only certificates issued by the newest CA can be revoked. Other CAs' revocation
+    /// lists are unchanged.
     pub fn revoke(&self, file: &Path) -> Result<PathBuf, String> {
         let wrong = |why: String| format!("{}: {why}", file.display());
         let certificate = parsed(&pem::read_pem(file)?).map_err(wrong)?;

@@ -40,8 +40,9 @@ pub struct Trace<M: Hosted = Machine>(Mutex<Writer<M>>);
 struct Writer<M: Hosted> {
     files: Files,
     cluster: String,
-    /// The first line of this life of the node, without the state in it. A life begins whenever the
-    /// replica starts from its store. None before the first life, and after an error.
+    /// The header line of the trace files of the replica's current life, without the replica's
+    /// state. A life lasts from one start of the replica from its store to the next. `None` before
+    /// the first start, and after an error.
     begin: Option<Begin<M>>,
     since: Instant,
     /// The same by the clock of the machine, in microseconds since 1970.
@@ -86,8 +87,8 @@ impl<M: Hosted> Trace<M> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Begins a life of the replica, which starts from the value `stored`. A call of
-    /// [`Trace::step`] follows with the outputs of this start.
+    /// Records that the replica starts, or restarts, from the durable state `stored`. The caller
+    /// then passes the outputs of this start to [`Trace::step`].
     pub(crate) fn begin(&self, id: Id, replica: &Replica<M>, stored: &Option<StoredOf<M>>) {
         let mut writer = self.writer();
         writer.flush();

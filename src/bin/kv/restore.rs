@@ -78,8 +78,9 @@ fn read_all(input: &mut File, mut each: impl FnMut(Entry) -> Result<(), Failure>
     Ok(entries.head)
 }
 
-/// Fails unless the cluster is empty. It is, if its own backup has no entries and the floor is 0:
-/// then no key was ever written or deleted.
+/// Fails unless the cluster is empty, meaning that no key was ever written or deleted. To find out,
+/// it starts a backup of the cluster: the backup must have no entries, and its version floor must
+/// be 0.
 fn refuse_unless_empty(client: &Client) -> Result<(), Failure> {
     let failed = |why| Failure::Refused(format!("nothing was written; the backup of the cluster {why}"));
     let mut entries = Entries::new(BufReader::new(client.stream("/backup")?)).map_err(failed)?;

@@ -15,8 +15,9 @@ use std::sync::OnceLock;
 use std::thread;
 use std::time::Duration;
 
-/// How long the process waits at exit to flush the log, and then the standard output. The second
-/// wait is short because both drain concurrently.
+/// How long the process waits at exit for its output to be written: first for the log, then for the
+/// standard output. The second wait is short, because the standard output is already being written
+/// during the first.
 const FINISH_TIMES: [Duration; 2] = [Duration::from_secs(1), Duration::from_millis(100)];
 
 struct Outputs {

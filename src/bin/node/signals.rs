@@ -11,8 +11,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// A repeated signal counts as the same one for this long. `timeout`, for example, signals the
-/// process and then its whole group.
+/// A signal that is repeated within this time is treated as one signal. The `timeout` command, for
+/// example, signals twice: first the process, then its whole group.
 const SAME_SIGNAL: Duration = Duration::from_millis(100);
 
 /// Signals that would end the process by default, and that log rotation tools send. The node only

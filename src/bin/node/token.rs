@@ -6,8 +6,8 @@ use paxos::first_token;
 use paxos::private_files::create_directory;
 use std::path::{Path, PathBuf};
 
-/// Makes a token for `user` at node `index` of the configuration `from`, or at the node whose data
-/// directory is `from`.
+/// Makes a token for `user` at one node. With an `index`, `from` is a configuration file and
+/// `index` selects the node. Without one, `from` is the node's data directory.
 pub(crate) fn token(from: &Path, index: Option<usize>, user: &str) -> Result<(), String> {
     let data: PathBuf = match index {
         Some(index) => {
