@@ -10,8 +10,8 @@ use std::time::Duration;
 /// The largest factor by which a prediction may be wrong.
 pub(crate) const FACTOR: f64 = 2.0;
 
-/// A cluster, and the loads that are measured on it. Each load is a number of requests under way,
-/// and the length of values in bytes.
+/// A cluster configuration and the loads to measure on it. Each load is a pair: the number of
+/// concurrent requests, and the length of each value in bytes.
 struct Run {
     nodes: usize,
     round_trip_ms: f64,

@@ -14,8 +14,8 @@ use std::time::Instant;
 
 /// The largest size of a store, in bytes.
 pub(crate) const ROOM: usize = 4 << 30;
-/// The approximate number of bytes written to each store. Large slots exceed it, because at least
-/// `COMMITS_MIN` commits are measured.
+/// The approximate number of bytes that a measurement writes to each store. It writes more if the
+/// slots are large, because it always times at least `COMMITS_MIN` commits.
 const BYTES: usize = 24 << 20;
 const COMMITS_MIN: usize = 24;
 

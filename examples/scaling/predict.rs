@@ -61,8 +61,9 @@ struct Group {
     count: f64,
 }
 
-/// The time of one cycle of a group of operations that share a commit: from their proposal until
-/// their clients have sent the next requests. Returns the named parts of that time, in seconds.
+/// Estimates how long one cycle takes for a group of operations that share a disk commit. A cycle
+/// lasts from the proposal of the operations until their clients have sent the next requests.
+/// Returns the parts of that time, each with its name and its duration in seconds.
 fn in_turn(costs: &Costs, setting: &Setting, &Group { size, count }: &Group) -> [(&'static str, f64); 5] {
     let steps = costs.steps[&(setting.nodes, setting.value)];
     let (commits, together) = (commits(costs, setting), setting.deployment == Deployment::Together);
@@ -112,8 +113,8 @@ fn work(costs: &Costs, setting: &Setting, size: f64) -> f64 {
     if setting.deployment == Deployment::Together {
         let follows = steps.vote.at(size) + steps.learn.at(size) + steps.decode.at(size);
         // Counts thread wake-ups. A commit wakes each node's disk thread and then its event loop.
-        // Each message wakes the thread that delivers it and the receiver's event loop. The last
-        // two are the leader's event loop and the client.
+        // Each message wakes the thread that delivers it and the receiver's event loop. The final
+        // `2.0` adds one wake-up of the leader's event loop and one of the client.
         let wakes = 2.0 * nodes + 2.0 * MESSAGES * others + 2.0;
         leads + others * follows + nodes * commit + wakes * busy.cpu + size * costs.request
     } else {

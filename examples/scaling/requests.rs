@@ -1,5 +1,6 @@
-//! The cost of a request, without that of a slot in the log. A node without peers, with its store
-//! in memory, answers local reads. These go through the same queues and steps as other requests.
+//! Measures the cost of handling a request, excluding the cost of replicating it in the log. It
+//! sends local reads to a single node whose store is in memory. Local reads need no log slot, but
+//! go through the same queues and steps as other requests.
 
 use crate::{Failure, load};
 use paxos::model::kv::Query;

@@ -19,8 +19,9 @@ pub(crate) const VALUES: [usize; 2] = [32, 4096];
 /// the largest batch that a leader proposes.
 const COUNTS: [usize; 3] = [1, 16, 240];
 
-/// The time and the processor time of a commit in seconds, by the number of operations in it. Other
-/// stores on the same disk may commit at the same time.
+/// The elapsed time and the processor time of a disk commit, in seconds. Each is a linear function
+/// of the number of operations in the commit. Other stores on the same disk may commit at the same
+/// time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Commits {
     pub(crate) time: Line,
@@ -52,8 +53,8 @@ pub(crate) fn measure(directory: &Path, quick: bool) -> Result<Costs, Failure> {
     let (mut steps, mut commits) = (BTreeMap::new(), BTreeMap::new());
     let mut told = Vec::new();
     for value in VALUES {
-        // The first measurement also pays for memory that later ones reuse. So all of them are done
-        // once without being counted.
+        // Warm up by running each measurement once and discarding the result. Otherwise the first
+        // one would include the cost of allocating memory that later ones reuse.
         for (nodes, count) in NODES.into_iter().flat_map(|nodes| COUNTS.map(|count| (nodes, count))) {
             lockstep::measure(nodes, count, value, slots, 0);
         }

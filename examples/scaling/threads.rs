@@ -30,8 +30,8 @@ pub(crate) fn wake(pairs: usize, time: Duration) -> Result<Hop, Failure> {
     Ok(Hop { time: time.as_secs_f64() * pairs as f64 / hops, cpu: (cpu::of_process()? - before) / hops })
 }
 
-/// This thread and another one wake each other in turns, for `time`. Returns how many times they
-/// did.
+/// Spawns a second thread, and lets the two threads wake each other in turn for `time`. Returns the
+/// total number of wake-ups.
 fn wake_each_other(time: Duration) -> f64 {
     let (turn, done) = (AtomicBool::new(false), AtomicBool::new(false));
     let this = thread::current();

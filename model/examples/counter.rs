@@ -152,8 +152,8 @@ impl Cluster {
         }
     }
 
-    /// Delivers all messages in the order in which they were sent, and lets the timers without
-    /// delay fire, until nothing is left to do.
+    /// Delivers all messages in the order in which they were sent, and fires each pending `Flush`
+    /// timer, which has no delay. Repeats until nothing is left to do.
     fn run(&mut self) {
         loop {
             while let Some((src, dst, msg)) = self.network.pop_front() {

@@ -1,5 +1,5 @@
-//! Tells the build scripts of dependent packages where the sources of this one lie, since they are
-//! a part of the protocol. See `build.rs` of `paxos-model`.
+//! Exports this package's directory to the build scripts of dependent packages. They hash the
+//! protocol's source code, which includes this package. See `build.rs` of `paxos-model`.
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");

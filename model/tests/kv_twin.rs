@@ -1,5 +1,5 @@
-//! Compares the key-value store with a simple twin, which keeps everything in plain maps and
-//! searches all of it each time.
+//! Compares the key-value store with a simple reference implementation, its twin. The twin keeps
+//! all data in plain maps and scans them in full for each search.
 
 use paxos_model::kv::{Answer, Command, Entry, FLOOR_MAX, Kv, Put, Query, Reply, VERSION_MAX, Written};
 use paxos_model::machine::StateMachine;

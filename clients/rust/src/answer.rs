@@ -24,10 +24,13 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// Combines this failure with the outcome of another attempt of the same write. `unknown` is
-    /// the reason why that attempt's outcome is unknown, or `None` if there is no such attempt. A
-    /// refusal then becomes `Unknown`, because it covers only its own attempt. A conflict stays a
-    /// conflict, because the session gives every attempt of a write the same result.
+    /// Combines this failure with the outcome of another attempt of the same write. Pass `unknown`
+    /// if that attempt's outcome is unknown; the text says why. With `None`, the failure is
+    /// returned unchanged.
+    ///
+    /// A refusal becomes `Unknown`, because the other attempt may still have been carried out. A
+    /// conflict stays a conflict, because the session gives every attempt of a write the same
+    /// result.
     pub fn after_unknown(self, unknown: Option<&str>) -> Failure {
         let Some(unknown) = unknown else { return self };
         match self {
@@ -78,8 +81,8 @@ pub fn judge(status: u16, body: Value, expected: fn(&Value) -> bool) -> Result<V
     })
 }
 
-/// The text of an error that a node itself sends: `{"error": TEXT, "code": WORD}`. Nodes of the
-/// first release send no code, and no other field either.
+/// Returns the error text if `body` has the form of a node's error response:
+/// `{"error": TEXT, "code": WORD}`. Nodes of the first release send only the `error` field.
 pub fn own_error(body: &Value) -> Option<&str> {
     let fields = body.as_object()?;
     let is_own = fields.get("code").map_or(fields.len() == 1, Value::is_string);

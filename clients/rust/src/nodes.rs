@@ -24,9 +24,10 @@ const RESPONSE_MAX: u64 = 1 << 30;
 const STREAM_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// How long one endpoint has for a read before the next one is asked, too.
 const READ_PATIENCE: Duration = Duration::from_millis(250);
-/// How long a write waits before the next node is also asked. This is longer than for a read, for
-/// two reasons. A write that is sent to two nodes may enter the log twice, although it is applied
-/// only once. And opening the write's session has already found a node that responds.
+/// How long the client waits for the answer to a write before it also asks the next node. It waits
+/// longer than for a read, for two reasons. First, a write that is sent to two nodes may enter the
+/// log twice, although it is applied only once. Second, the first node is likely to answer, because
+/// the client found a responsive node when it opened the session.
 const WRITE_PATIENCE: Duration = Duration::from_secs(1);
 /// The time for ending a session, in milliseconds. Nodes end unused sessions by themselves.
 const END_SESSION_MS: u32 = 1000;
@@ -179,8 +180,8 @@ pub struct Client {
 }
 
 impl Client {
-    /// A client of the nodes at `endpoints`, each of which is `http://HOST:PORT` or the same with
-    /// `https`.
+    /// Creates a client for the nodes at `endpoints`. Each endpoint has the form `http://HOST:PORT`
+    /// or `https://HOST:PORT`.
     pub fn new(endpoints: &[String], timeout_ms: u32, Credentials { token, tls }: Credentials) -> Client {
         // A redirect leads to something that is no node.
         let agent = || Agent::config_builder().http_status_as_error(false).max_redirects(0).tls_config(tls.clone());
@@ -218,8 +219,9 @@ impl Client {
         }
     }
 
-    /// A request for one key. A key with dot segments or empty ones is sent as a parameter, because
-    /// proxies change such paths: `a/../b` would become `b`.
+    /// Builds a request for one key. The key normally goes into the URL's path. If it has a segment
+    /// that is `.`, `..` or empty, it goes into a query parameter instead, because proxies
+    /// normalise such paths: `a/../b` would become `b`.
     pub fn key_request(&self, method: &'static str, key: &str) -> Request {
         let path = format!("/kvstore/{}", encode(key));
         let mut request = self.request(method, &path, answer::is_entry);
@@ -232,8 +234,11 @@ impl Client {
 
     /// Calls `attempt` for each endpoint, starting with the one that answered last. Moves on when
     /// an endpoint fails or is silent for `patience`. Stops at the first success, or at an error
-    /// that every endpoint would return. After such an error, a write still waits for the attempts
-    /// that are running: it is "not done" only if every attempt was refused.
+    /// that every endpoint would return.
+    ///
+    /// If a write is rejected with such an error, this still waits for the running attempts,
+    /// because one of them may carry out the write. The write is reported as not done only if every
+    /// attempt was refused.
     fn try_each<T: Send + 'static>(
         &self,
         effect: Effect,
@@ -319,15 +324,16 @@ impl Client {
     }
 
     /// Sends an idempotent request to the nodes in turn, each at most once, until one carries it
-    /// out. The next node is asked only after the current one has failed, because a late duplicate
-    /// could undo another client's change.
+    /// out. The next node is asked only after the current one has failed. If two attempts
+    /// overlapped, the slower one could take effect late and undo a change that another client has
+    /// made since.
     pub fn repeat(&self, request: Request) -> Result<Value, Failure> {
         self.try_each(Effect::Writes, Duration::MAX, move |endpoint| endpoint.ask(&request))
     }
 
-    /// Sends a request to a single node, after checking that the node responds. This is for
-    /// requests that must not take effect late: a hung node would carry out its copy when it
-    /// resumes.
+    /// Sends a request to a single node, after checking that the node responds. Use this for a
+    /// request that must not take effect late. If it were sent to each node in turn, a hung node
+    /// could carry it out on resuming, long after another node had answered.
     pub fn once(&self, request: Request) -> Result<Value, Failure> {
         self.read(self.request("GET", "/status", answer::is_status))?;
         self.endpoints[self.last_answered.load(Ordering::Relaxed)].ask(&request)

@@ -1,7 +1,9 @@
-//! Which nodes are reached through the proxy that the environment names.
+//! Decides whether to connect to a node directly or through the proxy that is set in `http_proxy`
+//! or `ALL_PROXY`.
 //!
-//! `http_proxy` and `ALL_PROXY` are meant for connections to other machines. A proxy cannot reach
-//! this machine's loopback addresses, and would answer in the node's name.
+//! Those variables are meant for connections to other machines, so loopback addresses bypass the
+//! proxy. The proxy cannot reach this machine's loopback addresses, and the client would get the
+//! proxy's response instead of the node's.
 
 use std::net::IpAddr;
 

@@ -41,8 +41,8 @@ impl Session {
         self.update(key, |_| val.to_owned())
     }
 
-    /// Writes a value if `ver` is greater than the present version of the key. [`Error::Conflict`]
-    /// has the present entry if it is not.
+    /// Writes a value if `ver` is greater than the key's current version. Otherwise fails with
+    /// [`Error::Conflict`], which holds the key's current entry.
     pub fn put_version(&mut self, key: &str, val: &str, ver: u64) -> Result<Entry, Error> {
         let until = Instant::now() + Duration::from_millis(self.store.client.timeout_ms.into());
         self.write(key, val, ver, until)

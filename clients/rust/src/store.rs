@@ -97,8 +97,8 @@ pub struct Store {
 }
 
 impl Store {
-    /// The cluster whose nodes are reached at `endpoints`: `http://HOST:PORT`, or the same with
-    /// `https`.
+    /// Creates a client for the cluster whose nodes are at `endpoints`. Each endpoint has the form
+    /// `http://HOST:PORT` or `https://HOST:PORT`.
     pub fn new(endpoints: impl IntoIterator<Item = impl Into<String>>, options: Options) -> Result<Store, Error> {
         let endpoints: Vec<String> = endpoints.into_iter().map(|endpoint| endpoint.into()).collect();
         let endpoints: Vec<String> = endpoints.iter().map(|address| address.trim_end_matches('/').to_owned()).collect();

@@ -40,8 +40,8 @@ pub fn of_node(
     config(if roots.is_empty() { &of_system } else { roots }, Some((chain, key)))
 }
 
-/// A client configuration that trusts `roots`, and presents a certificate chain if one is given
-/// with its private key.
+/// Builds a TLS client configuration that trusts `roots`. `own` is an optional client certificate
+/// chain with its private key in PEM format.
 fn config(
     roots: &[CertificateDer<'static>],
     own: Option<(&[CertificateDer<'static>], &str)>,
@@ -56,8 +56,8 @@ fn config(
     Ok(config.unversioned_rustls_crypto_provider(provider()).build())
 }
 
-/// A client configuration that trusts the CAs in the file `ca`, or else the system's. `own` names
-/// the files of an optional client certificate and its key.
+/// Builds a TLS client configuration that trusts the CAs in the file `ca`, or the system's CAs if
+/// `ca` is `None`. `own` holds the paths of an optional client certificate and its private key.
 pub fn of_files(ca: Option<&Path>, own: Option<(&Path, &Path)>) -> Result<TlsConfig, String> {
     let roots = ca.map_or_else(of_system, read)?;
     let Some((certificate, key)) = own else { return config(&roots, None) };

@@ -7,8 +7,8 @@
 
 use proc_macro::TokenStream;
 
-/// Whether the arithmetic of the crate that calls this macro panics at an overflow: an expression
-/// of type `Option<bool>`. `None` if the compiler's flags can't be read.
+/// Expands to an `Option<bool>` that says whether integer overflow panics in the calling crate. The
+/// value is `None` if the compiler's flags can't be read.
 #[proc_macro]
 pub fn overflow_checks(_: TokenStream) -> TokenStream {
     // Not `args`, which panics at an argument that is not Unicode: a path can be one.

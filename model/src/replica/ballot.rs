@@ -23,8 +23,8 @@ impl Ballot {
         Ballot { round: self.round + 1, node }
     }
 
-    /// The highest possible ballot below this one, whichever node owns it. The lowest ballot
-    /// returns itself.
+    /// Returns the ballot that directly precedes this one in the order of all possible ballots,
+    /// whichever node owns it. The lowest ballot has no predecessor and is returned unchanged.
     pub fn before(self) -> Ballot {
         match (usize::from(self.node).checked_sub(1), self.round.checked_sub(1)) {
             (Some(node), _) => Ballot { node: node.into(), ..self },

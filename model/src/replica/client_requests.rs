@@ -96,9 +96,9 @@ pub struct PendingRead<S: StateMachine> {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(bound = "S: StateMachine")]
 pub struct ClientRequests<S: StateMachine> {
-    /// The incarnation number, which tells this node's current session and reads from its earlier
+    /// The incarnation number. It distinguishes this node's current session and reads from earlier
     /// ones; see [`super::durable::Durable::incarnation`]. It is `None` after a start and after the
-    /// node has lost its session. The next request that needs a number then takes a new one.
+    /// node has lost its session. The node then takes a new number when a request next needs one.
     pub incarnation: Option<u64>,
     /// The node's session.
     pub session: NodeSession,
@@ -272,8 +272,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// The leader has confirmed a round of reads: they may be served once every slot below `slot`
-    /// is applied. An answer that is meant for another node is passed on to it.
+    /// Handles the leader's confirmation of a round of reads. The reads may be served once every
+    /// slot below `slot` is applied. If the reads belong to another node, the confirmation is
+    /// relayed to that node.
     pub(super) fn on_read_slot(&mut self, read: ReadId, slot: Slot) {
         if read.origin != self.id {
             CoveragePoint::ReadSlotRelayed.hit();

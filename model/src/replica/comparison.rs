@@ -100,8 +100,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// Gives the leader a digest of this replica's snapshot. If a quorum has `agreed` on a
-    /// different digest, this replica stops.
+    /// Handles a leader's `Compare`, if this replica's snapshot is at `slot`. If `agreed` is
+    /// `None`, sends the leader a digest of the requested range of the snapshot. Otherwise `agreed`
+    /// is the digest that a quorum reported, and this replica stops if its own differs.
     pub(super) fn on_compare(&mut self, src: Id, slot: Slot, after: Option<SnapshotKeyOf<S>>, agreed: Option<u64>) {
         let snapshot = &self.state.durable.snapshot;
         if snapshot.applied != slot {

@@ -144,8 +144,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
                 }
             }
             NodeSession::Open(session, mut next) => {
-                // This node has the results of all operations below the lowest one that still
-                // waits.
+                // Find the lowest sequence number that still waits for its result. This node has
+                // the results of all operations below it, so it can acknowledge them.
                 let from = (OperationId { session, sequence: 0 }, false);
                 let outstanding =
                     gateway.named.range(from..).find(|((id, by_node), _)| id.session != session || *by_node);

@@ -89,8 +89,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         is_supported
     }
 
-    /// Tells a leader the highest level that this replica supports and, if it does not vote yet,
-    /// how far it has decided.
+    /// Answers a leader's `AskLevel` with the highest feature level that this replica supports. A
+    /// replica that is not a voter also reports its first undecided slot, so that the leader can
+    /// tell whether it has caught up.
     pub(super) fn on_ask_level(&mut self, src: Id, ballot: Ballot) {
         let decided = (!self.is_voter()).then_some(self.state.durable.decided);
         let level = self.replica.level;

@@ -50,9 +50,10 @@ impl Settings {
         usize::from(node) < self.next_number
     }
 
-    /// The settings after an entry in `slot` changes the membership to `members`. `None` if the
-    /// change is refused: it is based on outdated settings, the previous change is not complete, it
-    /// reuses the number of a removed node, or a new voter was not a learner first.
+    /// Returns the settings that result when the entry in `slot` changes the membership to
+    /// `members`. Returns `None` if the change is refused: for example, if it is based on outdated
+    /// settings, the previous change is not complete, it reuses the number of a removed node, or a
+    /// new voter was not a learner first.
     pub(super) fn with_members(&self, slot: Slot, based_on: Slot, members: &[(Id, MemberRole)]) -> Option<Settings> {
         let latest = self.latest();
         let is_new = |node: &Id| !latest.members.contains_key(node);
@@ -125,8 +126,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         settings.has_had(node) && !latest.members.contains_key(&node) && ruling <= self.state.durable.decided
     }
 
-    /// Whether the learners that `members` promotes to voters have caught up with this leader. Asks
-    /// those that have not confirmed it.
+    /// Returns whether every learner that `members` would promote to voter has caught up with this
+    /// leader. Sends an `AskLevel` to each one that has not yet reported so, to ask for its
+    /// progress.
     pub(super) fn have_caught_up(&mut self, members: &[(Id, MemberRole)]) -> bool {
         let Role::Leading(leader) = &self.state.role else { return false };
         let present = self.all_configurations().latest().1.clone();
@@ -190,8 +192,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// On a resend tick, a non-voter that hears no leader tells the voters how far it has decided,
-    /// and fetches the rest from them.
+    /// Runs on each resend tick. If this replica is a non-voter and hears no leader, it sends each
+    /// voter its first undecided slot and asks for the decided entries from that slot on.
     pub(super) fn ask_voters(&mut self) {
         let hears_leader = self.state.following.is_some() || matches!(self.state.role, Role::Leading(_));
         if hears_leader || self.state.executor.level() == 0 || self.state.has_left(self.id) || self.is_voter() {

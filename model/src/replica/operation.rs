@@ -168,8 +168,8 @@ pub fn entry_bytes<S: StateMachine>(entry: &Entry<S::Command>) -> usize {
     entry.operations().iter().map(operation_bytes::<S>).fold(0, usize::saturating_add)
 }
 
-/// How many of the first items, whose `sizes` are given in bytes, fit into `bytes_max`. The first
-/// item always counts as fitting, so that a large one can travel alone.
+/// Returns how many items from the start of a list fit into `bytes_max` bytes, given their `sizes`
+/// in bytes. The first item is always included, so that an oversized item can be sent alone.
 pub(super) fn fitting(sizes: impl Iterator<Item = usize>, bytes_max: usize) -> usize {
     let mut bytes = 0usize;
     let fits = |(index, size): &(usize, usize)| {
@@ -185,8 +185,8 @@ pub(super) fn fitting(sizes: impl Iterator<Item = usize>, bytes_max: usize) -> u
 pub enum Act<C: Value> {
     /// Opens a session for a client that names its operations itself.
     OpenSession,
-    /// Ends a client's session, so that no further operation in it is applied. The result is the
-    /// same if there is no such session. A node's session stays open.
+    /// Ends a client's session, so that no further operation in it is applied. Gives the same
+    /// result if the session does not exist. It cannot end a node's own session.
     ExpireSession(SessionId),
     /// Ends every client's session that was last used before this slot.
     ExpireUnused(Slot),

@@ -53,8 +53,8 @@ pub struct Options {
     /// A replica takes a snapshot whenever the number of applied slots is a multiple of this, and
     /// then truncates the log; 0 means never.
     ///
-    /// It must be the same at every node. Otherwise the nodes still agree, but none can continue a
-    /// snapshot transfer that another one began.
+    /// It must be the same at every node. Different values are safe, but the nodes then take their
+    /// snapshots at different slots, so one cannot continue a transfer that another began.
     pub snapshot_every: u64,
     /// Truncation keeps up to this many of the last entries before the snapshot. A replica that is
     /// only a little behind can then fetch those entries instead of a whole snapshot.

@@ -57,8 +57,9 @@ impl Settings {
         self.registered.iter().find(|(of, _)| *of == node).map(|(_, registration)| registration)
     }
 
-    /// The settings after an entry in `slot` has registered `node`. `None` if the entry is refused:
-    /// it is based on outdated settings, the node is not a member, or a text is too long.
+    /// Returns the settings that result when the entry in `slot` stores `registration` for `node`.
+    /// Returns `None` if the entry is refused: it is based on outdated settings, the node is not a
+    /// member, or a string in the registration is too long.
     pub(super) fn with_registration(
         &self,
         slot: Slot,

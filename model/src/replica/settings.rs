@@ -24,9 +24,9 @@ use std::sync::Arc;
 
 /// The highest feature level that this version of the replica supports.
 pub const LEVEL: u32 = 1;
-/// The upper limit on `window`, the number of slots that a leader may have undecided at a time. A
-/// promise reports votes up to the horizon, which a node sets to at most twice this limit. So a
-/// promise fits into one message.
+/// The upper limit on `window`, the number of slots that a leader may have undecided at a time. The
+/// limit ensures that a `Promise` fits into one message: a promise reports at most `horizon` votes,
+/// and a node sets `horizon` to at most twice this limit.
 pub const WINDOW_MAX: u64 = 32;
 
 /// The furthest horizon.
@@ -218,8 +218,9 @@ impl<S: StateMachine> Executor<S> {
         self.settings.as_ref().map_or(file.snapshot_every, |settings| settings.snapshot_every)
     }
 
-    /// Enters the next feature level with these settings, which hold from slot `since` on. Returns
-    /// whether it did. Each level is entered once, and only from the one before.
+    /// Raises the feature level to `settings.level`, and puts `settings` into effect from slot
+    /// `since` on. Returns false and changes nothing if the settings are invalid, or if their level
+    /// is not exactly one above the current level.
     pub(super) fn raise_level(&mut self, since: Slot, settings: &Settings) -> bool {
         let is_next = settings.level == self.level() + 1 && settings.are_valid();
         if is_next {
@@ -269,8 +270,8 @@ impl<S: StateMachine> Executor<S> {
         is_allowed
     }
 
-    /// Takes over `settings`. If they allow fewer sessions than are open, the least recently used
-    /// ones end.
+    /// Replaces the current settings with `settings`. If more sessions are open than the new limit
+    /// allows, ends the least recently used ones.
     fn set(&mut self, settings: Settings) {
         let beyond = self.sessions.len().saturating_sub(settings.latest().sessions_max);
         let mut by_use: Vec<_> = self.sessions.iter().map(|(id, session)| (session.used, *id)).collect();

@@ -155,8 +155,8 @@ pub struct Outputs {
     /// The digest of the timers that were set and cancelled, in order; `None` if there were none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timers: Option<Digest>,
-    /// The digest of the difference between the state that was saved and the one saved before;
-    /// `None` if nothing was saved.
+    /// A digest of what this step's save changed, compared with the previously saved state. `None`
+    /// if the step saved nothing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub saved: Option<Digest>,
 }

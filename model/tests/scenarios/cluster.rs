@@ -149,9 +149,8 @@ impl Cluster {
         }
     }
 
-    /// Delivers all messages in order, and lets the timers without delay fire, until nothing is
-    /// left to do. Messages from and to nodes that are cut off are lost. Returns the messages that
-    /// were delivered.
+    /// Delivers all messages in order and fires the zero-delay timers, until nothing is left to do.
+    /// Drops the messages from and to nodes that are cut off. Returns the delivered messages.
     pub(crate) fn settle(&mut self) -> Vec<Envelope> {
         let mut delivered = Vec::new();
         loop {

@@ -167,8 +167,8 @@ fn a_voter_that_has_voted_is_not_asked_again() {
     assert_eq!(proposed(&cluster).len(), 1);
 }
 
-/// Followers assume that each slot which a leader announces as decided holds that leader's own
-/// proposal.
+/// When a leader announces a slot as decided, its followers assume that the leader's own proposal
+/// was chosen. So a leader must not announce a slot in which another leader's entry was chosen.
 #[test]
 fn a_deposed_leader_does_not_announce_its_own_proposal_as_decided() {
     let (l, f, m, c) = (0, 1, 2, 3);

@@ -1,5 +1,5 @@
-//! Messages that a replica must ignore or survive, messages of learners, the default options, and
-//! the JSON form of every message.
+//! Tests that a replica ignores or survives bad messages. Also tests the messages of learners, the
+//! default options, and the JSON form of every message.
 
 use crate::cluster::{Cluster, Msg};
 use crate::phrases::{accept, applied, ballot, fetch, messages, options, put, write};

@@ -1,5 +1,5 @@
-//! Client requests from their arrival to their one answer: handed on, refused, or with an unknown
-//! outcome.
+//! Tests client requests from their arrival to their single answer. A request may be forwarded to
+//! the leader, be refused, or end with an unknown outcome.
 
 use crate::cluster::Cluster;
 use crate::phrases::{applied, opened, operation, options, write, write_in};

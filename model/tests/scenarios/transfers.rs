@@ -134,8 +134,8 @@ fn a_chunk_is_sent_again_after_pauses_that_double() {
     assert_eq!(again, [1, 2, 4, 8, 16, 32, 48]);
 }
 
-/// The number of items in a chunk, and the bytes of the values in it, including the values in kept
-/// replies.
+/// Returns the number of items in a snapshot chunk, and the total size of its values in bytes. The
+/// size includes the values inside the replies that sessions keep.
 fn contents(part: &Msg) -> (usize, usize) {
     let Message::Part { pieces, .. } = part else { return (0, 0) };
     let bytes = |piece: &SnapshotItemOf<Kv>| match piece {
@@ -194,8 +194,8 @@ fn a_snapshot_that_arrives_slowly_is_not_replaced_by_a_later_one() {
     assert_eq!(arriving(&cluster), Some(80));
 }
 
-/// The client's session was opened after the snapshot was taken. So the result of the write is in
-/// the log after the snapshot.
+/// The client's session was opened after the snapshot was taken, so the snapshot lacks it. The node
+/// must still answer the write, once it has applied the log that follows the snapshot.
 #[test]
 fn a_client_is_answered_although_an_installed_snapshot_lacks_its_session() {
     let mut cluster = led(3, &[2], short(), 41);
