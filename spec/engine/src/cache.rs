@@ -17,8 +17,8 @@ pub(crate) struct CachedStep {
     pub(crate) fate: Fate,
 }
 
-/// The effect of delivering a message in one local state. [`reduction`](crate::reduction) defines
-/// the terms.
+/// Whether delivering a message to a node in a given local state has any effect.
+/// [`reduction`](crate::reduction) defines the terms *live* and *dead*.
 #[derive(Clone, Copy)]
 pub(crate) enum Fate {
     /// This thread has not found out yet.
@@ -29,9 +29,10 @@ pub(crate) enum Fate {
     /// sends nothing. The [`graveyard`](crate::graveyard) also found no later local state in which
     /// the node reacts to it.
     ///
-    /// The delivery may still matter to the history that the check records (`Ghost::Record`). If
-    /// so, the field identifies its effect on that history. The message can then be removed only
-    /// from states in which this effect changes nothing and breaks no rule.
+    /// The delivery may still change the history that the checker records (`Ghost::Record`). In
+    /// that case the field holds the number of the delivery's `Ghost::Effect`. The engine may then
+    /// remove the message only from states in which that effect leaves the history unchanged and
+    /// breaks no rule.
     Buried(Option<u32>),
 }
 
@@ -49,8 +50,9 @@ pub(crate) struct CachedPredicates {
 #[derive(Default)]
 pub(crate) struct Cache {
     universe: u32,
-    /// For each local state, by number, the steps on its inputs. Each local state has a small table
-    /// of its own, because a search asks about many inputs of the same local state in a row.
+    /// Caches the step that a node takes on each input, indexed by the number of the node's local
+    /// state. Each local state has a small table of its own, because a search looks up many inputs
+    /// of the same local state in a row.
     steps: Vec<FxHashMap<InputNumber, CachedStep>>,
     /// Caches `Ghost::observe`. The key packs two numbers into one integer: that of a recorded
     /// history and that of a step's effect. The value holds the number of the history after the

@@ -9,24 +9,26 @@ use stateright::actor::Id;
 use std::fmt::Debug;
 use std::hash::Hash;
 
-/// The judge of a check. It records the history, says which steps break a rule, and says which
-/// steps are within bounds.
+/// Defines what the model checker checks. An implementation records the history of a run, says
+/// which steps break a rule, and says which steps are within bounds.
 ///
-/// Every answer must depend on the arguments alone, because the engine remembers answers and does
-/// not ask twice.
+/// The result of every method must depend on its arguments alone, because the engine caches results
+/// instead of calling again.
 pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
     /// The record of history. It is a part of every state, so a small record means few states.
     type Record: Clone + Eq + Hash + Debug + Send + Sync + 'static;
 
-    /// The part of a step that matters to the record. Steps with equal effects are judged only
-    /// once, so an effect should hold no more than the record needs.
+    /// The data from a step that `observe` needs to update the recorded history. The engine caches
+    /// the result of `observe` for equal effects, so an effect should hold no more data than
+    /// necessary.
     type Effect: Eq + Hash + Send + Sync + 'static;
 
     /// A subject on which facts are gathered, for the predicates that depend on [`Depends::Facts`].
     type Topic: Copy + Ord + Hash + Send + Sync + 'static;
 
-    /// The facts on one topic that a node, a message or the record shows. Equal facts are judged
-    /// only once, so they should hold no more than the predicates need.
+    /// The data that predicates need from one node, one message or the recorded history, on one
+    /// `Topic`. The engine caches the result of predicates for equal facts, so this type should
+    /// hold no more data than necessary.
     type Facts: Eq + Hash + Send + Sync + 'static;
 
     /// The record before any node has started.
@@ -274,8 +276,9 @@ pub enum Depends {
     Locals,
     /// The local states and the record: evaluated once for each combination.
     Both,
-    /// Each local state by itself, through [`Ghost::evaluate_at`]: evaluated once for each local
-    /// state. The predicate holds in a state if it holds at each node.
+    /// The predicate looks at one node at a time, through [`Ghost::evaluate_at`], and is evaluated
+    /// once for each distinct local state. It holds in a state of the system if it holds at every
+    /// node.
     Each,
     /// The predicate looks only at *facts*: small extracts of a state, such as the votes of one
     /// acceptor. Many states have the same facts, and so share one cached result.

@@ -30,8 +30,9 @@ use rustc_hash::FxHashMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-/// A flag in `Step::marks`: the step changes a node's local state, and the messages that were dead
-/// before the step have been checked in the state after it.
+/// A flag in `Step::marks`, for steps that change a node's local state. It is set once the
+/// graveyard has checked whether the messages that were dead before the step are still dead after
+/// it.
 const TAKEN: u8 = 1;
 /// A message came back to life when the step was first followed.
 const TAKEN_WRONGLY: u8 = 2;

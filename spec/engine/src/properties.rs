@@ -26,8 +26,9 @@ pub const PREDICATES_MAX: usize = 48;
 
 pub(crate) const DEAD_BIT: u32 = 1 << 31;
 pub(crate) const PANIC_BIT: u32 = 1 << 30;
-/// Marks a state that was reached by a step out of bounds. Such a state exists only to show the
-/// rule that the step broke, and it has no successors.
+/// A bit in `State::broken`, set if the step into the state exceeded the bounds of the search. The
+/// search takes such a step only to report a rule that the step breaks, so the state has no
+/// successors.
 pub(crate) const BEYOND_BIT: u32 = 1 << 29;
 
 type Condition<A, G> = fn(&System<A, G>, &State) -> bool;
@@ -59,9 +60,9 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// The properties for an exhaustive run. All invariants are combined into one property. Each
     /// `Sometimes` predicate adds another, until a state that satisfies it (a witness) is found.
     ///
-    /// A short list is faster: stateright's checkers go through it at every state, and record a
-    /// witness again whenever they meet one. They fetch the list anew before each block of states,
-    /// so it can shrink during the run.
+    /// A short list makes the search faster: stateright's checkers evaluate every listed property
+    /// in every state, and store a witness again each time they meet one. The checkers call this
+    /// function before each block of states, so the list can shrink during the run.
     #[inline]
     pub(crate) fn properties_lean(&self) -> Vec<Property<Self>> {
         let mut properties = vec![Property::always(EVERY_RULE, every_rule)];

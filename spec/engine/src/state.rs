@@ -48,7 +48,7 @@ impl State {
     }
 }
 
-// This is written out because copying a `SmallVec` of integers from a slice is far faster than
+// `Clone` is not derived, because copying a `SmallVec` of integers from a slice is far faster than
 // cloning it item by item.
 impl Clone for State {
     #[inline]

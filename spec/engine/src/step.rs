@@ -20,8 +20,9 @@ pub(crate) struct Step {
     pub(crate) input: InputNumber,
     /// The number of the local state after the step.
     pub(crate) next: u32,
-    /// The messages that can arrive: each once, in the order of sending. Messages to unknown nodes
-    /// and messages that the network always loses are left out.
+    /// The messages that the step sends and that can be delivered, in the order of sending and
+    /// without duplicates. Messages to unknown nodes and messages that the network always loses are
+    /// left out.
     pub(crate) sends: Numbers,
     /// All messages that were sent, each once.
     pub(crate) sends_all: Numbers,

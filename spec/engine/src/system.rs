@@ -38,8 +38,9 @@ pub(crate) struct Shared {
     pub(crate) always: u64,
     /// For each [`Depends`](crate::Depends), a bit for each predicate that depends on it.
     pub(crate) masks: [u64; 6],
-    /// Caches which predicates hold, keyed by the local states and the record that they depend on.
-    /// There is one table for each of the first three kinds of [`Depends`](crate::Depends).
+    /// Caches which predicates hold, as a bit mask. There is one table each for `Record`, `Locals`
+    /// and `Both` of [`Depends`](crate::Depends). The key holds the parts of a state that the
+    /// table's predicates read: the recorded history, the local states, or both.
     pub(crate) truths: [SharedMap<Key, u64>; 3],
     /// Caches which predicates hold, for those that are evaluated on facts extracted from a state
     /// (see `facts.rs`). The key lists all facts of a state, as [`Universe::facts_of_state`]
@@ -366,8 +367,8 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
             beyond |= next.restarts > max;
         }
         if beyond {
-            // A step out of bounds is not taken, unless it breaks a rule: the violation must be
-            // shown.
+            // The search normally skips a step that exceeds the bounds. If the step also breaks a
+            // rule, the search takes it anyway, so that the violation is reported.
             if broken == 0 {
                 return None;
             }

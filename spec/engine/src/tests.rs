@@ -143,8 +143,9 @@ fn verdicts_are_the_same_with_and_without_the_reduction() {
                 continue;
             }
             assert_eq!(outcome.stop, Some(Stop::Violation));
-            // A proposer that forgets its ballot uses it again. That breaks `dead-stays-dead` as
-            // well, so the search is for `agreement` alone.
+            // A proposer that forgets its ballot uses it again, which also violates
+            // `dead-stays-dead`. A search for any violation might stop there, so look for a
+            // violation of `agreement` only.
             let outcome = seek(&system, "agreement", &options, |_| {}).expect("it is judged");
             assert_eq!(
                 outcome.violations,

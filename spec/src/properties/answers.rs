@@ -218,9 +218,10 @@ pub fn misfit<M: Specified>(
                     matches!(item.want, WantOf::Command(_) | WantOf::Named(..)) && in_log(None)
                 }
                 // A refusal promises that the operation is never applied. A client with its own
-                // session may have sent the operation before, and once the session has expired, no
-                // node can tell whether that attempt was applied. So this refusal is allowed only
-                // in the node's own session (`by_node`), where no earlier attempt exists.
+                // session may have sent the operation before, and once that session has expired, no
+                // node can tell whether the earlier attempt was applied. So a node may refuse with
+                // `SessionExpired` only if the operation uses the node's own session (`by_node`),
+                // because such an operation has no earlier attempt.
                 Outcome::Refused(Refusal::SessionExpired) => by_node,
                 Outcome::Refused(Refusal::Busy | Refusal::Deadline) => !handed_on(before, client, attempt),
                 Outcome::Unknown(why) => {
@@ -288,8 +289,9 @@ fn is_caused<M: Specified>(
     }
 }
 
-/// Whether the outcome is unknowable because the node installed a snapshot that covers the
-/// operation's slot but no longer contains its session.
+/// Whether this step receives the last chunk of a snapshot, and the session of operation `name` no
+/// longer exists afterwards. The snapshot may cover the operation's slot, so without the session
+/// the node cannot tell whether the operation was applied.
 fn is_lost_sight_of<M: Specified>(
     seen: &Seen<'_, AuditOf<M>>,
     after: &State<AuditOf<M>>,
@@ -329,8 +331,10 @@ fn handed_on<M: Specified>(before: &State<AuditOf<M>>, client: Id, attempt: u64)
     before.gateway.writes.values().find(attempt).is_some_and(|write| write.handed_on)
 }
 
-/// Whether the operation `name` is chosen in a slot below `applied`. If the operation opened the
-/// session `opened`, it must be at the slot and position that make up the session's id.
+/// Whether the operation `name` is chosen in a slot below `applied`.
+///
+/// For an operation that opens a session, `opened` is the new session's id. That id consists of a
+/// slot and a position in the slot's batch, and the operation must be exactly there.
 fn holds<M: Specified>(
     record: &RecordOf<M>,
     applied: Slot,

@@ -50,8 +50,8 @@ fn held<S: Judged>(options: &Options, configuration: &Configuration, state: &Sta
         Role::Leading(leader) => (leader.queue.len(), leader.reads.len()),
         Role::Following | Role::Polling { .. } | Role::Preparing(_) => (0, 0),
     };
-    // A promise may have to report the votes from the first undecided slot to the last slot with a
-    // vote.
+    // A promise may have to report every slot from the first undecided one to the last one with a
+    // vote. `horizon` limits the length of that range.
     let votes_max = usize::try_from(options.horizon).unwrap_or(usize::MAX);
     let votes = state.durable.accepted.get_max().map_or(0, |(slot, _)| slot + 1 - state.durable.decided.min(*slot));
     let limits = [

@@ -31,8 +31,9 @@ pub struct Effect<M: Specified = Kv> {
     /// The slots that the node learned to be decided in this step, each with the entry in its log,
     /// or `None` if the entry is truncated. After a restart, all its decided slots are listed.
     pub decided: Vec<(Slot, Option<EntryOf<M>>)>,
-    /// Up to two states, each with its digest: the node's applied state and its snapshot. A state
-    /// is listed only if it has at least one applied slot, and the step changed it or is a restart.
+    /// The node's applied state and the state in its snapshot, each with its digest, for comparison
+    /// with other nodes. Each of the two is listed only if the step changed it or is a restart. A
+    /// state with no applied slots is never listed.
     pub applied: Vec<(u64, Executor<AuditOf<M>>)>,
     /// For each command, by its tag, how many times it was applied. Empty if the step did not
     /// change the applied state.
@@ -75,8 +76,9 @@ impl<M: Specified> Effect<M> {
             Message::Accept { ballot, slot, entry } => Some((*slot, *ballot, entry.clone())),
             _ => None,
         });
-        // An unchanged state is left out, because the step that produced it has already been
-        // checked. After a restart, both states are checked again.
+        // The effect includes the applied state and the snapshot only if this step changed them.
+        // Otherwise an earlier step has already checked them. A restart includes both, so that they
+        // are checked again.
         let is_other = |now: &Executor<AuditOf<M>>, then: &Executor<AuditOf<M>>| seen.is_restart() || now != then;
         let applies = is_other(&after.executor, &before.executor);
         let keeps = is_other(&after.durable.snapshot, &before.durable.snapshot);

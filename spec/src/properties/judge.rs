@@ -47,8 +47,8 @@ pub struct Judge<M: Specified = Kv> {
     pub options: Options,
     /// The scripts of the clients, by client.
     pub scripts: BTreeMap<Id, Vec<ItemOf<M>>>,
-    /// The operations that [`Client::Source`](super::participants::Client::Source) clients put into
-    /// the network.
+    /// The operations that [`Client::Source`](super::participants::Client::Source) clients send.
+    /// Such a client has no script: it puts fixed messages into the network at the start.
     pub operations: Vec<Operation<Tagged<M::Command>>>,
     /// The highest feature level that each replica has said to support.
     pub levels: BTreeMap<Id, u32>,

@@ -106,9 +106,9 @@ impl LoggedSettings {
         &ruling.expect("somebody rules from the beginning").1
     }
 
-    /// Each set of voters with the slot at which it takes effect, given that all slots below
-    /// `decided` are decided. The last set is empty and marks the first slot whose members are
-    /// unknown.
+    /// Returns each set of voters with the first slot in which it is in effect. `decided` is the
+    /// number of decided slots, which determines how far ahead the membership is known. The list
+    /// ends with an empty set, at the first slot whose members are still unknown.
     pub fn ruling(&self, decided: Slot) -> Vec<(Slot, Vec<Id>)> {
         let voters = |members: &Members| {
             members.iter().filter(|(_, role)| **role == Role::Voter).map(|(node, _)| *node).collect()

@@ -86,8 +86,9 @@ pub enum Rule {
     /// `same-answer-again`: a prepare or accept that arrives a second time gets the same answer and
     /// changes nothing. See [`again`](super::again).
     SameAnswerAgain,
-    /// `timers-as-long`: every timer is set to the duration that the options specify, or for a
-    /// deadline, the client's request. See [`timers`](super::timers).
+    /// `timers-as-long`: every timer is set to the right duration. The client's request specifies
+    /// the duration of a deadline timer, and the options specify those of the election and resend
+    /// timers. See [`timers`](super::timers).
     TimersAsLong,
     /// `snapshots`: every snapshot is taken at the slot where it is due, holds exactly the state
     /// applied there, and is kept as long as another member needs it. See

@@ -1,8 +1,8 @@
 //! `sent-once`: no step of a replica sends the same message twice to one receiver.
 //!
-//! The network of a scope is a set, and keeps each message of a step once. So the rule runs the
-//! handler again to see all of its outputs. A message that is sent again in a later step is no
-//! violation.
+//! The model's network is a set, so a step's recorded messages show no duplicates. The rule
+//! therefore runs the handler again and inspects its raw outputs. Sending a message again in a
+//! later step is no violation.
 
 use super::judged::Judged;
 use super::seen::Seen;

@@ -1,8 +1,9 @@
 //! The sequential specification for linearizability: a single machine that executes one operation
 //! at a time.
 //!
-//! For the key-value store that is [`Store`], which is written as simply as possible. Any other
-//! machine is compared with [`Itself`].
+//! For the key-value store, the specification is [`Store`], a separate implementation that is as
+//! simple as possible. Any other state machine serves as its own specification, through the wrapper
+//! [`Itself`].
 
 use crate::display::Words;
 use paxos_model::kv::{Answer, Command, Entry, FLOOR_MAX, Kv, Query, Reply, VERSION_MAX, Written};

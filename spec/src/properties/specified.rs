@@ -22,7 +22,7 @@ pub trait Checkable: StateMachine {
     /// The check panics if there are none.
     fn commands() -> Vec<Self::Command>;
 
-    /// The queries that clients ask, in turn.
+    /// The queries that clients send, assigned round-robin.
     ///
     /// # Panics
     ///

@@ -54,8 +54,9 @@ pub fn broken_anyway<S: Judged>(
         (Rule::LevelIsSupported, settings::beyond_level(replica.level, seen)),
         (Rule::Members, settings::unready_voter(seen)),
         (Rule::Snapshots, snapshots::broken(options, seen, before, after, extent)),
-        // A step that changed nothing corresponds to no abstract action, and repeating it changes
-        // nothing either.
+        // Skip the last two rules if the step changed nothing and sent nothing. Such a step
+        // corresponds to no action of the abstract protocol, and repeating it would do nothing
+        // either.
         (Rule::RefinesSpec, acted.then(|| refines::broken(configuration, seen, extent)).flatten()),
         (Rule::SameAnswerAgain, acted.then(|| again::answered_otherwise(replica, seen, after)).flatten()),
     ];

@@ -37,8 +37,8 @@ pub struct Instance {
     pub ballots: u64,
     /// The number of slots.
     pub slots: Slot,
-    /// The number of ordinary values, which leave the membership unchanged. They are numbered
-    /// first, followed by one reconfiguration value for each element of `members`.
+    /// The number of ordinary values, which leave the membership unchanged. They are the values
+    /// `0..plain`. The value `plain + i` changes the membership to `members[i]`.
     pub plain: u8,
     /// Which actions take place.
     pub specification: Specification,
@@ -99,8 +99,8 @@ impl Instance {
         Domain::of_quorums(quorums, ballots, 0..self.slots)
     }
 
-    /// `MembersAt` of the TLA+ module. Each slot has one set of members, or none while its members
-    /// are unknown.
+    /// Computes the members of each slot from the decided values, like `MembersAt` in the TLA+
+    /// module. The entry for a slot holds one set of members, or is empty while they are unknown.
     fn members_at(&self, decided: &BTreeSet<(Slot, u8)>) -> Vec<BTreeSet<&BTreeSet<Id>>> {
         let mut all = vec![BTreeSet::from([&self.first])];
         for slot in 1..self.slots {

@@ -8,8 +8,8 @@ use std::ops::Range;
 /// A vote: its ballot and its value.
 pub type Vote<V> = (Ballot, V);
 
-/// The minimal quorums, keyed by the slot at which they take effect. They apply up to the next key.
-/// The list is empty where the members are not yet known.
+/// Maps a slot to the list of minimal quorums that apply from that slot up to the next key. An
+/// empty list means that the members of those slots are not yet known.
 pub type Quorums = BTreeMap<Slot, Vec<BTreeSet<Id>>>;
 
 /// The constants of the protocol, as far as a caller looks at them.

@@ -10,8 +10,9 @@ use std::time::Duration;
 
 const NO_TIME: std::ops::Range<Duration> = Duration::ZERO..Duration::ZERO;
 
-/// Remembers the highest count it has received and passes on the next one. It saves even counts
-/// only, and it sets and cancels timers.
+/// A toy actor that passes a counter around a ring of three nodes. It remembers the highest value
+/// it has received and sends that value plus one to the next node. It saves only even values to
+/// storage, and it sets and cancels timers.
 pub(super) struct Pinger {
     pub(super) max: u8,
 }

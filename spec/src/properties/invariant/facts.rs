@@ -40,14 +40,17 @@ pub enum Topic {
 pub struct ClauseFacts {
     /// The topic.
     pub topic: Topic,
-    /// If true, these facts get a check of their own, together with all facts on the topic for
-    /// which this field is false. If false, they take part in every check of the topic.
+    /// Whether these facts are checked separately. The invariant is evaluated once for each set of
+    /// facts with `alone` set. The facts on the same topic without `alone` are the shared context,
+    /// and are included in every evaluation.
     pub alone: bool,
-    /// The checker's history may drop the proposals and votes of a chosen value. If these facts
-    /// replace such a proposal or vote, this is the hash of its slot and value.
+    /// The checker's history may drop the proposals and votes for a value once it is chosen. Facts
+    /// inferred from nodes and messages then fill the gap. For such facts, this field is the hash
+    /// of the slot and value that they concern. For all other facts it is `None`.
     ///
-    /// Such facts are used only if the history has dropped the proposal or vote ([`forgotten`]),
-    /// and if they can change the verdict (`Facts::bears`). With `None`, the facts are always used.
+    /// Facts with a hash are used only if the history has dropped that value's proposals and votes
+    /// ([`forgotten`]), and if they can change the verdict (`Facts::bears`). Facts with `None` are
+    /// always used.
     pub of: Option<u64>,
     /// The facts.
     pub facts: Facts,
@@ -172,11 +175,12 @@ impl Facts {
         }
         // Collects the facts for checking that each proposal is safe.
         //
-        // - Slots with no chosen value: `record` has every proposal. Each gets its own check,
-        //   against the votes for other values in lower ballots.
-        // - Slots with a chosen value: every check gets all recorded proposals and votes. `record`
-        //   may have dropped the chosen value's proposals. Other functions infer those from nodes
-        //   and messages (`Facts::claimed`), so this one cannot tell which votes they need.
+        // - In a slot with no chosen value, `record` has every proposal. Each proposal is checked
+        //   separately, against the votes for other values in lower ballots.
+        // - In a slot with a chosen value, `record` may have dropped that value's proposals. They
+        //   are inferred elsewhere, from nodes and messages (`Facts::claimed`), so it is not known
+        //   here which votes they must be checked against. Every check therefore gets all recorded
+        //   proposals and votes of these slots.
         let is_open = |slot: &Slot| !record.chosen.contains_key(slot);
         for proposal in known.proposals.iter().filter(|(_, slot, _)| is_open(slot)) {
             let (ballot, slot, value) = proposal;
@@ -194,10 +198,9 @@ impl Facts {
         all
     }
 
-    /// Whether these facts, which concern a chosen value, can change the result of
-    /// [`broken`](super::broken). `record` holds the facts on the same topic from the run's
-    /// recorded history. The engine skips facts that cannot, so that more states share a cached
-    /// result.
+    /// Whether these facts about a chosen value can change the result of [`broken`](super::broken).
+    /// If not, the engine skips them, so that more states share a cached result. `record` holds the
+    /// facts on the same topic from the run's recorded history.
     pub fn bears(&self, topic: Topic, alone: bool, record: &Facts) -> bool {
         let proposed = &record.known.proposals;
         // Whether a proposal in the record conflicts with one in `self.claimed`: the slots are

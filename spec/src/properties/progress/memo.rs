@@ -32,13 +32,14 @@ pub struct Memo<M: Specified = Kv> {
     states: Arena<State<AuditOf<M>>>,
     inputs: Arena<Input<MsgOf<M>, Timer>>,
     steps: DashMap<(Id, u32, u32), Arc<Step<M>>, FxBuildHasher>,
-    /// For each situation from which a schedule succeeded, the fewest rounds that any such schedule
-    /// had left.
+    /// Maps each situation from which a schedule has succeeded to the smallest number of remaining
+    /// rounds that is known to be enough.
     passed: DashMap<Situation, u64, FxBuildHasher>,
 }
 
-/// The state of a schedule between two rounds, before any leader has answered every request. It
-/// determines the rest of the schedule, so it serves as the key for caching a success.
+/// The state of a simulated run (a *schedule*) between two rounds. It determines the rest of the
+/// run, so it serves as the key for caching a success. Situations are recorded only until a leader
+/// has answered every request.
 #[derive(PartialEq, Eq, Hash)]
 pub(super) struct Situation {
     pub(super) links: Links,

@@ -40,8 +40,9 @@ use schedule::{Schedule, Timeouts};
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 
-/// Runs the fair schedule from the states in `frozen`, with these links. `first` is the node with
-/// the shortest election timeout. The error says how the schedule fails.
+/// Checks that the cluster recovers from the node states in `frozen`, if only `links` work and no
+/// further faults occur. `first` is the node with the shortest election timeout. The error
+/// describes how the recovery fails.
 pub fn check<M: Specified>(
     memo: &Memo<M>,
     frozen: &BTreeMap<Id, Frozen>,
@@ -50,16 +51,16 @@ pub fn check<M: Specified>(
 ) -> Result<(), String> {
     Timeouts::with_first(first, memo.replicas().len()).try_for_each(|timeouts| {
         let mut run = Schedule::new(memo, frozen, links, timeouts);
-        // The other rules do not judge the steps of a schedule. So these steps do not count for the
-        // coverage report.
+        // Leave the steps of this run out of the coverage report. The other rules are not checked
+        // on these steps, so the code that they reach must not be reported as covered.
         coverage::unseen(|| run.guarded(|_| ()))?;
         memo.pass(run.trail);
         Ok(())
     })
 }
 
-/// Describes how the schedule fails: what each node did in each round, and how it ended. `None` if
-/// it succeeds.
+/// Runs the same schedules as `check`, and describes the first one that fails: what each node did
+/// in each round, and how the run ended. Returns `None` if all succeed.
 pub fn tell<M: Specified>(
     memo: &Memo<M>,
     frozen: &BTreeMap<Id, Frozen>,

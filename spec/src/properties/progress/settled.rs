@@ -215,8 +215,8 @@ impl<M: Specified> Schedule<'_, M> {
         self.configuration().is_quorum(nodes)
     }
 
-    /// Finds a member that still has an unanswered request although it can reach `leader`. That
-    /// means that two-way links connect them, directly or through one other node.
+    /// Finds a member that still has an unanswered request although it can reach `leader`. A member
+    /// can reach the leader if two-way links connect the two, directly or through one other node.
     fn unserved(&self, leader: Id) -> Option<Id> {
         let near = |id: Id| {
             self.links.both(id, leader)

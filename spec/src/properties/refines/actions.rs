@@ -48,10 +48,10 @@ pub(super) fn take_actions<S: Judged>(
             take(known, Action::Mark { ballot: led.ballot, slot, value })?;
         }
     }
-    // A leader that learns of a membership change promises a new ballot at once, and may learn more
-    // decisions in the same step. Its promise must still report on those later slots. So the
-    // `Store` actions for slots below `promised_at` come before the `Promise` action, and the rest
-    // after it.
+    // The order of the abstract actions matters here. A leader that learns of a membership change
+    // promises a new ballot at once, and may learn more decisions later in the same step. Its
+    // promise must still report its votes in those later slots, and `Store` discards a slot's vote.
+    // So take `Store` for the slots below `promised_at`, then `Promise`, then `Store` for the rest.
     let promised_at = stored.promised_at.min(stored.decided).max(stored_before.decided);
     for slot in stored_before.decided..promised_at {
         let value = decision::<S>(known, slot)?;
@@ -79,8 +79,9 @@ pub(super) fn take_actions<S: Judged>(
     for (ballot, slot, entry) in proposed.chain(sent) {
         let proposal = (ballot, slot, Some(entry));
         if !known.proposals.contains(&proposal) {
-            // The guards of `Propose` need the ballot's earlier proposals and the slots marked as
-            // decided in it. Only the ballot's leader knows both, so no other node may propose.
+            // The preconditions of the abstract action `Propose` depend on the ballot's earlier
+            // proposals, and on the slots that its leader has announced as decided. Only that
+            // leader knows both, so a proposal by any other node is an error.
             if !leads_in(seen, ballot) {
                 return Err(format!("proposes in slot {slot} at ballot {ballot}, but does not lead in that ballot"));
             }

@@ -68,8 +68,8 @@ fn is_sent<S: Judged>(
     let told = match message {
         // A replica sends no such message to itself.
         Message::Prepare { .. } | Message::ReadIndex { .. } => dst != node,
-        // A promise has exactly one vote for each slot in which the node has voted, from the
-        // promise's first slot on, in the order of the slots.
+        // A promise must list the node's vote for every slot from `first` on in which it has one.
+        // The list must be sorted by slot and contain nothing else.
         Message::Promise { ballot, first, votes } => {
             let is_looked_at = |slot: &Slot| slot >= first && domain.slots.contains(slot);
             votes.is_sorted_by(|a, b| a.slot < b.slot)
@@ -164,9 +164,9 @@ pub(crate) fn remembers<S: Judged>(known: &Known<S>, state: &State<S>) -> Result
     }
 }
 
-/// Checks that resending a promise would reveal nothing new. If the node could still resend its
-/// promise, the abstract state must already hold that promise's report for every slot that the node
-/// has not stored as decided.
+/// Checks that a resent promise would report only what the abstract state (`known`) already
+/// contains. If the node is still able to resend its promise, `known.reports` must have an entry
+/// for that promise in every slot that the node has not stored as decided.
 fn may_report<S: Judged>(domain: &Domain, known: &Known<S>, node: Id, stored: &Durable<S>) -> Result<(), String> {
     let mut slots = domain.slots.clone().filter(|slot| reports(stored) && *slot >= stored.decided);
     match slots.find(|slot| !known.reports.contains_key(&(node, stored.promised, *slot))) {
@@ -178,9 +178,12 @@ fn may_report<S: Judged>(domain: &Domain, known: &Known<S>, node: Id, stored: &D
     }
 }
 
-/// Checks the replica's memory against the abstract state: its decisions, the promises and votes
-/// that it has counted, and, for a leader, that a quorum reported no vote in the slots that it has
-/// not used yet.
+/// Checks that the abstract state confirms what the replica holds in memory:
+///
+/// - The replica's decisions.
+/// - The promises and votes that it has counted.
+/// - For a leader, its assumption that a quorum reported no vote in the slots that it has not used
+///   yet.
 fn is_known<S: Judged>(domain: &Domain, known: &Known<S>, node: Id, after: &State<S>) -> Result<(), String> {
     let durable = &after.durable;
     let vote = |vote: Option<&(Ballot, Value<S>)>| match vote {

@@ -1,5 +1,5 @@
-//! Translates the premises of a step into the abstract state: what the replica had stored, what it
-//! knew, and the message that arrived.
+//! Builds the abstract state in which a step begins. It is derived from the step's *premises*: what
+//! the replica had stored, what it held in memory, and the message that arrived.
 
 use super::known::{Known, is_member, left, quorums_of};
 use crate::properties::judged::Judged;
@@ -102,9 +102,9 @@ fn knows<S: Judged>(domain: &Domain, known: &mut Known<S>, state: &State<S>) {
                 known.votes.extend(proposal.votes.iter().map(|node| (leader.ballot, *slot, value.clone(), *node)));
             }
             known.marks.insert(leader.ballot, state.durable.decided);
-            // A leader does not remember who promised its ballot. It only knows that some quorum
-            // did, and reported no votes from slot `leader.next` on. Any quorum serves, so take the
-            // first.
+            // A leader does not remember which nodes promised its ballot. It only knows that some
+            // quorum did, and that this quorum reported no votes from slot `leader.next` on. For
+            // the check it does not matter which quorum it was, so assume the first one.
             for slot in domain.slots.clone().filter(|slot| *slot >= leader.next) {
                 for node in domain.quorums_at(slot).first().into_iter().flatten() {
                     known.reports.insert((*node, leader.ballot, slot), None);

@@ -101,8 +101,9 @@ impl<S: Judged> Reads<'_, S> {
         self.led.is_some_and(known) || comes || *src == self.seen.node && self.is_own(read)
     }
 
-    /// Rule 1: a read-index request with a new number covers only reads that arrived before the
-    /// number was assigned.
+    /// Checks rule 1 of the module documentation: a read-index request must cover only reads that
+    /// arrived before the request was numbered. So a read that gets a request number in this step
+    /// must get a new one.
     fn numbers(&self) -> Result<(), String> {
         let (after, before) = (&self.seen.after.gateway, self.before());
         let given = before.map_or(0, |before| before.read_rounds);
@@ -146,8 +147,9 @@ impl<S: Judged> Reads<'_, S> {
                 usize::from(*node)
             ));
         }
-        // A new leader first proposes again in the slots with earlier votes, so the read index of
-        // its first round must lie above those slots.
+        // The read index of a new round must be at least `next`, the leader's first unused slot
+        // before this step. If the node became leader in this step, use the value after the step,
+        // which lies above the slots in which it had to propose earlier votes again.
         let (before, next) = led.map_or((0, leads.next), |led| (led.round, led.next));
         let is_so = |round: u64, slot: Slot, reads: &[(Id, ReadId)]| match led.and_then(|led| led.rounds.get(&round)) {
             Some((begun_at, asked)) => slot == *begun_at && reads == asked.as_slice(),
@@ -177,8 +179,8 @@ impl<S: Judged> Reads<'_, S> {
         self.domain.quorums_at(slot).iter().any(|quorum| quorum.iter().all(by))
     }
 
-    /// The read indexes of all rounds that a quorum has acknowledged and that contain this read
-    /// from `src`.
+    /// Returns the read index of each round that a quorum has acknowledged and that contains a
+    /// matching read: one that comes from `src` and satisfies `is_it`.
     fn confirmed(&self, src: Id, is_it: impl Fn(&ReadId) -> bool) -> Vec<Slot> {
         let asked = |reads: &[(Id, ReadId)]| reads.iter().any(|(of, read)| *of == src && is_it(read));
         let rounds = self.led.into_iter().flat_map(|led| &led.rounds);
