@@ -41,8 +41,8 @@ struct Full<M: Hosted> {
     until: Instant,
     /// The value that the store holds.
     stored: StoredOf<M>,
-    /// The smallest class of save that did not fit. Saves of a smaller class may still fit, since
-    /// the store keeps a little room for them.
+    /// The least demanding class of save that did not fit. Saves of a less demanding class may
+    /// still fit, since the store keeps a little room for them.
     lacks: SpaceClass,
 }
 

@@ -96,8 +96,8 @@ impl<M: Hosted> Step<M> {
 }
 
 impl<M: Hosted> ReplicaDriver<M> {
-    /// Starts a replica at `now` from the value `stored`, in a store that is as full as `usage`
-    /// says. The delays of timers are drawn with `seed`.
+    /// Starts a replica at time `now` from the durable state `stored`. `usage` says how full the
+    /// store is. `seed` seeds the random delays of timers.
     pub fn new(
         settings: &Settings,
         stored: Option<StoredOf<M>>,
@@ -135,7 +135,8 @@ impl<M: Hosted> ReplicaDriver<M> {
     }
 
     /// Restarts the replica from `stored` after a commit that found no room. As in a crash, the
-    /// steps since `stored` are lost. No output that follows a lost save has left the node.
+    /// steps since `stored` are lost. This is safe because the messages that depend on their saves
+    /// were held back, and have not left the node.
     fn restart_from_store(&mut self, stored: &Option<StoredOf<M>>, why: &str, now: Instant) {
         tracing::warn!(
             why,
@@ -211,8 +212,8 @@ impl<M: Hosted> ReplicaDriver<M> {
         }
     }
 
-    /// Whether the driver takes no inputs except reports, because too many messages wait for the
-    /// disk.
+    /// Whether too many messages are waiting for the disk. The driver then takes no inputs except
+    /// the disk's reports.
     pub fn is_stalled(&self) -> bool {
         self.batch.len() >= WAITING_MAX
     }
@@ -254,8 +255,8 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.step(Step::Message(src, message), now);
     }
 
-    /// Hands a client's request to the replica. A request whose time is up is refused, and so is
-    /// one that brings values while the store has no room for them.
+    /// Hands a client's request to the replica. Refuses the request if its deadline has passed, or
+    /// if it writes values while the store is full or nearly full.
     pub fn take_request(&mut self, (number, request): NumberedRequest<M>, now: Instant) {
         let Some(left) = self.router.clients().admit(number, now) else { return };
         if self.space.refuses(&request) {
@@ -423,8 +424,8 @@ mod tests {
         fn send(&self, _: Id, _: Msg) {}
     }
 
-    /// Small saves still fit into a full store. If they went before the probe, the node would never
-    /// find out that there is room again.
+    /// Small saves still fit into a full store. If commits had priority over the probe for free
+    /// space, a steady stream of them would keep the node from noticing that there is room.
     #[test]
     fn a_full_store_is_probed_in_time_even_if_there_is_something_to_commit() {
         let begin = Instant::now();

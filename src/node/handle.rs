@@ -47,13 +47,12 @@ pub struct Status {
     pub tombstones: usize,
     /// The number of clients' requests that the replica has not answered yet.
     pub requests: usize,
-    /// The slot at which this node's state was found to differ from that of a majority. The node
-    /// ends.
+    /// Set if this node's state was found to differ from that of a majority: the slot at which the
+    /// states were compared. The node then stops with an error.
     pub differs: Option<Slot>,
     /// Whether this node was removed from the cluster, and the others need it no more.
     pub removed: bool,
-    /// Whether clients' writes that bring values are refused, because the store is full or nearly
-    /// full.
+    /// Whether the store is full or nearly full. The node then refuses client writes that add data.
     pub full: bool,
 }
 

@@ -1,8 +1,8 @@
-//! Logs who leads, as this node sees it: a leader that is found, moves or is lost, and a cluster
-//! without a quorum.
+//! Logs changes of leadership as this node sees them: a leader is found, replaced or lost, or the
+//! cluster has no quorum.
 //!
-//! The replica decides all of this. This file compares what the replica says after each turn of the
-//! node loop with what it said before.
+//! This module only observes. After each turn of the node loop, it compares the replica's view of
+//! the leader with the view after the previous turn.
 
 use crate::log_throttle::ChangeLimit;
 use metrics::Counter;
@@ -61,8 +61,8 @@ enum Event {
     QuorumLost(Duration),
     /// A leader is found after a quorum was lost this long ago.
     QuorumRegained(Ballot, Duration),
-    /// This many changes were not logged. The ballot is that of the present leader; `None` if there
-    /// is no leader.
+    /// The rate limit kept some changes of leadership out of the log. Holds their number, and the
+    /// ballot of the current leader if there is one.
     LeftOut(u64, Option<Ballot>),
 }
 

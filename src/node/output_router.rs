@@ -36,8 +36,8 @@ pub struct OutputRouter<M: Hosted = Machine> {
 }
 
 impl<M: Hosted> OutputRouter<M> {
-    /// A router for node `id`, which reaches other nodes through `peers`. If there is a `trace`, it
-    /// records what the node does.
+    /// Creates a router for node `id` that reaches other nodes through `peers`. If `trace` is
+    /// given, the node's actions are recorded in it.
     pub fn new(id: Id, peers: Arc<dyn Peers<M>>, trace: Option<Trace<M>>) -> Self {
         OutputRouter { id, peers, clients: Arc::default(), trace, round_trips: RoundTrips::new(id) }
     }
@@ -79,8 +79,8 @@ impl<M: Hosted> OutputRouter<M> {
             }
         }
         self.peers.send_all(others);
-        // Messages to nodes go first. Clients may be many, and waking each takes time, while the
-        // nodes' answers take a round trip.
+        // Answer the clients after sending to the peers. Waking many clients takes time, and the
+        // messages to the peers can travel meanwhile.
         self.clients.answer_all(answers);
         mine
     }

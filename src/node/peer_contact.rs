@@ -33,8 +33,8 @@ struct Peer {
 }
 
 impl PeerContact {
-    /// `peers` are the other members, as node `node` sees them. `election` is the longest election
-    /// timeout.
+    /// Starts to watch `peers` for silence, except `node`, which is this node. `election` is the
+    /// longest election timeout.
     pub(super) fn new(node: Id, peers: impl Iterator<Item = Id>, election: Duration, now: Instant) -> Self {
         PeerContact {
             node,

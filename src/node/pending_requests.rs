@@ -195,8 +195,8 @@ impl<M: Hosted> PendingRequests<M> {
         }
     }
 
-    /// Answers these requests, except those that are answered already. Clients are woken after the
-    /// lock is released, so that no thread waits for it meanwhile.
+    /// Sends each answer to its client, unless that request is already answered. The table's lock
+    /// is released first, so that other threads do not wait for it while the clients are woken.
     pub(super) fn answer_all(&self, answers: Vec<(u64, ClientAnswer<M>)>) {
         if answers.is_empty() {
             return;
@@ -289,8 +289,8 @@ mod tests {
         clients.admit(large, Instant::now()).expect("there is time");
         assert!(!clients.admits());
         let (small, _answer) = clients.insert(at, 1).expect("there is room in the queue");
-        // The time of `small` is up, but the loop admits nothing now. So the request stays in the
-        // loop's queue, and still counts.
+        // `small` times out while admission is paused. So it stays in the loop's queue, and its
+        // bytes still count towards the queue's limit.
         clients.end_overdue(at);
         assert_eq!(clients.insert(at, QUEUED_BYTES).err(), Some(Overloaded));
         assert_eq!(clients.admit(small, Instant::now()), None);

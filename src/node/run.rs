@@ -222,8 +222,8 @@ impl<M: Hosted> ActorThread<M> {
             while let Ok(to) = self.hand_overs.try_recv() {
                 self.driver.hand_over(to, now());
             }
-            // The signal is taken before the queues are read. A request that is queued later sends
-            // another signal.
+            // Consume the wake-up signal before reading the queues. A request that is queued
+            // afterwards then leaves a new signal, and is not missed.
             let _ = self.woken.try_recv();
             self.drain();
             self.driver.run_timers(now());
@@ -334,8 +334,8 @@ impl<M: Hosted> ActorThread<M> {
             // Requests that arrive meanwhile do not wake this thread, but have deadlines, too.
             let next = end.min(now() + CHECK_INTERVAL);
             match self.reports.recv_deadline(next) {
-                // The last batch did not fit, so its messages count as lost. The replica need not
-                // restart, since the node ends.
+                // The store had no room for the last batch, so its messages are never sent. The
+                // node is stopping, so there is no need to restart the replica.
                 Ok(Report::Full { .. }) => return Ok(()),
                 Ok(report) => self.driver.take_report(report, now())?,
                 Err(RecvTimeoutError::Disconnected) => return Err("the disk thread ended".into()),

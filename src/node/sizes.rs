@@ -1,7 +1,8 @@
-//! Estimates of how many bytes of memory requests and messages take: queues are bounded by them.
+//! Estimates the memory that requests and messages take. Queues use these estimates to limit their
+//! size in bytes.
 //!
-//! Each `match` is complete: a new message or operation does not compile before somebody decides
-//! here whether it can be large. For commands the state machine decides: [`Hosted::memory`].
+//! Each `match` here is exhaustive, so whoever adds a message or operation must decide whether it
+//! can be large. The size of a command comes from the state machine: see [`Hosted::memory`].
 
 use crate::RequestOf;
 use crate::machine::Hosted;

@@ -25,9 +25,9 @@ use std::sync::Arc;
 
 /// A snapshot that changes fewer bytes is written at once.
 const GRADUAL_BYTES_MIN: u64 = 16 << 20;
-/// The number of LMDB transactions over which a large snapshot is spread. They finish before the
-/// next snapshot: the log between two large snapshots fills the journal more often than this, and a
-/// full journal forces a transaction.
+/// The number of LMDB transactions over which a large snapshot is spread. Each time the journal
+/// fills up, it forces a transaction. That happens more than `PARTS` times between two large
+/// snapshots, so one snapshot is fully written before the next.
 const PARTS: u64 = 8;
 /// Keeps a snapshot from being written in parts if it results from many small operations. Writing
 /// in parts applies every operation a second time, which would then take too long.
@@ -76,7 +76,8 @@ impl<M: Hosted> Compaction<M> {
         self.saved = saved;
     }
 
-    /// The value to write when the replica saves `value` and the store holds `stored`.
+    /// Returns the durable state to write when the replica saves `value` and the store holds
+    /// `stored`.
     ///
     /// Usually this is `value` itself. But the result keeps the stored snapshot in two cases.
     /// Either that snapshot is newer than the one in `value`, or it is older and [`Self::advanced`]
@@ -142,8 +143,8 @@ impl<M: Hosted> Compaction<M> {
         is_gradual
     }
 
-    /// Advances the snapshot of `value`, a result of [`Self::continued`], for the next transaction.
-    /// None if the snapshot need not advance.
+    /// Returns a copy of `value` with the next portion of the log applied to its snapshot, or
+    /// `None` if the snapshot need not advance. `value` is a result of [`Self::continued`].
     pub(super) fn advanced(&self, value: &StoredOf<M>, pace: Pace) -> Option<StoredOf<M>> {
         match (pace, &self.gradual) {
             (Pace::Compacting(bytes), _) => self.compacted(value, bytes),
@@ -154,8 +155,9 @@ impl<M: Hosted> Compaction<M> {
         }
     }
 
-    /// A copy of `value` with about `bytes` bytes of decided entries applied to its snapshot, and
-    /// without the log before that snapshot. None if the log has no decided entry.
+    /// Returns a compacted copy of `value`: applies about `bytes` bytes of decided entries to the
+    /// snapshot, then drops the entries that the snapshot covers. Returns `None` if the log has no
+    /// decided entry.
     pub(super) fn compacted(&self, value: &StoredOf<M>, bytes: u64) -> Option<StoredOf<M>> {
         if value.first() == value.decided {
             return None;
@@ -166,8 +168,8 @@ impl<M: Hosted> Compaction<M> {
         Some(Arc::new(next))
     }
 
-    /// Applies the entries of `value` up to slot `to` to its snapshot, but only about `bytes` bytes
-    /// of them.
+    /// Returns a copy of `value` with log entries applied to its snapshot. Stops when the snapshot
+    /// reaches slot `to`, or after about `bytes` bytes of entries.
     fn apply(&self, value: &Durable<M>, to: Slot, bytes: u64) -> Durable<M> {
         let mut next = value.clone();
         let mut moved = 0;

@@ -37,8 +37,8 @@ pub(super) fn create(path: &Path) -> io::Result<()> {
     sync(path)?;
     for parent in path.canonicalize()?.ancestors().skip(1).take(missing.max(1)) {
         match sync(parent) {
-            // An existing parent may be unreadable for this process or on a read-only file system.
-            // Some file systems refuse to sync any directory.
+            // Tolerate a parent that cannot be synced. It may be unreadable for this process or on
+            // a read-only file system, and some file systems cannot sync directories.
             Err(error) if FORGIVEN.contains(&error.kind()) => {}
             synced => synced?,
         }

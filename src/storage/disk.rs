@@ -36,8 +36,8 @@ use paxos_model::replica::configuration::Configurations;
 use paxos_model::replica::durable::Durable;
 use std::path::{Path, PathBuf};
 
-/// When a commit has found no room, the store first moves about this many bytes of the log into the
-/// snapshot.
+/// The size of the first compaction step after a commit has found no room: about this many bytes of
+/// log entries are applied to the snapshot. The step doubles after each success.
 const COMPACTED_BYTES_MIN: u64 = 256 << 10;
 
 /// A store in a directory of its own.
@@ -98,8 +98,8 @@ impl<M: Hosted> DiskStore<M> {
         self.lmdb.is_used()
     }
 
-    /// Whether the snapshot in the store names the members of the cluster. The journal never has a
-    /// later snapshot.
+    /// Whether the stored snapshot lists the members of the cluster. It is enough to look in LMDB,
+    /// because snapshots are never written to the journal.
     pub fn names_members(&self) -> Result<bool, OpenError> {
         self.lmdb.names_members()
     }
@@ -132,9 +132,10 @@ impl<M: Hosted> DiskStore<M> {
         }
     }
 
-    /// The journal record that turns the committed value into `value`. None if no record can
-    /// express the change, or if the change needs a newer store format. Also None if the record
-    /// adds log entries and exceeds the journal space that is left for such records.
+    /// Encodes the change from the committed state to `value` as a journal record. Returns `None`
+    /// if no record can express the change, or if the change needs a newer store format. Also
+    /// returns `None` if the record adds log entries and the journal has too little space left for
+    /// entries.
     fn record_of(&self, value: &Durable<M>) -> Option<Vec<u8>> {
         let delta = Delta::of(self.committed.as_ref()?, value)?;
         // LMDB raises the format of the store, before any record has such an entry.
@@ -186,8 +187,8 @@ impl<M: Hosted> DiskStore<M> {
                 self.journal_usage = 0;
                 self.committed = Some(value.clone());
             }
-            // This commit's meta page may have reached the disk, which would make the journal
-            // obsolete.
+            // If LMDB failed while writing its meta page, the commit may still have reached the
+            // disk. It would then supersede the journal, so appending there is unsafe.
             Err(CommitError::Full(_)) => self.is_unsettled = self.lmdb.is_unusable(),
             Err(CommitError::Failed(_)) => {}
         }
@@ -292,8 +293,8 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
 
     fn load(&mut self) -> Result<Option<StoredOf<M>>, OpenError> {
         let loaded = match self.read() {
-            // The disk still rejects writes. The node resumes from the value before the failed
-            // commit, and commits nothing until the store is settled.
+            // It is still unknown whether the failed commit reached the disk. The node resumes from
+            // the state before that commit, and the store refuses commits until it knows.
             Err(error) if self.is_unsettled && is_temporary(&error) => self.committed.clone(),
             read => read?,
         };
@@ -332,14 +333,14 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
     }
 }
 
-/// Whether a later attempt to settle the store may succeed. Another process reading the store is
-/// one such temporary obstacle.
+/// Whether an error from reopening the store may go away by itself: the disk has no room, or
+/// another process is using the store.
 fn is_temporary(error: &OpenError) -> bool {
     matches!(error, OpenError::NoRoom(..) | OpenError::InUse(_))
 }
 
-/// How many bytes of LMDB a journal record of `record` bytes will take, at most. This is an
-/// estimate: pages are at least half full, and a long entry has pages of its own.
+/// Estimates the most bytes that a journal record of `record` bytes will take once it is moved into
+/// LMDB. Assumes that pages are at least half full, and that a long entry gets its own pages.
 fn bytes_in_lmdb(record: usize) -> u64 {
     2 * record as u64 + 4096
 }
@@ -349,7 +350,7 @@ fn journal_usage(records: &[Vec<u8>]) -> u64 {
     records.iter().map(|record| bytes_in_lmdb(record.len())).sum()
 }
 
-/// Opens the journal that continues the last transaction of LMDB, and returns it with its records.
+/// Opens the journal, and returns it with its records of the commits since LMDB's last transaction.
 /// `synced` is true if this process has already synced those records.
 fn open_journal<M: Hosted>(
     path: &Path,

@@ -124,11 +124,11 @@ impl std::error::Error for OpenError {}
 /// Why a commit failed.
 #[derive(Debug, PartialEq, Eq)]
 pub enum CommitError {
-    /// There is no room. The store still holds the value that was committed before, unless a sync
-    /// failed: then it may hold the new one. [`Store::load`](super::Store::load) tells.
+    /// There is no room. The store normally still holds the previously committed state, but after a
+    /// failed sync it may hold the new one. [`Store::load`](super::Store::load) tells which.
     Full(String),
-    /// Any other failure. The disk may hold the new value or the one before. Nothing more may be
-    /// committed, because the failed value may still turn up.
+    /// Any other failure. It is unknown whether the disk holds the new state or the previous one,
+    /// so nothing more may be committed.
     Failed(String),
 }
 

@@ -8,8 +8,8 @@
 use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 
-/// Whether `error` says that the disk or a quota on it is full, or that a file has its largest
-/// size.
+/// Whether `error` means that the disk is full, a quota is exceeded, or a file has reached its
+/// maximum size.
 pub(super) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::FileTooLarge)
 }
@@ -30,8 +30,9 @@ pub(super) fn is_disk_full(path: &Path, error: &io::Error) -> bool {
 /// Fails if the disk of `path` has no room for `bytes` bytes.
 ///
 /// The function writes that many bytes to a temporary file, because no system call takes quotas,
-/// reserved blocks and thin volumes into account. It writes nothing if the file system already
-/// reports less free space: other programs may need the rest meanwhile.
+/// reserved blocks and thin volumes into account. If the file system already reports too little
+/// free space, the function fails without writing, so as not to take the remaining space from other
+/// programs.
 pub(super) fn probe(path: &Path, bytes: u64) -> io::Result<()> {
     const PIECE: usize = 16 << 10;
     if free_bytes(path) < bytes {

@@ -9,9 +9,9 @@ use paxos_model::replica::durable::Durable;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The latest format of stores on disk. A program reads this format and all earlier ones. Format 1
-/// has no snapshots, format 2 has no journal, format 3 does not split long records, and format 4
-/// has no settings.
+/// The latest disk format. This program also reads all earlier ones except format 5, which was
+/// never released. Format 2 added snapshots, format 3 the journal, and format 4 the splitting of
+/// long records. Formats up to 4 do not store the cluster's settings.
 pub const FORMAT: u32 = 6;
 /// The format that feature level 1 requires. It stays fixed when [`FORMAT`] is raised.
 pub(super) const FORMAT_AT_LEVEL_1: u32 = 6;
@@ -20,8 +20,8 @@ pub(super) const FORMAT_UNRELEASED: u32 = 5;
 /// The format of a store until the feature level is raised. Programs of the first release read it.
 pub const FORMAT_AT_LEVEL_0: u32 = 4;
 
-/// A random number that a store gets when it is created. If a disk was wiped or exchanged, this
-/// number differs from that of the store that voted.
+/// A random number that a store gets when it is created. If a node's disk is wiped or swapped, the
+/// number changes, which tells its peers that the node has lost its votes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct StoreId(pub u128);
 

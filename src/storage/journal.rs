@@ -1,13 +1,14 @@
 //! The journal: a file of fixed size that takes a commit with one write and one sync.
 //!
-//! The journal continues a *base*, which is a transaction of LMDB with a number. It holds one
-//! record for each commit after that transaction, in order. A record is written only when the
-//! record before it is synced. When LMDB commits again, that transaction becomes the new base.
-//! Records of the old base no longer count, and new records are written over them.
+//! The journal holds one record for each commit since the last LMDB transaction, in order. That
+//! transaction is the journal's *base*, and each record carries its number. A record is written
+//! only after the previous one is synced. When LMDB commits again, the new transaction becomes the
+//! base. Records of the old base are then ignored, and new records overwrite them.
 //!
 //! The file is divided into sectors of 512 bytes. A disk writes each sector whole or not at all. So
-//! a crash leaves some sectors of the last record, and the old content in the places of the others.
-//! Such a *torn* record is dropped when the store is opened: its commit had not returned.
+//! after a crash, some sectors of the last record may be written while the others still have their
+//! old content. Such a *torn* record is dropped when the store is opened: its commit had not
+//! returned.
 //!
 //! Anything else that is wrong is damage, and the store is refused: a wrong checksum in any sector,
 //! a record that is missing before another one, or a record whose base LMDB does not have. One
@@ -43,8 +44,8 @@ pub(super) const FILE: &str = "journal";
 /// still succeed on a full disk. This does not help on copy-on-write file systems, which need free
 /// space to overwrite a block.
 pub(super) const BYTES: usize = 1 << 20;
-/// Journal space reserved for records without log entries, which a full store may be unable to
-/// write anywhere else.
+/// Journal space reserved for records that add no log entries, such as those of promises. When the
+/// store is full, the journal may be the only place with room for them.
 pub(super) const BYTES_FOR_MARKS: usize = 64 << 10;
 pub(super) const SECTOR_BYTES: usize = 512;
 const HEADER_BYTES: usize = 28;
@@ -138,7 +139,8 @@ pub(super) fn read_bytes(directory: &Path) -> io::Result<Vec<u8>> {
     std::fs::read(directory.join(FILE))
 }
 
-/// Finds the records that continue `base` in `bytes`, the content of a journal.
+/// Parses `bytes`, the content of a journal, and returns the records of the commits since LMDB
+/// transaction `base`.
 ///
 /// If another process may be writing the journal, the caller reads the file twice and passes the
 /// second copy as `later`. A sector that has a wrong checksum and differs between the copies was
@@ -219,16 +221,16 @@ pub(super) struct Journal {
     records: u32,
     /// How many sectors they take.
     end: usize,
-    /// Whether appends are blocked until the next base, because a failed write may have left a
-    /// partial record.
+    /// Whether appends are blocked until the next LMDB commit, because a failed write may have left
+    /// a partial record.
     closed: bool,
     /// The sectors of the last record. The memory is used again for the next one.
     buffer: Vec<u8>,
 }
 
 impl Journal {
-    /// Opens the journal in `directory`, whose content is `bytes`. `contents` are the records in it
-    /// that continue `base`.
+    /// Opens the journal in `directory`, whose content is `bytes`. `contents` holds its records of
+    /// the commits since LMDB transaction `base`.
     ///
     /// Erases a partly written last record, then rewrites the whole file and syncs it. This is
     /// needed because the records may exist only in the page cache, if their writer died before its
@@ -310,8 +312,8 @@ impl Journal {
         self.closed = true;
     }
 
-    /// Restarts the journal on transaction `base`, which must include the changes of all current
-    /// records.
+    /// Starts the journal afresh after LMDB has committed transaction `base`. The current records
+    /// are discarded, so that transaction must include all their changes.
     pub(super) fn restart(&mut self, base: u64) {
         (self.base, self.records, self.end, self.closed) = (base, 0, 0, false);
     }

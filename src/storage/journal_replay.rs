@@ -11,8 +11,9 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Reads the journal of the store in `path`. Returns its bytes, and the records that continue
-/// transaction `base`. `has_writer` says whether another process may be writing the journal.
+/// Reads the journal of the store in `path`. Returns its bytes, and the records of the commits
+/// since LMDB transaction `base`. `has_writer` says whether another process may be writing the
+/// journal.
 pub(super) fn read_journal(
     path: &Path,
     store: StoreId,
@@ -31,8 +32,8 @@ pub(super) fn read_journal(
     Ok((bytes, contents))
 }
 
-/// Applies the journal to `stored`, the value of transaction `base`. Returns none if no record
-/// continues that transaction.
+/// Applies the journal's records to `stored`, the durable state as of LMDB transaction `base`.
+/// Returns `None` if the journal has no commits since that transaction.
 pub(super) fn replay_since<M: Hosted>(
     path: &Path,
     store: StoreId,

@@ -88,9 +88,9 @@ impl<M: Hosted> LmdbStore<M> {
         })
     }
 
-    /// Opens the environment anew, as at the start of a node, after a commit whose meta page could
-    /// not be written. Afterwards it is certain whether that commit counts: the disk has it whole,
-    /// or not at all.
+    /// Reopens and verifies the LMDB environment, as when a node starts. This is needed after LMDB
+    /// has failed to write a commit's meta page. Afterwards the outcome of that commit is known:
+    /// the disk has either all of it or none of it.
     pub(super) fn reopen(&mut self) -> Result<(), OpenError> {
         self.environment = None;
         let Identity { cluster, node, .. } = &self.identity;
@@ -235,8 +235,8 @@ impl<M: Hosted> LmdbStore<M> {
         let Some(Environment { env, tables }) = &self.environment else {
             return Err(Failure::Heed(heed::Error::Mdb(MdbError::Panic)));
         };
-        // LMDB keeps the pages that a reader may use. This call releases the pages of readers that
-        // were killed.
+        // LMDB does not reuse pages that a registered reader may still need. Unregister readers
+        // whose process has died, so that their pages can be reused.
         env.clear_stale_readers()?;
         let mut txn = env.write_txn()?;
         let empty = Durable::default();
@@ -349,9 +349,10 @@ fn check_transaction_number(path: &Path, env: &Env<WithoutTls>, newest: u64) -> 
     let last = txn.id() as u64 - 1;
     txn.abort();
     match last.cmp(&newest) {
-        // This process has just repaired the last commit's number in the file, and LMDB cannot
-        // correct its own copy while another process reads the store. The next commit would
-        // overwrite the repaired one, so the store is refused as in use.
+        // `verify_or_complete` has just written the last commit's missing transaction number to the
+        // file. LMDB still has the old number in memory, and cannot update it while another process
+        // reads the store. The next commit would overwrite the repaired one, so report the store as
+        // in use.
         Ordering::Less => Err(OpenError::InUse(path.into())),
         Ordering::Equal => Ok(()),
         Ordering::Greater => Err(OpenError::Damaged(

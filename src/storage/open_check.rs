@@ -46,8 +46,9 @@ pub(super) fn verify_beside_writer(path: &Path) -> Result<Option<(Identity, u64)
     }
 }
 
-/// The store identity that a commit records. Fails if the commit's stamp record and its meta page
-/// have different transaction numbers, or if its tables do not match its format version.
+/// Returns the store identity that is recorded in a commit. Fails if the transaction number stored
+/// inside the commit (its *stamp*) differs from the one in its meta page, or if the commit's tables
+/// do not match its format version.
 fn checked_identity(path: &Path, summary: &CommitSummary) -> Result<Identity, OpenError> {
     let damaged = |why: String| OpenError::Damaged(path.into(), format!("{FILE}: {why}"));
     let record = summary.meta.get(STAMP).ok_or_else(|| damaged("a commit lacks its stamp".into()))?;
@@ -66,8 +67,8 @@ fn checked_identity(path: &Path, summary: &CommitSummary) -> Result<Identity, Op
     Ok(identity)
 }
 
-/// Finds a last commit that lacks only its number, and the identity of the store. LMDB leaves such
-/// a commit when it cannot write a meta page.
+/// Checks whether the last commit is complete except for its transaction number, as happens when
+/// LMDB fails to write a meta page. If so, returns that commit and the store's identity.
 pub(super) fn find_unnumbered(path: &Path) -> Option<(UnnumberedCommit, Identity)> {
     let commit = lmdb_verify::find_unnumbered(&fs::File::open(path.join(FILE)).ok()?).ok()?;
     let [after, before] = &commit.summaries;

@@ -48,8 +48,8 @@ fn in_use() -> u64 {
     pages.unwrap_or(0) * rustix::param::page_size() as u64
 }
 
-/// Lets a write that exceeds the largest size of a file fail with an error. By default the system
-/// ends the process with SIGXFSZ, and the log does not say why.
+/// Ignores SIGXFSZ, so that a write beyond the file size limit fails with an error. By default that
+/// signal kills the process, and nothing in the log says why.
 #[allow(unsafe_code, reason = "no safe function ignores a signal")]
 pub fn ignore_size_signal() {
     // SAFETY: an ignored signal runs no code.

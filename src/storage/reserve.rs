@@ -26,8 +26,9 @@ pub(super) const SMALL_COMMIT_BYTES: usize = 256 << 10;
 /// The filled part must make room for one small commit that also moves a full journal into LMDB.
 /// The journal's size is doubled because its records may take twice as many bytes in LMDB.
 const WRITTEN_BYTES: usize = 2 * journal::BYTES + SMALL_COMMIT_BYTES;
-/// Room for two maximal entries, since LMDB reuses freed log pages only two commits later. Each
-/// takes 1 MiB in the snapshot and 1 MiB as the result cached in its session.
+/// Room to move two log entries of the largest size into the snapshot. One is not enough, because
+/// LMDB reuses the freed log pages only two commits later. Each entry takes 1 MiB in the snapshot,
+/// and another 1 MiB for its result, which the client's session caches.
 const ENTRIES_BYTES: usize = 4 << 20;
 pub(super) const BYTES: usize = WRITTEN_BYTES + ENTRIES_BYTES;
 

@@ -179,8 +179,8 @@ impl Tables {
         self.write_stamp(txn)
     }
 
-    /// Writes the number of the transaction into a record. A verification of the file compares it
-    /// with the number in the meta page.
+    /// Writes the transaction's number into the `stamp` record. When the file is verified, this
+    /// number is compared with the one in LMDB's meta page to detect corruption.
     pub(super) fn write_stamp(&self, txn: &mut RwTxn<'_>) -> heed::Result<()> {
         let number = txn.id() as u64;
         self.meta.put(txn, STAMP, &encode(STAMP, &number))
@@ -334,8 +334,9 @@ fn settings_of<M: Hosted>(value: &Durable<M>) -> SettingsRecord {
     [value.snapshot.settings.clone(), arriving]
 }
 
-/// Whether a store that holds `before` needs format 6 to hold `value`: for settings in a snapshot,
-/// or for an entry that earlier programs do not know.
+/// Whether changing the stored state from `before` to `value` requires disk format 6. It does if a
+/// snapshot in `value` holds cluster settings, or if a new log entry has an operation that was
+/// introduced with feature level 1.
 pub(super) fn needs_settings<M: Hosted>(before: &Durable<M>, value: &Durable<M>) -> bool {
     settings_of(value) != SettingsRecord::default()
         || changes(&before.log, &value.log).iter().any(|(_, entry)| entry.as_ref().is_some_and(is_of_level_1))

@@ -40,8 +40,8 @@ const REQUESTS_PART: u64 = 8;
 const TIGHT_MARGINS: u64 = 4;
 /// A disk with less capacity is always tight: one snapshot could fill it.
 const SMALL_DISK: u64 = 512 << 20;
-/// On a tight disk, each transaction of LMDB moves at least this many bytes of the log into the
-/// snapshot.
+/// The smallest compaction step, in bytes of log. When disk space is low, each LMDB transaction
+/// applies one step of log entries to the stored snapshot.
 const STEP_BYTES_MIN: u64 = 1 << 20;
 
 /// The room of one store.
@@ -65,8 +65,9 @@ pub(super) struct SpaceBudget {
 pub(super) enum Shortage {
     /// The store would have exceeded the limit for commits with values.
     Values,
-    /// The store would have exceeded a higher limit, or the map is full. Such a commit may be tried
-    /// again at any time: it may be the very snapshot that makes room.
+    /// A commit without client values would have exceeded its own, higher limit, or LMDB's memory
+    /// map is full. The commit may be retried at any time, because it may be a snapshot that frees
+    /// space.
     Other,
     /// The disk was full.
     Disk {
@@ -97,8 +98,9 @@ impl SpaceBudget {
         self.limit
     }
 
-    /// How full the store is. On a disk smaller than the configured limit, the reported limit is
-    /// lowered so that the store is 90% full when only the margin is left.
+    /// Returns the used bytes and the limit. If the disk is too small for the configured limit, a
+    /// lower limit is reported. It is chosen so that the store reaches 90%, and the node refuses
+    /// new values, when only the disk's safety margin is still free.
     pub(super) fn usage(&self) -> Usage {
         let without_margin = self.capacity - self.margin();
         Usage { used: self.used, limit: self.limit.min((without_margin / 9).saturating_mul(10)) }
@@ -200,8 +202,8 @@ impl SpaceBudget {
                 let little = (SMALL_COMMIT_BYTES as u64).min(self.limit / 40);
                 self.used + little <= self.limit.min(self.capacity - self.margin() / REQUESTS_PART)
             }
-            // Either the disk has room even after the reserve is restored, or the data file has
-            // gained enough free pages.
+            // There is room if the data file has gained enough free pages for the failed commit, or
+            // if the disk can hold both that commit and a new reserve file.
             Some(Shortage::Disk { free_in_file: before, needed }) => {
                 free_in_file >= before + needed || probe(&self.path, reserve::BYTES as u64 + needed).is_ok()
             }

@@ -1,6 +1,7 @@
-//! Classes of commits, by the room that they need.
+//! Classifies commits by how much space they need.
 //!
-//! While a store is full, [`super::space_budget`] and the node take some classes and refuse others.
+//! While a store is full, [`super::space_budget`] and the node still accept the less demanding
+//! classes, and refuse the others.
 
 use super::delta::changes_arriving;
 use crate::machine::Hosted;

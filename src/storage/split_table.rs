@@ -30,8 +30,8 @@ pub(super) struct SplitTable {
     pub(super) rests: Option<Table>,
 }
 
-/// How many bytes of its last page a record of `bytes` bytes takes; 0 if the page is filled. None
-/// if the record is too short for a page of its own.
+/// Returns how many bytes a record of length `bytes` occupies on its last page, or 0 if it fills
+/// that page exactly. Returns `None` if the record is too short to get its own page.
 fn bytes_on_last_page(bytes: usize) -> Option<usize> {
     (bytes + PAGE_HEADER >= PAGE).then_some((bytes + PAGE_HEADER) % PAGE)
 }

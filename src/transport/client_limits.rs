@@ -3,8 +3,8 @@
 //! Keys and values forwarded by a peer are untrusted. If an entry with an unstorable key entered
 //! the log, every node would stop when applying it, and again after each restart.
 //!
-//! Each `match` is complete: a new message or operation does not compile before somebody decides
-//! here what must be checked in it. For commands the state machine decides: [`Hosted::is_allowed`].
+//! Each `match` here is exhaustive, so whoever adds a message or operation must decide what to
+//! check in it. Commands are checked by the state machine: see [`Hosted::is_allowed`].
 
 use crate::machine::Hosted;
 use paxos_model::replica::message::{Act, Message, MessageOf, Operation};

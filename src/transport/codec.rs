@@ -11,18 +11,20 @@ use paxos_model::replica::message::{MessageOf, Operation, Vote};
 use paxos_model::replica::snapshot_items::{SnapshotItemOf, SnapshotKeyOf};
 use serde::{Deserialize, Serialize};
 
-/// The version of the protocol between nodes that every introduction names. Nodes of the first
-/// release refuse any other; [`super::versions`] says how later versions are found.
+/// The protocol version that a node states in its handshake (`Hello`). It stays fixed, because
+/// nodes of the first release refuse any other. [`super::versions`] explains how nodes agree on a
+/// later version.
 pub const PROTOCOL: u16 = 3;
-/// The largest message, in bytes. The largest possible promise fits: one that reports a vote for
-/// the largest entry in each slot up to the horizon.
+/// The largest message, in bytes. This is enough for the largest possible promise, which reports a
+/// vote for an entry of maximum size in every slot in which an acceptor may vote.
 pub const MESSAGE_MAX: usize = 72 << 20;
-/// The limit on elements across all sequences of a message. A valid message of [`MESSAGE_MAX`]
-/// bytes stays within it, since each write counts more than 16 bytes towards its entry's size.
+/// The most elements that all sequences in a message may have together. A valid message of
+/// [`MESSAGE_MAX`] bytes stays within this limit, because each write in a log entry is charged more
+/// than 16 bytes when the entry's size is computed.
 pub const ELEMENTS_MAX: usize = MESSAGE_MAX / 16;
-/// The most memory that one decoded element of the key-value store takes, in bytes, without its
-/// heap data. With the limit on the number of elements, this bounds a decoded message to a few
-/// hundred MiB.
+/// The most bytes of memory that one element of a sequence takes in a decoded message of the
+/// key-value store, not counting its heap data. Together with the limit on the number of elements,
+/// this bounds a decoded message to a few hundred MiB.
 const ELEMENT_MAX: usize = 80;
 const _: () = assert!(elements_max::<Machine>() == ELEMENTS_MAX);
 

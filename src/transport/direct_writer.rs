@@ -47,8 +47,9 @@ impl DirectWriter {
 }
 
 impl StreamOwner {
-    /// Takes the connection back for the queue task, with the bytes that must be written first.
-    /// Returns none if it was not lent.
+    /// Takes the connection back for the queue task. Returns it with any bytes that a sending
+    /// thread left unwritten, which must be sent first. Returns `None` if the task already has the
+    /// connection.
     pub(super) fn take_back(&mut self) -> Option<(WritingHalf, Vec<u8>)> {
         match std::mem::take(self) {
             StreamOwner::Task => None,
@@ -57,8 +58,8 @@ impl StreamOwner {
         }
     }
 
-    /// Writes `messages` if senders may write now. Unless all of them can be written at once, the
-    /// connection goes back to the queue task.
+    /// Writes `messages` directly to the connection, if it is currently lent to the sending
+    /// threads. If they cannot all be written at once, gives the connection back to the queue task.
     pub(super) fn write(&mut self, messages: &[Arc<[u8]>]) -> Written {
         let (mut stream, seal) = match std::mem::take(self) {
             StreamOwner::Senders(stream, seal) => (stream, seal),

@@ -38,11 +38,11 @@ pub enum Rejection {
     Sender(u64),
     /// The sender, which has this number, has another store than at first contact.
     Store(u64),
-    /// The two nodes share no protocol version. Holds whether the sender is the older one, and the
-    /// receiver's program version.
+    /// The two nodes share no protocol version. The flag is true if the sender is the older of the
+    /// two. The string is the version of the receiver's program.
     Versions(bool, String),
-    /// The sender does not support this feature level, which the cluster has. The text is the
-    /// version of the receiver's program.
+    /// The sender does not support the cluster's feature level. Holds that level, and the version
+    /// of the receiver's program.
     Level(u32, String),
     /// The sender, which has this number, was removed from the cluster.
     Removed(u64),
@@ -147,8 +147,8 @@ impl AddressBook {
         Ok(src)
     }
 
-    /// Checks an introduction, and returns the number of the peer. At first contact, this pins the
-    /// peer's store.
+    /// Checks a peer's `Hello`, and returns the peer's node number. At first contact, this also
+    /// pins (remembers) the identity of the peer's store.
     pub fn check(&self, hello: &Hello, pins: &Pins) -> Result<Id, Rejection> {
         if hello.protocol != PROTOCOL {
             return Err(Rejection::Protocol(hello.protocol));

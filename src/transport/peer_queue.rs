@@ -25,8 +25,8 @@ struct PeerQueue {
     reached: ReachedAddress,
 }
 
-/// The address at which the peer was last reached over TCP. Datagrams go there, too, since nothing
-/// tells whether they arrive.
+/// The address at which the peer was last reached over TCP. UDP datagrams go to the same address,
+/// because UDP itself does not reveal which of the peer's addresses works.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ReachedAddress(Arc<Mutex<Option<SocketAddr>>>);
 
@@ -180,8 +180,9 @@ impl PeerQueueEnd {
         }
     }
 
-    /// Takes the connection back from the senders, with the bytes that must be written first.
-    /// Returns none if it was not lent.
+    /// Ends direct writes by other threads, and gives the connection back to the queue task.
+    /// Returns it with any bytes that those threads left unwritten, which must be sent first.
+    /// Returns `None` if the connection was not lent to them.
     pub(crate) fn take_back(&self) -> Option<(WritingHalf, Vec<u8>)> {
         self.writer.lock().take_back()
     }

@@ -41,8 +41,8 @@ const REMEDY: &str = "It says how many nodes the cluster has, and which store ea
     one that lost its disk. If no peer has ever lost or changed its disk, you may instead write the file anew, where N is the number of \
     nodes in the cluster: {\"nodes\": N, \"stores\": {}}";
 
-/// The placeholder pin of a replaced peer, until its new store is admitted. No real store has this
-/// ID, so older versions simply refuse the peer.
+/// The store ID that is recorded for a replaced peer until its new store is admitted. No real store
+/// has this ID, so older releases, which do not know this placeholder, refuse the peer too.
 const EXPECTED: StoreId = StoreId(0);
 
 /// The content of the file.
@@ -102,7 +102,7 @@ impl Pins {
     /// Reads the pins from `directory`. Without a directory, pins last as long as the process.
     ///
     /// Fails if the file belongs to a cluster with another number of nodes, if it is damaged, or if
-    /// it is missing although the store beside it was `used`.
+    /// it is missing although `used` says that this node's store already holds data.
     pub fn open(directory: Option<&Path>, nodes: u64, used: bool) -> Result<Pins, String> {
         Pins::read(directory, nodes, used, false)
     }
@@ -158,8 +158,9 @@ impl Pins {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether `store` is the pinned store of `node`. On first contact, pins it durably before
-    /// returning. A replaced peer is refused until [`Pins::clear`] is called.
+    /// Returns whether the peer `node` may connect with the store ID `store`, that is, whether this
+    /// is the ID remembered (pinned) for it. At first contact, saves the ID to disk before
+    /// returning. A peer that was declared replaced is refused until [`Pins::clear`] is called.
     pub fn admit(&self, node: u64, store: StoreId) -> bool {
         let mut known = self.lock();
         let reason = match known.stores.get(&node).copied() {
@@ -180,8 +181,8 @@ impl Pins {
     fn pin(&self, known: &mut Known, node: u64, store: StoreId) -> bool {
         let before = known.stores.insert(node, store);
         if let Err(error) = self.write(known) {
-            // Anybody who claims to be the peer `node` can cause this error again and again, so the
-            // log is throttled.
+            // Throttle the warning: anybody who claims to be the peer `node` can trigger it again
+            // and again.
             let why = format_args!("the store of node {node} cannot be saved, so the node is refused: {error}");
             log_throttle::warn("cannot pin", "pin", why);
             match before {

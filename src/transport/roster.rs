@@ -139,8 +139,8 @@ impl Roster {
         }
     }
 
-    /// Whether `node` is absent from the latest configuration. Until its removal completes, the
-    /// others may still need its data.
+    /// Whether the latest configuration no longer lists `node` as a member. The other nodes may
+    /// still need data from it until its removal is complete.
     pub(super) fn is_leaving(&self, node: u64) -> bool {
         let known = self.known.borrow();
         known.log.settings.as_ref().is_some_and(|settings| !settings.latest().members.contains_key(&id(node)))
@@ -248,10 +248,10 @@ impl Known {
         Some(rpc).filter(|address| !address.is_empty())
     }
 
-    /// The address that the peer `node` announced in its handshake, if it is more recent than the
-    /// one in the local log. That is so if the peer has applied newer settings than this node. It
-    /// is also so if the peer said that the log lacks the address, and this node has seen no change
-    /// of the peer's registered address since.
+    /// Returns the address that the peer `node` announced in its handshake, if it is presumably
+    /// newer than the one in the local log. There are two such cases. Either the peer has applied
+    /// newer cluster settings than this node. Or the peer said that its address is not in the log
+    /// yet, and this node has not seen the log's address for the peer change since then.
     fn told_lately(&self, node: u64) -> Option<String> {
         let told = self.told.get(&node)?;
         let is_older = self.since() < told.since;
@@ -293,8 +293,9 @@ fn new_stores(before: Option<&Settings>, now: &Settings) -> Vec<(u64, StoreId)> 
     new.filter_map(|(node, registration)| Some((usize::from(*node) as u64, registration.store.parse().ok()?))).collect()
 }
 
-/// Keeps peer connections, pinned stores and versions in line with `log`, this node's applied
-/// settings. Runs until the task is aborted.
+/// Watches `log`, the cluster settings that this node has applied. When they change, updates the
+/// peers' send queues, their pinned store IDs and the feature level that peers must support. Runs
+/// until the task is aborted.
 pub(crate) async fn follow(
     book: Arc<AddressBook>,
     pins: Arc<Pins>,

@@ -182,8 +182,8 @@ struct Connections {
 }
 
 impl Connections {
-    /// Adds a new connection. If there are too many strangers, this ends the oldest one and returns
-    /// its task.
+    /// Adds a new incoming connection. If too many connections are still in their handshake, aborts
+    /// the task of the oldest of them and returns that task.
     fn take(&mut self, number: u64, task: JoinHandle<()>) -> Option<JoinHandle<()>> {
         let oldest = if self.strangers.len() >= STRANGERS_MAX { self.strangers.pop_first() } else { None };
         self.strangers.insert(number, task);

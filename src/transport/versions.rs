@@ -49,8 +49,9 @@ impl Versions {
     /// What the programs of the first release support. They say nothing about it.
     pub const RELEASED: Versions = Versions { oldest: PROTOCOL, newest: PROTOCOL, level: 0 };
 
-    /// Parses the bytes after an introduction: the peer's versions and its [`Told`]. Trailing bytes
-    /// are ignored, so that later versions can add fields.
+    /// Parses the bytes that follow a peer's `Hello`. Returns the versions that the peer supports,
+    /// and its address and other details ([`Told`]). Trailing bytes are ignored, so that later
+    /// versions can add fields.
     pub(super) fn read(rest: &[u8]) -> Option<(Versions, Told)> {
         if rest.is_empty() {
             return Some((Versions::RELEASED, Told::default()));
