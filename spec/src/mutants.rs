@@ -42,12 +42,12 @@ use std::{
 };
 use workshop::{Program, Workshop};
 
-/// The most mutants that are checked at a time. Each check takes memory, and most of them end
-/// before they use all processors.
+/// The maximum number of mutants that are checked in parallel. Each check takes memory, and most
+/// checks end before they use all processors.
 const CHECKS_MAX: usize = 4;
 
-/// Runs the named mutants, or all if `names` is empty, and returns the exit status. The error, one
-/// line, says why the run cannot begin.
+/// Runs the named mutants, or all if `names` is empty, and returns the exit status. If the run
+/// cannot begin, returns the reason as a one-line error.
 pub(crate) fn run(
     catalogue: &dyn Catalogue,
     names: &[String],
@@ -138,8 +138,9 @@ fn control<'a>(mutants: &[&Mutant], small: &[&'a str]) -> Option<Vec<&'a str>> {
     Some(std::iter::once(first).chain(named).copied().collect())
 }
 
-/// Checks one mutant, whose check is `program`. The error says why the mutant does not count as
-/// refuted.
+/// Runs `program`, the checker built with `mutant`, and puts the figures into `row`. If `small` is
+/// set, runs it again without state-space reductions. Fails with the reason unless each run detects
+/// the mutant's bug.
 fn refute(workshop: &Workshop, program: &Program, mutant: &Mutant, small: bool, row: &mut Row) -> Result<(), String> {
     let judged = |reductions| {
         let began = now();
@@ -163,8 +164,8 @@ fn now() -> Instant {
     Instant::now()
 }
 
-/// The number of steps of the counterexample and the number of visited states, if the run refutes
-/// the mutant by the property that its header names.
+/// Checks that `run` found a violation of the property named in the mutant's header. If so, returns
+/// the number of steps in the counterexample and the number of states visited.
 fn judge(run: &RunReport, mutant: &Mutant) -> Result<(usize, u64), String> {
     let Some(scope) = run.scopes.iter().find(|scope| scope.name == mutant.scope) else {
         return Err(format!("the report has no scope `{}`", mutant.scope));

@@ -1,7 +1,7 @@
-//! Public names of the first release that are called something else today.
+//! Keeps the public names of the first release available for items that have been renamed.
 //!
-//! A program that was written against them still compiles. The items behind them are the present
-//! ones, so both names may be mixed.
+//! A program that uses the old names still compiles. An old name and its new name refer to the same
+//! item, so a program may mix them.
 
 /// The Go original, which is a crate of its own.
 pub use paxos_original as original;

@@ -49,7 +49,8 @@ fn with<K: Ord + Clone, V: Clone>(map: &BTreeMap<K, V>, key: K, value: Option<V>
 }
 
 /// Adds to `found` every state that differs from `state` by one change, as `Change` in
-/// `tla/Changes.tla` does. A change may also put the value that is already there.
+/// `tla/Changes.tla` does. A change may also write the value that is already there, which yields
+/// `state` itself.
 fn changes(bounds: &Instance, state: &Protocol<u8>, found: &mut HashSet<Protocol<u8>>) {
     let domain = bounds.domain(state);
     let (slots, ballots) = (|| domain.slots.clone(), || domain.ballots.iter().copied());

@@ -12,15 +12,15 @@
 
 use proc_macro2::{Delimiter, Group, Spacing, TokenStream, TokenTree};
 
-/// Pairs of characters that mean something else with a space between them. An operator of three
-/// characters is two such pairs.
+/// Two-character operators, whose meaning changes if a space separates the characters. A
+/// three-character operator is treated as two overlapping pairs.
 const OPERATORS: [&str; 21] = [
     "&&", "||", "<<", ">>", "->", "=>", "==", "!=", "<=", ">=", "+=", "-=", "*=", "/=", "%=", "^=", "&=", "|=", "::",
     "..", ".=",
 ];
 
-/// The code of `source`, with one space between any two tokens. The error names the line that is
-/// not Rust.
+/// Returns `source` without comments and layout, with one space between any two tokens. If `source`
+/// cannot be split into Rust tokens, the error names the offending line.
 pub fn code(source: &str) -> Result<String, String> {
     let tokens: TokenStream = source
         .parse()

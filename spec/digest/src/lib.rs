@@ -41,8 +41,8 @@ pub fn compiler(rustc: Option<OsString>) -> Result<String, String> {
     Ok(text.lines().collect::<Vec<_>>().join("; "))
 }
 
-/// SHA-256, in hexadecimal, over `packages` of the workspace at `root`. Sources whose paths begin
-/// with one of `left_out` don't count. The error is one line.
+/// Returns a SHA-256 digest, in hexadecimal, of `packages` in the workspace at `root`. Source files
+/// whose paths begin with an entry of `left_out` are skipped. An error is a one-line message.
 pub fn digest(root: &Path, packages: &[Package], left_out: &[&str], compiler: &str) -> Result<String, String> {
     let mut parts = Parts::new();
     for (_, directory) in packages {
@@ -95,8 +95,8 @@ fn toml_file(root: &Path, file: &str) -> Result<Table, String> {
     text.parse().map_err(|error: toml::de::Error| format!("cannot read {file}: {}", error.message()))
 }
 
-/// The dependencies and features that the manifests declare, and the build profiles, in sorted
-/// tables.
+/// Returns the dependencies, features and build profiles that the manifests declare, as the text of
+/// sorted TOML tables.
 fn declared(root: &Path, packages: &[Package]) -> Result<String, String> {
     let mut found = Table::new();
     let mut names = BTreeSet::new();

@@ -35,8 +35,9 @@ pub struct Judged {
     pub verdict: String,
 }
 
-/// Takes the digest of the protocol in `packages`, each with its name and directory, and compares
-/// it with the record in the file `record`. A protocol that can't be read is reported as unchecked.
+/// Computes the digest of the protocol's `packages`, given by name and directory, and compares it
+/// with the digest saved in the file `record`. If the sources cannot be read, the protocol is
+/// reported as unchecked.
 pub fn judge(packages: &[(&str, PathBuf)], record: &Path, rustc: Option<OsString>) -> Judged {
     let digest = match compiler(rustc).and_then(|compiler| protocol(packages, &compiler)) {
         Ok(digest) => digest,
@@ -61,9 +62,9 @@ pub fn judge(packages: &[(&str, PathBuf)], record: &Path, rustc: Option<OsString
     Judged { digest, checked, verdict: verdict.into() }
 }
 
-/// SHA-256, in hexadecimal, over the protocol in `packages`: their code, the dependencies and
-/// features that they declare, the versions of all their transitive dependencies, and the compiler.
-/// The error is one line.
+/// Returns a SHA-256 digest, in hexadecimal, of the protocol's `packages`. It covers their code,
+/// the dependencies and features that they declare, the versions of all their transitive
+/// dependencies, and the compiler. An error is a one-line message.
 pub fn protocol(packages: &[(&str, PathBuf)], compiler: &str) -> Result<String, String> {
     let mut parts = Parts::new();
     for (name, directory) in packages {

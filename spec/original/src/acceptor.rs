@@ -46,39 +46,40 @@ impl fmt::Display for Value {
 pub enum Repair {
     /// The Go code as it stands.
     None,
-    /// The repaired twin: the acceptor keeps the ballot at which it accepted a value in a field of
-    /// its own, and phase 1 takes the value that was accepted at the highest ballot.
+    /// The fixed version of the Go original, called the *repaired twin*. The acceptor has a
+    /// separate field for the ballot at which it accepted a value. Phase 1 takes the value that was
+    /// accepted at the highest ballot.
     AcceptedBallotKeptApart,
 }
 
 /// Go `Promise[T]`: the record that an acceptor stores for a slot, and returns in its answers.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Promise {
-    /// The ballot of the last promise or of the last accepted value, whichever came later. That one
-    /// field serves both purposes is the mistake of the original.
+    /// The ballot of the last promise or of the last accepted value, whichever came later. Using
+    /// one field for both is the bug in the Go original.
     pub proposal: u64,
     /// The value accepted, if any.
     pub value: Option<Value>,
-    /// The ballot at which `value` was accepted. Only the repaired twin sets this field; the
-    /// original has none like it.
+    /// The ballot at which `value` was accepted. Only the fixed version sets this field; the Go
+    /// original has no such field.
     pub accepted: u64,
 }
 
 impl Promise {
-    /// Go `simpleAcceptor.prepare`. Returns the record after the call, and whether the acceptor
-    /// promised. Its answer carries the record from before the call.
+    /// Models Go's `simpleAcceptor.prepare`. Returns the acceptor's new state for the slot, and
+    /// whether it promised. The answer to the proposer carries the old state.
     pub fn prepare(self, proposal: u64) -> (Self, bool) {
         if self.proposal < proposal { (Self { proposal, ..self }, true) } else { (self, false) }
     }
 
-    /// Go `simpleAcceptor.accept`. Returns the record after the call, and whether the acceptor
-    /// accepted the value.
+    /// Models Go's `simpleAcceptor.accept`. Returns the acceptor's new state for the slot, and
+    /// whether it accepted the value.
     pub fn accept(self, proposal: u64, value: Value, repair: Repair) -> (Self, bool) {
         if self.proposal <= proposal { (Self::holding(proposal, value, repair), true) } else { (self, false) }
     }
 
-    /// Go `simpleAcceptor.commit`. It overwrites any record, even a committed one, and has no
-    /// ballot to check.
+    /// Models Go's `simpleAcceptor.commit`. It checks no ballot, and overwrites the acceptor's
+    /// state for the slot even if a value is already committed there.
     pub fn commit(self, value: Value, repair: Repair) -> Self {
         Self::holding(COMMITTED, value, repair)
     }

@@ -135,7 +135,7 @@ pub struct NodeState {
 /// Requests and answers.
 ///
 /// In the original each call has a TCP connection of its own, which pairs the answer with the call.
-/// Here the field `attempt` does; the Go messages have no such field.
+/// This model pairs them by the field `attempt`, which the Go messages do not have.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum Msg {
     /// Go `PrepareRequest`.
@@ -240,8 +240,8 @@ impl Node {
         }
     }
 
-    /// The head of the loop in Go `Write`: returns if the slot is committed at this node, and
-    /// broadcasts `prepare` otherwise.
+    /// Models the start of the loop in the Go function `Write`. Returns if the slot is committed at
+    /// this node, and broadcasts `prepare` otherwise.
     fn begin(&self, id: Id, state: &mut Cow<'_, NodeState>, attempt: u8, proposal: u64, o: &mut Out<Self>) {
         if state.log.proposal == COMMITTED {
             state.to_mut().write = Write::Returned(None);
@@ -307,8 +307,8 @@ impl Node {
         self.call(id, state, o);
     }
 
-    /// The part of Go `Write` after a broadcast: with a quorum it goes on to `accept` or commits,
-    /// without one it backs off and tries a higher ballot.
+    /// Models what the Go function `Write` does after a broadcast. With a quorum, it goes on to
+    /// `accept` or commits. Without a quorum, it backs off and tries a higher ballot.
     fn end_broadcast(&self, id: Id, state: &mut Cow<'_, NodeState>, o: &mut Out<Self>) {
         o.cancel_timer(Timer::CallsFail);
         match state.write {

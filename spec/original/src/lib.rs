@@ -79,8 +79,8 @@ pub enum Mechanism {
     /// ballot, and the other only promised it. The proposer counts the second acceptor's answer
     /// last, and so misses the accepted value.
     Tie,
-    /// A later promise has overwritten the ballot of a record, so that this record outranks the one
-    /// with the chosen value.
+    /// An acceptor holds a value that was not chosen, and a later promise overwrites the ballot
+    /// stored with that value. In phase 1, this value then outranks the chosen one.
     OverwrittenBallot,
 }
 
@@ -267,11 +267,11 @@ fn committed(state: &State) -> Vec<Value> {
     committed
 }
 
-/// The shortest run of the scope that violates the property; `None` if no run does.
+/// Returns the shortest run of `scope` that violates `property`, or `None` if no run does.
 ///
-/// The search is breadth-first on one thread. After each violation the search is repeated for
-/// shorter runs, until there is none: the checker does not promise that its first one is the
-/// shortest.
+/// The search is breadth-first on one thread. Stateright does not guarantee that the first
+/// violation it finds is the shortest. So the search is repeated with a lower depth limit until it
+/// finds no violation.
 pub fn find_disagreement(mechanism: Mechanism, scope: Scope, property: &'static str) -> Option<Exhibit> {
     let mut found: Option<Exhibit> = None;
     let mut length = None;
@@ -300,8 +300,8 @@ pub fn find_disagreement(mechanism: Mechanism, scope: Scope, property: &'static 
     }
 }
 
-/// The shortest violations: of [`AGREEMENT`] in each of [`SCOPES`], and of [`ONE_COMMITTED`] in the
-/// first scope of each mechanism.
+/// Finds the shortest run that violates [`AGREEMENT`] in each of [`SCOPES`]. Does the same for
+/// [`ONE_COMMITTED`], in the first scope of each `Mechanism`.
 pub fn exhibits() -> Vec<Exhibit> {
     let chosen = SCOPES.iter().map(|(mechanism, scope)| (mechanism, scope, AGREEMENT));
     let committed = SCOPES[..2].iter().map(|(mechanism, scope)| (mechanism, scope, ONE_COMMITTED));

@@ -214,8 +214,8 @@ fn both_search_orders_visit_the_same_states() {
     }
 }
 
-/// The number of states within the bounds, and a hash of the nodes' part of each state, without the
-/// messages in flight.
+/// Visits every state within the bounds. Returns the number of states, and a set of their hashes.
+/// Each hash covers the states of the nodes, but not the messages in flight.
 fn reachable(model: &Bounded) -> (usize, BTreeSet<u64>) {
     let hash = |value: &dyn Fn(&mut DefaultHasher)| {
         let mut hasher = DefaultHasher::new();

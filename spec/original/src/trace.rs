@@ -1,4 +1,4 @@
-//! A run of the Go original in words.
+//! Describes a run of the Go original in words.
 //!
 //! Each step says which message arrived or which timer ran out, how the acceptor's record changed,
 //! and what the proposer did next. Where a proposer proposes another value than Paxos allows, the
@@ -199,8 +199,8 @@ impl Teller {
         text
     }
 
-    /// Adds the calls to its own acceptor that a proposer made within one step: at most one
-    /// `prepare` and one `accept`.
+    /// Appends to `text` a description of the calls that the proposer `node` made to its own
+    /// acceptor in one step. There is at most one `prepare` and one `accept`.
     fn own_calls(&mut self, node: usize, was: &NodeState, is: &NodeState, text: &mut String) {
         let preparing = |write: Write| match write {
             Write::Preparing { attempt, proposal, tally } => Some((attempt, proposal, tally.returned)),

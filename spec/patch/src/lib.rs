@@ -42,8 +42,9 @@ pub struct Change {
     pub after: String,
 }
 
-/// Computes the new text of each file below `root` that `patch` changes; there is at least one.
-/// Nothing is written. The error is one line that names a hunk which does not fit.
+/// Computes the new text of each file below `root` that `patch` changes, without writing it. Fails
+/// with a one-line message if the patch changes nothing, or if a hunk does not fit. In the latter
+/// case the message names the hunk.
 pub fn changes(patch: &str, root: &Path) -> Result<Vec<Change>, String> {
     let mut sources = Sources { root, changed: BTreeMap::new() };
     for diff in diff::parse(patch)? {
@@ -62,8 +63,8 @@ pub fn changes(patch: &str, root: &Path) -> Result<Vec<Change>, String> {
 /// How many lines `git diff` shows above and below a change.
 const CONTEXT: usize = 3;
 
-/// Applies the diff in `patch` to the sources below `root`. If a hunk does not fit, the error, one
-/// line, names it, and no file is changed.
+/// Applies the diff in `patch` to the sources below `root`. If a hunk does not fit, changes no file
+/// and returns a one-line error that names the hunk.
 pub fn apply(patch: &str, root: &Path) -> Result<(), String> {
     for Change { file, after, .. } in changes(patch, root)? {
         let path = root.join(&file);

@@ -138,8 +138,8 @@ impl Bounds {
         Bounds::parse(&text_file::read(file)?)
     }
 
-    /// The bounds in a text. Each line has the name of an option, `=` and its value. What follows a
-    /// `#` is a comment. Case does not matter, and lines end with LF, CR LF or CR.
+    /// Parses bounds from `text`, which has one `option = value` per line. A `#` begins a comment.
+    /// Case does not matter, and lines end with LF, CR LF or CR.
     fn parse(text: &str) -> Result<Bounds, String> {
         #[derive(Parser)]
         #[command(no_binary_name = true, disable_help_flag = true)]

@@ -123,8 +123,8 @@ pub trait Catalogue: Sync {
     /// [`crate::report::Verdict::Incomplete`], since other runs might.
     fn simulate(&self, name: &str, options: &SimulateOptions, progress: &mut dyn FnMut(Progress)) -> ScopeRun;
 
-    /// Writes a counterexample of a scope to its files below `directory`; returns the files. The
-    /// error is one line.
+    /// Writes a counterexample to files below `directory`, and returns their paths. An error is a
+    /// one-line message.
     fn write(&self, directory: &Path, example: &Counterexample) -> Result<Vec<String>, String> {
         files::write_with_replay(directory, example, None::<()>)
     }
@@ -157,8 +157,8 @@ pub trait Catalogue: Sync {
         Err(format!("scope `{name}` does not judge `{property}`; these do: {}{others}", judging.join(", ")))
     }
 
-    /// Whether scope `name` can be explored. If not, the error says in one line why, for example
-    /// which rule its scripted beginning breaks.
+    /// Checks that scope `name` can be explored. If it cannot, returns the reason in one line: for
+    /// example, that the scripted steps before the search already break a rule.
     fn begin(&self, name: &str) -> Result<(), String>;
 
     /// Serves the Explorer on scope `name` until the process ends. The error is one line.
@@ -175,14 +175,14 @@ pub trait Catalogue: Sync {
         Vec::new()
     }
 
-    /// A catalogue with one scope, called [`OWN`](crate::report::OWN), that has these bounds. The
-    /// error is one line.
+    /// Builds a catalogue whose only scope has the given bounds and is called
+    /// [`OWN`](crate::report::OWN). An error is a one-line message.
     fn own(&self, _bounds: &Bounds) -> Result<Box<dyn Catalogue>, String> {
         Err("there are no scopes but those that are listed".into())
     }
 
-    /// Whether these are the scopes that `spec/record.json` records, and that must reach every
-    /// coverage point.
+    /// Whether `spec/record.json` holds the results of this catalogue's scopes. If so, the scopes
+    /// must also reach every coverage point in the replica's code.
     fn is_recorded(&self) -> bool {
         true
     }

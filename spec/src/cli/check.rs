@@ -30,8 +30,8 @@ const SECONDS_LARGE: u64 = 900;
 /// How long to search for a shorter counterexample if the search itself has a time limit in all.
 const SHORTENING_SECONDS_QUICK: u64 = 2;
 
-/// Runs the scopes that `arguments` ask for; returns the exit status. The error, one line, is a
-/// mistake in the arguments or a file that cannot be written.
+/// Runs the scopes that `arguments` ask for, and returns the exit status. Fails with a one-line
+/// message if the arguments are wrong or a file cannot be written.
 pub(super) fn run(
     catalogue: &dyn Catalogue,
     arguments: &CheckArguments,
@@ -153,8 +153,9 @@ struct Comparison {
 }
 
 impl Comparison {
-    /// Reads the sources before the run. Returns `None` if the run need not be compared, and an
-    /// error if a record was asked for and cannot be written.
+    /// Computes the digests of the sources before the run. Returns `None` if the run need not be
+    /// compared with the last successful check. With `--record`, fails if the digests cannot be
+    /// computed or the record file cannot be written.
     fn prepare(arguments: &CheckArguments, every_default: bool, root: &Path) -> Result<Option<Comparison>, String> {
         let is_plain = every_default && arguments.scopes.is_empty() && !arguments.no_reductions;
         if !is_plain && !arguments.verify {

@@ -1,5 +1,5 @@
-//! The command `check original`: finds the mistakes of the Go program that this project began as.
-//! The exit status is 0 if all of them are found.
+//! The command `check original`: searches a model of the faulty Go Paxos that preceded this project
+//! for its known bugs. The exit status is 0 if all of them are found.
 
 use super::catalogue::{Catalogue, RunOptions};
 use super::console::Console;

@@ -61,8 +61,8 @@ pub(super) fn run_all(
     console: &mut Console<'_>,
 ) -> Result<Results, String> {
     let mut ended: Vec<Option<Ended>> = tasks.iter().map(|_| None).collect();
-    // If only the first violation is wanted, the scopes run one after the other. Every run then
-    // finds that violation in the same scope, and prints it at once.
+    // If only the first violation is wanted, the scopes run one after the other. That way the same
+    // scope fails first in every run, and its violation is printed at once.
     let side_by_side = |task: &Task| task.small && until == Until::AllEnded;
     let began = engine::now();
     let small: Vec<usize> = (0..tasks.len()).filter(|index| side_by_side(&tasks[*index])).collect();

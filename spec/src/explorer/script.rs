@@ -1,4 +1,5 @@
-//! A violation in the scripted beginning of a scope, as the data that the page shows.
+//! Builds the Explorer page's data for a violation in a scope's script, the fixed steps that set up
+//! the state from which the search starts.
 //!
 //! Such a violation comes before the first state of the search, so there is no path that
 //! [`Walk`](super::Walk) could follow. The states come from the steps of the script instead.

@@ -51,8 +51,9 @@ impl Bodies {
     }
 }
 
-/// The changed files of a program that contains all `mutants`. Each mutant has a number for the
-/// switch. `read` returns the text of a file. The error, one line, names a file.
+/// Merges all `mutants` into the sources of one program, and returns the new text of each changed
+/// file. Each mutant comes with the number that selects it at run time. `read` returns the text of
+/// a file. An error is a one-line message that names a file.
 pub(super) fn join(
     mutants: &[(usize, &[Bodies])],
     read: impl Fn(&Path) -> Result<String, String>,

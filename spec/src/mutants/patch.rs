@@ -1,5 +1,5 @@
-//! Reads the files of mutants. Such a file has a header, which describes the mutant and says how it
-//! is refuted, and a patch.
+//! Reads mutant files. Each has a header and a patch that inserts a deliberate bug. The header
+//! describes the bug, and names the scope and the property that must detect it.
 
 use crate::cli::{catalogue::ScopeInfo, nearest::unknown};
 use std::{
@@ -25,8 +25,8 @@ pub struct Mutant {
     pub scope: String,
     /// `Property:` the property that it breaks.
     pub property: String,
-    /// Whether the check looks for that property only, because the mutant breaks others first. The
-    /// header then has `, alone` after the property.
+    /// Whether only `property` is checked, because the mutant would violate other properties first.
+    /// In the header, `, alone` after the property's name sets this flag.
     pub alone: bool,
     /// The path of the file.
     pub file: PathBuf,
@@ -40,8 +40,8 @@ pub(super) fn plain(name: &str) -> &str {
     name.strip_suffix(".patch").unwrap_or(name)
 }
 
-/// Every mutant below `root`, sorted by name. The error, one line, names the file and, if possible,
-/// the line.
+/// Reads all mutants of the workspace at `root`, sorted by name. An error is a one-line message
+/// that names the faulty file and, if possible, the line in it.
 pub(super) fn read_all(root: &Path, scopes: &[ScopeInfo]) -> Result<Vec<Mutant>, String> {
     let failed = |error| format!("cannot read {DIRECTORY}: {error}");
     if !root.join(DIRECTORY).exists() {

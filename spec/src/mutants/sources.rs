@@ -26,8 +26,8 @@ pub(super) fn empty(path: &Path) -> io::Result<()> {
     fs::create_dir_all(path)
 }
 
-/// Makes `to` equal to `from`, and writes only files whose content differs. In the top directory,
-/// only sources are copied.
+/// Makes the directory `to` a copy of `from`, writing only files whose content differs. If `top` is
+/// set, `from` is the root of a workspace, and its entries that are not sources are skipped.
 pub(super) fn mirror(from: &Path, to: &Path, top: bool) -> io::Result<()> {
     fs::create_dir_all(to)?;
     let wanted = entries(from, top)?;

@@ -203,8 +203,9 @@ fn votes_end(begin: &Begin<Kv>) -> Slot {
     decided.saturating_add(begin.options.horizon.saturating_mul(2))
 }
 
-/// Puts the files of a node in order, and finds out which ones continue where the one before ends.
-/// If files are missing, returns the slot below which votes may be missing.
+/// Sorts the trace files of a node, and notes for each whether it continues where the previous one
+/// ends. If part of the trace is missing, returns a slot number: the node's votes in lower slots
+/// may be missing from the files.
 fn put_in_order(node: Id, parts: &mut [Part], empty: &BTreeSet<(Id, Number)>) -> Result<Option<Slot>, String> {
     parts.sort_by_key(|part| part.number);
     if let Some(pair) = parts.windows(2).find(|pair| pair[0].number == pair[1].number) {

@@ -215,8 +215,8 @@ impl History {
     pub(super) fn decide(&mut self, slot: Slot, entry: Option<&message::Entry<Command>>, broken: &mut Broken) {
         self.rules_asked.insert(Rule::DecidedIsChosen.name());
         if slot < self.unseen_below {
-            // Votes may be missing here, so a decision need not have a quorum. But no other value
-            // may be chosen or decided.
+            // The traces may lack votes for this slot, so do not require a quorum. Check only that
+            // no other value is chosen or decided in the slot.
             let Some(entry) = entry else { return };
             let value = Digest::of(entry);
             let is_other = self.chosen.get(&slot).is_some_and(|values| !values.contains_key(&value));

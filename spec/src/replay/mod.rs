@@ -1,9 +1,9 @@
-//! `check replay`: judges what deployed nodes did. The nodes write their steps into trace files
-//! (`node --trace`), and here the same actor takes these steps again.
+//! `check replay` checks what deployed nodes did. The nodes write their steps to trace files
+//! (`node --trace`), and the replay repeats these steps with the same replica code.
 //!
 //! The replay follows the lines of each node in order. Each input goes to the same handler that the
-//! scopes check, in the state that the inputs before it led to. The handler must put out what the
-//! node put out. So the protocol that ran is the one that was checked.
+//! scopes check, in the state that the inputs before it led to. The handler's outputs must equal
+//! those in the trace. This shows that the protocol that ran is the one that was checked.
 //!
 //! The replay follows all nodes side by side. Where a node received a message, the replay waits
 //! until it has seen the sender send that message. So the traces become one history, which is

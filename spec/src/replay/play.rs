@@ -40,8 +40,8 @@ enum Followed {
     Ended,
 }
 
-/// Takes the steps in the files and directories `paths` again, and judges them. The error names a
-/// file that cannot be read or that is no trace.
+/// Replays the traces in the files and directories `paths`, and checks their steps against the
+/// rules. If a file cannot be read or is not a trace, the error names it.
 pub fn replay(paths: &[PathBuf], progress: &mut dyn FnMut(u64)) -> Result<Replayed, String> {
     replay_keeping(SHOWN, paths, progress)
 }
@@ -101,8 +101,8 @@ struct Play {
     lives: u64,
     steps: u64,
     commits: u64,
-    /// The number of received messages that no trace contains as sent. This is allowed where traces
-    /// are missing.
+    /// The number of messages that a node received, but whose sending appears in no trace. This is
+    /// allowed if the sender's trace is incomplete.
     nowhere: u64,
 }
 
@@ -184,8 +184,9 @@ impl Play {
             if self.history.was_sent(message) {
                 self.history.rules_asked.insert(AT_BORDER[2]);
             } else {
-                // If the sender's trace is complete, or contains the message further on, the line
-                // waits. Otherwise the message was sent in a missing part of the trace.
+                // Wait for the message to be sent if the sender's trace is complete, or shows it
+                // being sent later. Otherwise assume that it was sent in a missing part of that
+                // trace.
                 let known = self.known.as_ref().filter(|_| !self.history.whole.contains(src));
                 if known.is_none_or(|known| known.contains(&message)) {
                     return Ok(Followed::Waits(*src));
@@ -415,8 +416,8 @@ impl Play {
         }
     }
 
-    /// No node can go on, although all traces are complete. So a node has taken in a message that
-    /// no node sent before.
+    /// Reports the violation when every unfinished node waits for a message from a sender whose
+    /// trace is complete. Some node must then have received a message that had not been sent.
     fn come_from_nowhere(&mut self, players: &[Player]) -> Result<(), String> {
         let all = files::all_sends(&self.paths)?;
         let waiting = players.iter().filter_map(|player| match &player.next {
@@ -463,8 +464,8 @@ mod tests {
     use paxos_model::replica::message::Message;
     use std::sync::Arc;
 
-    /// If the traces begin with a life that starts from a stored value, that value is durable, and
-    /// so are its votes.
+    /// If a trace begins with a replica that starts from a stored state, the votes in that state
+    /// must be added to the history as durable votes.
     #[test]
     fn what_a_life_starts_from_was_voted_for() {
         let voted = |val: &str| {

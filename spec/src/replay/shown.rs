@@ -139,8 +139,8 @@ pub(super) struct Shown {
 }
 
 impl Shown {
-    /// The time of day (UTC) by the clock of the node, or else the seconds since it began its
-    /// trace.
+    /// Formats the time of this step as a time of day (UTC) by the node's clock. If the trace lacks
+    /// the clock, gives the seconds since the trace began.
     pub(super) fn time(&self) -> String {
         self.clock_ms().map_or_else(|| format!("{:.3} s", self.us as f64 / 1e6), time_of_day)
     }

@@ -49,8 +49,8 @@ pub(super) fn history() -> History {
     history
 }
 
-/// The rules that these votes break. They are stored one after the other, each by a node that had
-/// stored nothing before.
+/// Adds `votes` to `history` in order, and returns the names of the rules that they break. Each
+/// vote is added as if its node had stored nothing before.
 fn broken(history: &mut History, votes: &[(usize, Slot, Ballot, &str)]) -> Vec<&'static str> {
     let mut broken = Broken::default();
     for (node, slot, ballot, val) in votes {

@@ -31,9 +31,10 @@ impl Period {
         (is_time && start_ms < DAY_MS).then_some(Period { start_ms, length_ms })
     }
 
-    /// For each step's time, whether it lies in the period, or is the first time after a start of
-    /// the period. So a search also finds a step if none falls in the period. The times are
-    /// milliseconds since 1970. They may be out of order, since the nodes' clocks differ.
+    /// Returns for each of `times` whether it matches this daily period. A time matches if it lies
+    /// in the period. The first time after the period starts also matches, so that a search finds
+    /// the next step if none lies in the period. The times are milliseconds since 1970. They may be
+    /// out of order, since the nodes' clocks differ.
     pub(super) fn matches(&self, times: impl Iterator<Item = Option<u64>>) -> Vec<bool> {
         let mut latest = None;
         let mut is_match = |ms: u64| {

@@ -29,8 +29,9 @@ pub enum Verdict {
     Violated,
     /// A `sometimes` property was seen: a reachable state has what the property asks for.
     Witnessed,
-    /// A `sometimes` property was not seen in any reachable state. The scope then misses what it is
-    /// there to show, and its other results prove less than they seem to.
+    /// A `sometimes` property, which must hold in at least one reachable state, held in none. So
+    /// the scope never reaches the situation that it was written to test, and its other results
+    /// prove less than they seem to.
     NotWitnessed,
     /// The scope was not exhausted, and the states visited neither break nor show the property.
     Incomplete,
@@ -160,8 +161,8 @@ pub struct Counterexample {
     pub beginning: Vec<String>,
     /// The steps, from the state in which the scope begins.
     pub steps: Vec<StoryStep>,
-    /// The page of the last state in the Explorer: the part of the address after
-    /// `http://127.0.0.1:3000/`. Empty if there is no such page.
+    /// The link to the counterexample's last state in the Explorer, relative to
+    /// `http://127.0.0.1:3000/`. Empty if the Explorer has no page for that state.
     pub explore: String,
 }
 

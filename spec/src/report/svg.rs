@@ -91,8 +91,8 @@ impl Plot<'_> {
 struct Placed<'a> {
     step: &'a StoryStep,
     row: usize,
-    /// Answers to clients that no later step delivers: client and message. A counterexample often
-    /// ends with such an answer, as soon as the node has sent it.
+    /// The answers that this step sends to clients and that no later step delivers, as pairs of
+    /// client and message. A counterexample often ends as soon as a node has sent such an answer.
     answers: Vec<(&'a str, &'a str)>,
 }
 

@@ -1,5 +1,5 @@
-//! The scopes in which any state machine is checked: all rules of the protocol, with the commands
-//! and queries that the machine names.
+//! Scopes that work with any state machine. They check all rules of the protocol, using the sample
+//! commands and queries from the machine's `Checkable` implementation.
 
 use super::catalogue::any_machine;
 use super::run::{Own, info};

@@ -1,4 +1,4 @@
-//! The exact inputs and outputs of a counterexample, with which the deployed nodes can repeat it.
+//! Recovers the exact inputs and outputs of a counterexample, so that real nodes can repeat it.
 //!
 //! A [`Counterexample`] describes its steps only as text. But its Explorer URL identifies the
 //! action of each step, so [`Replay::of`] runs these actions again and records their inputs and
@@ -139,8 +139,9 @@ impl<M: Specified> Saved<M> {
 }
 
 impl Replay {
-    /// The exact steps of `example`. `None` if its scope has no replicas, if it has no address in
-    /// the Explorer, or if that address leads to other steps than those of the story.
+    /// Returns the exact steps of `example`, by following its Explorer URL. Returns `None` if its
+    /// scope has no replicas, if it has no such URL, or if the URL leads to other steps than
+    /// `example` describes.
     pub fn of(example: &Counterexample) -> Option<Replay> {
         Replay::of_scope(&catalogue::find(&example.scope)?, example)
     }

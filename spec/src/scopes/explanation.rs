@@ -1,7 +1,7 @@
-//! The reason why a property does not hold at the end of a path, in words.
+//! Explains in words why a property does not hold at the end of a path.
 //!
-//! The rules of [`crate::properties`] give the reason for what a single step does. This module adds
-//! the reasons that only the whole path or the whole state shows.
+//! The rules of [`crate::properties`] explain violations that a single step shows. This module adds
+//! the explanations that need the whole path or the whole state.
 
 use super::display::{self, want};
 use super::referee::{INDUCTIVE_INVARIANT, Referee, SUCCESSORS};
@@ -35,8 +35,8 @@ pub fn why<M: Specified>(system: &SystemOf<M>, path: &[Action], property: &str) 
     }
 }
 
-/// The rules that the step with this `index` in a path breaks, each with the reason. `states`
-/// begins with the state before the first step.
+/// Returns the rules that `steps[index]` breaks, each with the reason. `states` begins with the
+/// state before the first step.
 pub(super) fn reasons<M: Specified>(
     system: &SystemOf<M>,
     states: &[State],
@@ -93,8 +93,8 @@ fn unexplained<M: Specified>(step: &StepRecord<ParticipantOf<M>>) -> String {
     }
 }
 
-/// The operations that a history must explain, one line each, with the steps in which each began
-/// and ended.
+/// Lists the client operations that the linearizability check must order. Each gets one line, with
+/// the step in which it reached a node and the step in which it was answered.
 fn operations<M: Specified>(system: &SystemOf<M>, states: &[State]) -> String {
     let mut text = String::from(
         "\nEach operation takes effect at one moment, after it has reached a node and before it is answered:",
@@ -118,8 +118,8 @@ fn operations<M: Specified>(system: &SystemOf<M>, states: &[State]) -> String {
     text
 }
 
-/// The requests in the clients' scripts that the history of operations covers: commands, and reads
-/// other than local ones. Each comes with its client and its index in that client's script.
+/// Returns the requests in the clients' scripts that are checked for linearizability: commands, and
+/// reads other than local ones. Each comes with its client and its index in that client's script.
 fn judged_items<M: Specified>(system: &SystemOf<M>) -> impl Iterator<Item = (Id, usize, &ItemOf<M>)> {
     let parties = system.universe().actors().iter().enumerate();
     let scripts = parties.filter_map(|(number, party)| match party {

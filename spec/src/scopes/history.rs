@@ -107,8 +107,8 @@ impl History {
     }
 }
 
-/// Plays the beginning of a scope and then random runs of it. Calls `each` for every step of a
-/// replica, with the history before the step.
+/// Plays the scripted beginning of a scope, and then random runs of the scope. Calls `each` for
+/// every step of a replica, with the history as it was before that step.
 fn on_steps(scope: &Scope, runs: Range<u64>, mut each: impl FnMut(&History, &Seen<'_>)) {
     let step = |history: &mut History, seen: &Seen<'_>, place: &str| {
         history.step(seen).unwrap_or_else(|why| panic!("{}, {place}: {why}", scope.name));

@@ -177,8 +177,9 @@ fn misread<T: Value>(what: &str, value: &T) -> Option<String> {
     }
 }
 
-/// A reported size may be at most [`SIZE_SLACK`] bytes below the serialized size, because the
-/// limits on memory and on messages are computed from it.
+/// Describes the violation if `size`, which `function` reported for `value`, is more than
+/// [`SIZE_SLACK`] bytes below the serialized size. Reported sizes matter because the limits on
+/// memory and on messages are computed from them.
 fn mismeasured<T: serde::Serialize + Debug>(function: &str, value: &T, size: usize) -> Option<String> {
     let bytes = written(value);
     (bytes > size + SIZE_SLACK)

@@ -135,8 +135,8 @@ pub struct Variation<'a> {
     pub salt: u64,
     /// Whether dead messages are removed (`dies_for_good`).
     pub reduce: bool,
-    /// The only property that the run asks about. Violations of other properties in the scripted
-    /// beginning are then ignored. `None` asks about all.
+    /// If set, the only property that the run checks. Violations of other properties in the scope's
+    /// scripted beginning are then ignored. `None` checks all properties.
     pub sought: Option<&'a str>,
 }
 

@@ -103,8 +103,8 @@ pub(super) fn operations<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Va
     }
 }
 
-/// The messages that are always lost in a scope. This keeps the scope small, and other scopes
-/// deliver them.
+/// The kinds of message that a scope's network always loses. Losing them keeps the number of states
+/// small; other scopes cover their delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Losses {
     /// No message is always lost.

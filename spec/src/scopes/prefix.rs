@@ -28,8 +28,8 @@ use std::collections::BTreeSet;
 /// The property that the scripted beginning of a scope can be played.
 pub const BEGINNING: &str = "beginning";
 
-/// One line of a script. After each, the messages that it leads to are delivered until none is
-/// left.
+/// One event in the script that sets up a scope. After each event, the messages that it causes are
+/// delivered until none is left.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Play {
     /// A timer of a node fires.
@@ -52,8 +52,9 @@ pub enum Play {
     /// A node crashes, loses its disk, and starts again with an empty store. Only a node that never
     /// voted may come back in this way.
     ///
-    /// The first field is the node. The second tells the new store from the node's earlier ones:
-    /// see [`Durable::of_new_store`](paxos_model::replica::durable::Durable::of_new_store).
+    /// The first field is the node. The second is a number that distinguishes the new store from
+    /// the node's earlier stores: see
+    /// [`Durable::of_new_store`](paxos_model::replica::durable::Durable::of_new_store).
     ReplaceDisk(usize, u64),
 }
 

@@ -26,8 +26,8 @@ use std::time::Duration;
 
 /// How long to search for a shorter path after random runs have found a violation.
 const SHORTENING: Duration = Duration::from_secs(30);
-/// The engine keeps every distinct step of a node. After this many of them, random runs go on with
-/// a new engine, so that memory stays bounded.
+/// The engine stores every distinct step that a node takes. Once it has stored this many, a
+/// simulation continues with a new engine, so that memory stays bounded.
 const REMEMBERED_MAX: usize = 2_000_000;
 
 /// All scopes, and the Go original.

@@ -45,8 +45,8 @@ pub enum Witness {
     AllApplied,
     /// A client has finished its script.
     ScriptDone,
-    /// A leader no longer leads, though it has promised no higher ballot. A restart looks the same,
-    /// so leaders may not restart in a scope with this witness.
+    /// A leader has stepped down without having promised a higher ballot. A leader's restart would
+    /// be mistaken for this event, so a scope that expects it must not let leaders restart.
     SteppedDown,
     /// A snapshot took the place of a part of the log.
     Truncated,

@@ -24,8 +24,8 @@ use stateright::actor::{Actor, Id, Out};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-/// A listed state has at most this many decided slots after `bounds.first`. A listed message may
-/// mention one slot more.
+/// An enumerated state has at most this many decided slots, counted from `bounds.first`. An
+/// enumerated message may mention one slot more.
 const SLOTS: Slot = 1;
 
 /// The listed states and messages of one node, by what the abstract protocol asks about them.
@@ -201,8 +201,8 @@ mod tests {
     use paxos_model::replica::configuration::Configuration;
     use paxos_model::trace::Input;
 
-    /// A state or a message that is missing from the lists is reported, if a step within the bounds
-    /// leads to it or sends it.
+    /// If a step within the bounds reaches a state or sends a message that was not enumerated, the
+    /// check must report it.
     #[test]
     fn what_is_left_out_is_missed() {
         let options = Options { snapshot_every: 0, pre_vote: false, ..Options::default() };

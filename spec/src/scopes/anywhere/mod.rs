@@ -86,9 +86,9 @@ pub const SCOPE_OF_TWO_SLOTS: Alone = Alone {
     },
 };
 
-/// The scope that tries other rounds and owners for the three ballots: all three in one round, or
-/// several owned by one replica. Of assignments that differ only by renaming the replicas, one is
-/// tried.
+/// The scope that varies the rounds and the owners of the three ballots. For example, all three are
+/// in one round, or one replica owns several. If two assignments differ only in how the replicas
+/// are numbered, just one of them is tried.
 pub const SCOPE_OF_OWNERS: Alone = Alone {
     name: "one-step-from-anywhere-owners",
     description: "As one-step-from-anywhere, with all ballots in one round, or several ballots of one replica.",
@@ -143,8 +143,8 @@ fn at_rest() -> [Way; 2] {
 /// depend on the storage of other replicas, or on facts that a replica does not know.
 const LOCAL: [&str; 5] = ["OneProposal", "VoteIsProposed", "AcceptedIsVote", "AcceptedIsOpen", "AcceptedIsLatest"];
 
-/// Whether the invariant allows the premises of a step to hold together. The premises are the
-/// replica's storage, its memory, and the message that arrived.
+/// Whether the starting point of the step `seen` is consistent with the invariant. The starting
+/// point consists of the replica's storage, its memory, and the message that arrived.
 fn is_allowed(configuration: &Configuration, seen: &Seen<'_>) -> bool {
     let (domain, known) = refines::premises(configuration, seen, Extent::Everywhere);
     allows(&domain, known, seen)
@@ -199,9 +199,9 @@ fn explore(all: &[Bounds], ways: &[Way]) -> Found {
     thread::scope(|scope| {
         (0..thread::available_parallelism().map_or(1, usize::from)).for_each(|_| drop(scope.spawn(work)));
     });
-    // A state may occur in several parts, so the states are merged in a set. Parts after the first
-    // one with a violation are ignored: which of them the workers explored depends on timing, and
-    // the figures must be the same in each run.
+    // Merge the results of the parts, which the workers explored in parallel. A state may occur in
+    // several parts, so the states go into a set. Stop at the first part with a violation: timing
+    // decides which later parts were explored, and the counts must be the same in each run.
     let (mut found, mut states) = (Found { depth: 1, ..Found::default() }, BTreeSet::new());
     for (part, of_part) in done.into_inner().expect("no worker panics").into_values() {
         states.extend(of_part);

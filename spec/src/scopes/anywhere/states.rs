@@ -80,8 +80,8 @@ fn sets() -> impl Iterator<Item = BTreeSet<Id>> {
     (0u32..1 << NODES).map(members)
 }
 
-/// Every pair of stored state and state in memory that a replica may have. The one in memory may
-/// have more decisions, since decisions are saved lazily.
+/// Enumerates the pairs of durable state on disk and durable state in memory that a replica may
+/// have. The copy in memory may have more decisions, since decisions are saved lazily.
 fn durables(bounds: &Bounds) -> Vec<(Durable<Audit>, Durable<Audit>)> {
     let mut all = Vec::new();
     let first = bounds.first;

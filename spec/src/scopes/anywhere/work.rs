@@ -1,5 +1,5 @@
-//! Varies the parts of a state that handlers read although they occur in no clause of the
-//! invariant.
+//! Varies the fields of a replica's state that its handlers read, but that the invariant does not
+//! mention.
 
 use super::messages::{CLIENT, requests, round_of};
 use super::states::{Bounds, Local, NODES, with_queue};

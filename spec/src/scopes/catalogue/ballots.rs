@@ -79,8 +79,8 @@ pub(super) fn scopes() -> Vec<Scope> {
                 "Two nodes compete for two slots, and a new leader fills a hole with a no-op.",
             )
         },
-        // Leaders ask for pre-votes, as in production. An operation takes 90 bytes, so a message
-        // has room for one.
+        // Candidates ask for pre-votes, as in production. An operation takes 90 bytes and
+        // `bytes_max` is 100, so a message has room for one operation.
         Scope {
             elections: vec![0, 1, 0],
             restarts: Some(0),

@@ -1,5 +1,5 @@
-//! Scopes in which a node comes back with a new disk. It never voted, so no vote is lost. But it
-//! had a session and had requested reads.
+//! Scopes in which a node restarts with a new, empty disk. The node is a learner, so it loses no
+//! votes. But before the disk was replaced, it had opened a session and requested reads.
 
 use super::{CORE, base, command, elect, item, read};
 use crate::properties::participants::Client;

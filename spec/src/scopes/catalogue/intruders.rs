@@ -12,9 +12,9 @@ use stateright::actor::Id;
 /// The number of the client that intrudes. Three replicas and two clients come before it.
 const INTRUDER: usize = 5;
 
-/// Every message between peers, with contents that would harm node 0 or 1 if the node accepted
-/// them. `Forward` is not among them. Nodes accept it from any sender, because its operations are
-/// judged when they are applied, and many other scopes send it from clients.
+/// Builds a forged message of each kind that peers exchange, with contents that would harm node 0
+/// or 1 if the node accepted them. `Forward` is left out: nodes accept it from any sender, because
+/// its operations are validated when they are applied. Many other scopes send it from clients.
 fn lies() -> Vec<(Id, Msg)> {
     let high = Ballot { round: 9, node: INTRUDER.into() };
     let (first, second) = (Ballot { round: 1, node: 0.into() }, Ballot { round: 2, node: 1.into() });

@@ -57,8 +57,8 @@ pub(super) fn scopes() -> Vec<Scope> {
         Scope {
             timers: Timers { step_down: true, ..CORE },
             elections: vec![1, 1, 0],
-            // A restarted leader is a follower, which would look as if it had stepped down. So only
-            // node 2, which never leads, restarts.
+            // A leader that restarts comes back as a follower, which `Witness::SteppedDown` would
+            // mistake for stepping down. So only node 2, which never leads, may restart.
             restarting: vec![2],
             witnesses: vec![Witness::SteppedDown],
             progress: majorities(),

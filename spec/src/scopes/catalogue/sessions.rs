@@ -13,8 +13,9 @@ use paxos_model::replica::message::{Act, Message, Operation, OperationId, Sessio
 use paxos_model::replica::{Options, Timer};
 use stateright::actor::Id;
 
-/// A client that sends every kind of command once, and receives every kind of answer. There are
-/// conflicts, a delete, collections, the highest version, and lists of keys.
+/// A client that sends every kind of command once, and receives every kind of answer. Its script
+/// covers version conflicts, a delete, garbage collection of tombstones, the highest version
+/// number, and listing keys.
 fn commands() -> Client {
     let put_ver = |tag, key: &str, val: &str, ver| Want::Command(put(tag, key, val, ver));
     let collect = |tag, keep| Want::Command(Tagged { tag, command: Command::Collect { keep } });

@@ -54,9 +54,9 @@ fn told_with_votes_of(referee: &Referee, local: &Local<Participant>, other: &Loc
     referee.facts_of_node(local.node, &local.state, &stored)
 }
 
-/// The first clause of the invariant that fails when each topic is checked separately, with only
-/// the facts that are relevant to it. A topic is a part of the abstract state that some clauses
-/// read.
+/// Checks the invariant one topic at a time, and returns the first clause that fails. A topic is a
+/// part of the abstract state that some clauses read. Each topic is checked with only the facts
+/// that are relevant to it.
 fn by_topics(referee: &Referee, told: &[&Told], record: &Record) -> Option<&'static str> {
     let mut topics: BTreeMap<Topic, [Vec<&Facts>; 2]> = BTreeMap::new();
     let (hinges, record) = (referee.hinges(record), referee.facts_of_record(record));
