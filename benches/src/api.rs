@@ -36,8 +36,8 @@ pub(crate) enum Operation {
     Bulk,
 }
 
-/// The number of keys in an [`Operation::Bulk`]: as many as our nodes accept in one request to
-/// restore.
+/// The number of keys in an [`Operation::Bulk`]. This is the most that our nodes accept in one
+/// restore request.
 pub(crate) const BULK: u64 = 32;
 /// The largest answer that is accepted over gRPC, in bytes.
 const MESSAGE_MAX: usize = 256 << 20;

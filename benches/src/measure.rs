@@ -189,8 +189,8 @@ impl Plan {
     }
 }
 
-/// The API that takes the least processor time of the nodes, for benchmarks that do not compare
-/// APIs.
+/// Returns the API that costs the nodes of `system` the least processor time. Benchmarks that do
+/// not compare APIs use it.
 fn cheapest_api(system: System) -> Api {
     match system {
         System::Ours => Api::Ours,

@@ -1,4 +1,4 @@
-//! A server as a child process, and how much processor time, disk and memory it has used, from
+//! Runs a server as a child process, and reads its use of processor time, disk and memory from
 //! `/proc`.
 
 use anyhow::{Context, Result, anyhow};
@@ -56,8 +56,8 @@ impl Server {
         let mut cpu = [Duration::ZERO; THREADS.len()];
         for thread in fs::read_dir(&directory).with_context(|| directory.clone())? {
             let path = thread?.path();
-            // The thread has ended in the meantime. None of [`THREADS`] ends before the process
-            // does.
+            // The read fails if the thread has ended in the meantime. It can be skipped, because
+            // none of [`THREADS`] ends before the process does.
             let Ok(name) = fs::read_to_string(path.join("comm")) else { continue };
             if let Some(place) = THREADS.iter().position(|(thread, _)| *thread == name.trim_end()) {
                 cpu[place] += cpu_of(&path.join("stat").to_string_lossy())?;

@@ -67,8 +67,8 @@ struct Summary {
     /// Processor time for each request, in microseconds: of the generator, the leader, and the
     /// other nodes.
     each_us: [f64; 3],
-    /// The same for each of our nodes' [`THREADS`]: first of the leader, then of the other nodes
-    /// together.
+    /// Processor time for each request, in microseconds, split by our nodes' [`THREADS`]. The first
+    /// row is for the leader, the second for the other nodes together.
     threads_us: [[f64; THREADS.len()]; 2],
     /// Processor time in percent of one core: of the generator, the leader, the other nodes, and
     /// everything else on the machine.

@@ -17,8 +17,8 @@ fn example(name: &str) -> Counterexample {
     read(&text).unwrap_or_else(|why| panic!("{name}: {why}"))
 }
 
-/// Asserts that the nodes take all steps but the last one, which they take differently, for a
-/// `reason`.
+/// Replays the counterexample `name`, and asserts that the real nodes differ from it only in the
+/// last step. The description of that difference must contain `reason`.
 fn goes_along_but_for_the_last_step(name: &str, reason: &str) {
     let example = example(name);
     let repeated = repeat(&example).unwrap();
@@ -53,8 +53,8 @@ fn no_read_is_answered_by_a_leader_that_is_none_any_more() {
     let example = example("read-without-round.json");
     let repeated = repeat(&example).unwrap();
     let (number, why) = repeated.differs.as_ref().expect("the last step is wrong");
-    // The counterexample begins with scripted steps that end with a write, and the nodes differ
-    // only after those. The mutant's stale read misses that write.
+    // The counterexample begins with a scripted prefix that completes a write. The mutant later
+    // answers a read without that write. So the real nodes must differ only after the prefix.
     assert!(*number > example.replay.beginning && repeated.taken > 30, "{number}: {why}");
     assert!(why.contains("does not send") && why.contains("Answer"), "{why}");
 }
@@ -137,8 +137,8 @@ fn a_message_of_a_node_to_itself_comes_as_a_loop_delivers_it_or_shows_nothing() 
     let place = example.replay.steps.iter().position(own).expect("a leader votes");
     example.replay.steps.truncate(place + 1);
     assert_eq!(repeat(&example).unwrap().verdict(), Verdict::Broken, "{name}");
-    // The node has taken this message out of its queue already. So no loop would deliver it a
-    // second time.
+    // Add a step that delivers the node's message to itself a second time. A real event loop would
+    // not do that, because the first delivery took the message out of its queue.
     let Step { node, input: Input::Deliver { src, msg }, .. } = &example.replay.steps[place] else { unreachable!() };
     let Message::Accept { ballot, slot, .. } = msg else { panic!("the leader votes first: {msg:?}") };
     let accepted = Message::Accepted { ballot: *ballot, slot: *slot };

@@ -1,5 +1,6 @@
-//! The work of following, committing and starting must not grow with the square of the log's length
-//! or the number of keys. Tests compare the work for two sizes, and do not demand a certain speed.
+//! Tests that a follower's voting, its commits and its start take less than quadratic time in the
+//! length of the log or the number of keys. The tests compare the work for two sizes, and do not
+//! require a particular speed.
 
 #![allow(clippy::disallowed_methods, reason = "the ratio of two durations is what is judged")]
 
@@ -72,8 +73,8 @@ fn follow(count: u64, path: &Path) -> Duration {
 }
 
 fn step(replica: &Replica<Machine>, state: &mut State<Machine>, src: Id, message: Msg) -> Option<paxos::Stored> {
-    // The state is moved, as in the loop of a node. With a second reference, each change would copy
-    // it.
+    // Pass the state by value, as a node's event loop does. If the replica only borrowed the state,
+    // each step that changes it would make a copy.
     let taken = std::mem::replace(state, replica.on_start(0.into(), &None, &mut Out::new()));
     let (mut cow, mut out) = (Cow::Owned(taken), Out::new());
     replica.on_msg(0.into(), &mut cow, src, message, &mut out);

@@ -1,5 +1,5 @@
-//! Nodes on hosts whose names have no address yet, or a loopback address. Each node runs in a
-//! network of its own, with its own `/etc/hosts`.
+//! Tests nodes whose host names do not resolve yet, or resolve to a loopback address. Each node
+//! runs in its own network namespace, with its own `/etc/hosts`.
 
 use paxos_harness::{first_line, program, send_signal, until, wait};
 use std::fs::{self, File};

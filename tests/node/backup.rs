@@ -145,8 +145,8 @@ fn a_backup_shows_one_moment_while_others_write() {
     std::thread::scope(|scope| {
         scope.spawn(|| {
             for number in 1u64.. {
-                // `z` is always written before `a`, and a backup lists them in the opposite order.
-                // So a backup that is no single moment would show `a` ahead of `z`.
+                // `z` is always written before `a`, but a backup lists `a` first. The test compares
+                // the two keys to detect a backup that mixes states from different moments.
                 for key in ["z", "a"] {
                     let node = number as usize % 3;
                     until("a write", || {

@@ -39,8 +39,8 @@ fn the_leader_is_killed_while_writes_are_in_flight_and_nothing_acknowledged_is_l
             until("writes", || (load.acknowledged() > 40).then_some(()));
             let killed = Instant::now();
             cluster.kill_by_signal(leader);
-            // A write that was already under way may still be answered. So the gap ends with a
-            // write that begins after the kill.
+            // Measure the outage with a new write, sent after the kill. A write that was already in
+            // progress may still be answered, which would hide the outage.
             let others = (0..3).filter(|node| *node != leader).collect::<Vec<_>>();
             let path = "/kvstore/after?timeout_ms=500";
             until("a write after the leader's end", || {

@@ -105,8 +105,8 @@ fn a_node_whose_journal_cannot_be_synced_stops_and_does_not_start_until_it_can()
 /// that the network is back. The nodes must not wait for that.
 #[test]
 fn a_network_that_was_gone_for_long_is_used_as_soon_as_it_is_back() {
-    /// TCP sends lost data again after 13 s and after 26 s. The network comes back soon after the
-    /// first of these.
+    /// The length of the outage. TCP retransmits lost data after about 13 s, and next after 26 s.
+    /// So a node that relied on TCP alone would resume long after the network is back.
     const GONE: Duration = Duration::from_secs(14);
     let directory = tempfile::tempdir().unwrap();
     let network = Network::new(3, true, 1);

@@ -46,8 +46,8 @@ fn kv_tells_the_outcome_by_its_exit_status() {
     assert_eq!(kv(&all, &["put", "k", "v", "--ver", "9007199254740992"]).0, 2, "the node says that it is malformed");
     assert_eq!(kv(&all, &["get", &"k".repeat(512)]).0, 2);
     assert_eq!(kv(&["host with spaces".into()], &["get", "k"]).0, 2);
-    // `kv` accepts an address as a node prints it. It refuses an address with a path that would
-    // lead to other keys.
+    // `kv` accepts an endpoint that ends in `/kvstore/`, the form that a node prints. It refuses
+    // the other suffixes below, which would send requests to the wrong keys.
     let printed = [format!("{}/kvstore/", all[1])];
     assert_eq!(kv(&printed, &["get", "a key"]), (0, entry("v", 1), String::new()));
     assert_eq!(kv(&printed, &["keys"]), (0, "a key\n".into(), String::new()));
@@ -205,8 +205,8 @@ fn a_restore_whose_answers_are_lost_is_done_once() {
 
     let to = Cluster::started(3, &[]);
     until("a leader", || to.get(0, "k").filter(|answer| answer.status == 200));
-    // With `--resume`, `kv` does not first ask for a backup to see whether the cluster is empty.
-    // The proxy could not pass on that answer, which is a stream.
+    // Use `--resume`, because without it `kv` first requests a backup to check that the cluster is
+    // empty. A backup is streamed, and the test's proxy cannot forward a stream.
     let (status, out, err) = kv(&[lossy(&to.stores[0]), to.stores[1].clone()], &["restore", "--resume", file]);
     assert_eq!((status, err.as_str()), (0, ""));
     let told: Value = serde_json::from_str(&out).expect("JSON");

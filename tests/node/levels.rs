@@ -55,8 +55,8 @@ fn settings_are_changed_for_all_nodes_once_the_level_is_raised() {
         );
     }
 
-    // The settings hold after a restart of all nodes, whatever the file says, and travel in a
-    // snapshot.
+    // The changed settings override the configuration file, even after all nodes restart. They are
+    // also stored in snapshots, so write enough to cause one.
     (0..40).for_each(|number| drop(cluster.put(0, &format!("k{number}"), "v", None)));
     for node in 0..3 {
         assert!(cluster.terminate(node).success());

@@ -162,8 +162,8 @@ fn bodies_that_are_not_as_their_heads_say_are_said() {
     let both = put("k", "content-length: 5\r\ntransfer-encoding: chunked\r\n", &format!("c\r\n{json}\r\n0\r\n\r\n"));
     let told = sent(&cluster, (both + &get("")).as_bytes(), false);
     assert_eq!((told.len(), told[0].status, &told[0].body["ver"]), (1, 200, &json!(2)), "{told:?}");
-    // The node tells a client to go on if the client waits for that, and ignores other
-    // expectations.
+    // The node answers `expect: 100-continue` with `100 Continue`. It ignores other values of the
+    // `expect` header.
     let mut stream = connect(&cluster);
     stream
         .write_all(put("k", "connection: close\r\nexpect: 100-continue\r\ncontent-length: 12\r\n", "").as_bytes())
@@ -214,8 +214,8 @@ fn methods_and_versions_that_are_not_used_here_are_said() {
 #[test]
 fn what_is_answered_before_stays_as_it_is() {
     let cluster = one();
-    // Large answers are written in several pieces. One value looks like an error that the node
-    // writes itself.
+    // Store two values that could confuse the node's handling of errors. One is so large that its
+    // answer is written in several pieces. The other looks like an HTTP error response.
     let large = "v".repeat(1 << 20);
     let tricky = "HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\n\r\n";
     for (key, val) in [("large", large.as_str()), ("tricky", tricky)] {
@@ -253,8 +253,8 @@ fn who_sends_no_more_after_its_request_is_answered() {
     let told = sent(&cluster, (get("") + &put("k", &length, json) + &get("")).as_bytes(), true);
     let versions: Vec<_> = told.iter().map(|answer| answer.body["ver"].as_u64()).collect();
     assert_eq!(versions, [Some(1), Some(2), Some(2)], "{told:?}");
-    // A request that waits for a version is answered when the version comes, or when its time is
-    // up.
+    // A half-closed connection also gets the answer to a request with `wait_ver_gt`: when the key
+    // reaches a higher version, or when the request times out.
     let mut waiting = connect(&cluster);
     waiting
         .write_all(b"GET /kvstore/k?wait_ver_gt=2 HTTP/1.1\r\nhost: x\r\n\r\n")

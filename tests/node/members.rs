@@ -100,8 +100,8 @@ fn a_dead_node_is_replaced_and_comes_back_as_nobody() {
     assert_eq!(cluster.get(3, "k").expect("an answer").body["val"], "w");
 }
 
-/// Gives some nodes of the configuration file new addresses for their peers. Returns the file as it
-/// was.
+/// Gives each of `nodes` a new peer address (`rpc`) in the configuration file. Returns the previous
+/// text of the file.
 fn renumber(cluster: &mut Cluster, nodes: &[usize]) -> String {
     let before = std::fs::read_to_string(&cluster.config).expect("a file");
     let mut file: Value = serde_json::from_str(&before).expect("it is JSON");

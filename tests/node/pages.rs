@@ -158,8 +158,8 @@ fn every_link_leads_somewhere() {
     }
 }
 
-/// Fields, metrics, error codes, variables, messages and types: all names of several words that are
-/// joined by `_` or by capitals.
+/// An identifier here is a name in backticks that contains `_` or an inner capital letter. That
+/// covers fields, metrics, error codes, variables, messages and types.
 #[test]
 fn every_identifier_that_a_page_names_is_in_the_sources() {
     let places = [
@@ -260,8 +260,8 @@ impl Helps {
     }
 }
 
-/// The program of this package that a command line runs at the word `at`, and its arguments. None
-/// if no command begins there.
+/// If the word `line[at]` starts a command that runs `node`, `kv` or `logcat`, returns the name of
+/// the program and its arguments.
 fn invocation<'a>(line: &[&'a str], at: usize) -> Option<(&'a str, Vec<&'a str>)> {
     let name = line[at].rsplit('/').next()?;
     let name = name.strip_prefix("paxos-").unwrap_or(name);
@@ -301,8 +301,9 @@ fn every_command_of_a_page_is_one_that_the_programs_take() {
                     let is_known = !option.starts_with("--") || words(&help, "-").any(|word| word == option);
                     assert!(is_known, "{}: `{line}`: {name} has no {option}", page.file);
                 }
-                // A node is started with a file and a number, without a subcommand. A word after an
-                // option may be its value.
+                // Check the first positional argument, skipping any word that may be an option's
+                // value. It must be a subcommand, or look like a value: `node` can also be started
+                // with just a file and a number.
                 let before = [""].into_iter().chain(arguments.iter().copied());
                 let mut pairs = arguments.iter().copied().zip(before);
                 let first = pairs.find(|(word, before)| !word.starts_with('-') && !before.starts_with('-'));

@@ -18,8 +18,9 @@ fn until_known(cluster: &Cluster, node: usize, peer: usize) {
     });
 }
 
-/// Three nodes. The key has the value "yes" by the votes of nodes 0 and 2. Node 1 does not know
-/// that. Then node 2 loses its disk. Only node 0 runs.
+/// Returns a cluster of three in which only node 0 runs, and only node 0 has an acknowledged write
+/// of "yes". Nodes 0 and 2 voted for the write while node 1 was down, and node 2 then lost its
+/// disk.
 fn with_a_write_that_one_node_has() -> Cluster {
     let mut cluster = Cluster::started(3, &[("request_timeout_ms", json!(1000))]);
     (0..2).for_each(|node| until_known(&cluster, node, 2));

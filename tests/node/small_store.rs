@@ -14,8 +14,8 @@ fn is_full(cluster: &Cluster, node: usize) -> bool {
     until("a status", || cluster.status(node)?["full"].as_bool())
 }
 
-/// Has clients replace large values again and again. Returns how many writes a full store refused,
-/// which were then repeated.
+/// Runs clients that each overwrite one key with a large value again and again, and retry refused
+/// writes. Returns how many attempts were refused because a store was full.
 fn rewritten(cluster: &Cluster, clients: usize, writes: usize) -> usize {
     let value = "v".repeat(1 << 20);
     let client = |client: usize| {
@@ -50,9 +50,9 @@ fn goes_on(nodes: usize, clients: usize, writes: usize, store_max_mib: u64) {
     let was_full = (0..ROUNDS_MAX).any(|_| rewritten(&cluster, clients, writes) > 0);
     assert!(was_full, "the stores were never full");
     let status: Vec<Value> = (0..nodes).map(|node| until("a status", || cluster.status(node))).collect();
-    // The clients wrote more than fits. Either a snapshot by the replica or the store's own
-    // compaction can make room. The test accepts both: if there is room in the end, the log was
-    // truncated.
+    // The clients wrote more than a store can hold, so a node can have room at the end only if its
+    // log was truncated. The test accepts either cause: a snapshot taken by the replica, or the
+    // store's own compaction.
     for status in &status {
         let bytes = status["sizes"]["store_bytes"].as_u64().expect("the status has the size of the store");
         assert!(bytes < 3 * (store_max_mib << 20), "{bytes} on the disk");
@@ -72,8 +72,8 @@ fn a_cluster_writes_on_with_its_stores_filled_many_times_over() {
     goes_on(3, 4, 240, 48);
 }
 
-/// Starts a node whose process has a limit, which `ulimit` sets. Returns its first line and its
-/// log.
+/// Starts node 0 under `ulimit` with the arguments `limit`, and kills it after its first line of
+/// output. Returns that line and the node's log.
 fn start_limited(cluster: &Cluster, limit: &str) -> (String, String) {
     let node = cluster.command(0);
     let mut command = Command::new("sh");
@@ -100,8 +100,8 @@ fn a_node_with_little_address_space_or_small_files_has_a_smaller_store_or_says_w
     }
 }
 
-/// The data that must be kept takes about 30 MiB: the keys, the same number of answers in the
-/// nodes' sessions, and the tail of the log.
+/// About 30 MiB of the 48 MiB store cannot be freed: the values of the 12 keys, as many answers
+/// cached in the nodes' sessions, and the tail of the log.
 #[test]
 fn more_under_way_than_fits_is_refused_and_done_later() {
     goes_on(3, 12, 72, 48);

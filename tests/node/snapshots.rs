@@ -15,8 +15,9 @@ use std::time::{Duration, Instant};
 
 const SNAPSHOT_EVERY: u64 = 16;
 const TAIL: u64 = 8;
-/// The most slots in a log: those since the last snapshot, the tail before it, and votes up to the
-/// horizon.
+/// The maximum length of a log, in slots. It is the sum of the slots decided since the last
+/// snapshot, the tail kept from before the snapshot, and the undecided slots in which a node may
+/// vote (the horizon).
 const LOG_MAX: u64 = SNAPSHOT_EVERY + TAIL + 64;
 const CLIENTS: usize = 8;
 const KEYS: usize = 16;
@@ -302,8 +303,9 @@ fn a_node_is_brought_up_while_others_write_without_a_pause_more_than_is_kept_for
                 cluster.start(2);
                 let before = written.load(Ordering::Relaxed);
                 let meanwhile = || (written.load(Ordering::Relaxed) - before) * value.len();
-                // Node 2 may catch up before the clients have written that amount. From the second
-                // attempt on, it is made to hang now and then, which slows it down.
+                // The test needs the clients to write more than `kept` bytes while node 2 catches
+                // up, but node 2 may be too fast. So from the second attempt on, pause it now and
+                // then.
                 let hold_up = || {
                     if attempt > 0 && meanwhile() <= kept {
                         let share = meanwhile() + 20 * value.len();

@@ -206,8 +206,8 @@ fn a_message_that_nobody_sent_is_refuted() {
         assert_eq!((status, violated(&said)), (1, vec!["sent-before-received"]), "{said}");
     };
     refuted();
-    // The trace of the sender is complete, so the message is refuted even without the traces of the
-    // third node.
+    // The sender's complete trace proves that it never sent the altered message. So the replay must
+    // find the violation even without the traces of the third node.
     let is_of = |path: &Path, node: u64| path.to_string_lossy().contains(&format!("node{node}-"));
     let leader = leader.expect("the message has a sender");
     let third = (0..3).find(|node| *node != leader && !is_of(&follower, *node)).expect("there are three");
@@ -230,8 +230,8 @@ fn a_node_that_starts_from_something_else_than_it_saved_is_refuted() {
         assert!(violated(&said).contains(&"starts-from-what-it-saved"), "{said}");
     };
     refuted();
-    // If the end of the earlier trace is missing, the node may have promised more before it was
-    // killed, but not less.
+    // Mark the trace from before the restart as cut off. Its missing end could explain a higher
+    // promise after the restart, but not a lower one. So the replay must still fail.
     let before = file_of(copy.path(), "node2-life000000-file0000.ndjson");
     fs::rename(&before, file_of(copy.path(), "node2-life000000-file0000-cut.ndjson")).unwrap();
     altered(&file_of(copy.path(), "node2-life000001-file0000.ndjson"), |line| {
@@ -280,8 +280,8 @@ fn a_trace_is_bounded_and_goes_on_after_a_start() {
     }
     let names = files(traces.path());
     assert!(names.iter().any(|path| path.to_string_lossy().contains("life000001")), "{names:?}");
-    // A trace file begins with the node's whole state, and may then grow by the size of that state.
-    // A node always keeps at least two files.
+    // The bound is generous because each trace file begins with the node's whole state, and may
+    // then grow by as much again. Also, a node always keeps at least two files.
     let bytes: u64 = names.iter().map(|path| fs::metadata(path).unwrap().len()).sum();
     assert!(names.len() <= 3 && bytes < 40 << 20, "{bytes} bytes in {names:?}");
 }

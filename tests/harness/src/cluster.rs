@@ -207,8 +207,8 @@ impl Cluster {
         self.nodes[node].as_ref().expect("the node runs").id()
     }
 
-    /// An amount of memory of a node's process, in KiB, as `/proc` names it. `VmRSS` is the memory
-    /// in use, and `VmHWM` the most that was ever in use.
+    /// Returns the field `name` of the node's `/proc/PID/status`, in KiB. `VmRSS` is the memory in
+    /// use, and `VmHWM` is its peak.
     pub fn memory_kib(&self, node: usize, name: &str) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid(node))).expect("the node runs");
         let value =

@@ -111,8 +111,8 @@ impl Load {
             let most = written.done + written.unknown;
             assert!(ver >= written.ver, "{key}: an acknowledged write is lost: version {ver}, {written:?}");
             assert!((written.done..=most).contains(&ver), "{key}: applied {ver} times, {written:?}");
-            // A version above the last acknowledged one comes from a write of unknown outcome,
-            // whose value may be any earlier number.
+            // Check the value only if the key is at the last acknowledged version. A higher version
+            // comes from a write of unknown outcome, which may have been sent at any earlier time.
             let val = read.body["val"].as_str().expect("a value");
             let last = if written.done == 0 { String::new() } else { written.number.to_string() };
             assert!(ver > written.ver || val == last, "{key}: another value: {val}, {written:?}");

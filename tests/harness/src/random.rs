@@ -5,8 +5,8 @@
 pub struct Random(u64);
 
 impl Random {
-    /// The generator of a seed. Different streams of one seed give unrelated numbers, so that each
-    /// client or link can have its own.
+    /// Creates a generator from `seed`. Different values of `stream` give unrelated sequences for
+    /// the same seed, so each client or link can have its own generator.
     pub fn new(seed: u64, stream: u64) -> Random {
         // Without this mixing step (splitmix64), neighbouring seeds would begin with similar
         // numbers. The state of xorshift64* must not be 0.

@@ -1,6 +1,6 @@
-//! A node whose store is full. It goes on reading, its cluster goes on, and no acknowledged write
-//! is lost. Before the store is completely full, the node refuses new values and still accepts
-//! deletes.
+//! Tests a node whose store is full. The node still serves reads, the cluster keeps working, and no
+//! acknowledged write is lost. When the store is nearly full, the node refuses new values but still
+//! accepts deletes.
 
 use super::network::{Network, Node, answered, get, put, quick, version};
 use super::store::{Control, Full, GateStore};
@@ -187,8 +187,8 @@ fn a_small_store_on_disk_refuses_values_takes_deletes_and_goes_on_with_more_room
         }
     });
     assert!((30..50).contains(&keys.len()), "{} values of 20,000 bytes", keys.len());
-    // Writes that were under way at the limit have taken some more room. Deletes are accepted all
-    // the same.
+    // The store may be somewhat over its limit, because of writes that were in progress when it
+    // reached the limit. Deletes must still be accepted.
     for key in &keys[..10] {
         assert_eq!(delete(&node, key), 2);
     }
@@ -221,8 +221,8 @@ fn a_small_store_on_disk_among_larger_ones_reads_on_at_its_very_end_and_catches_
     for number in [0, 20, 39] {
         assert_eq!(nodes[2].read(&format!("k{number}")), (value.clone(), 1));
     }
-    // The first write may be interrupted, if the node only now finds that it has less room than
-    // before.
+    // The first write may end with an unknown outcome instead of `Full`, if the node only then
+    // finds that its free space has shrunk. So retry until a write is refused.
     until("a refusal", || (nodes[2].answer(put("refused", "v"), 1000) == ClientAnswer::Full).then_some(()));
     let mut nodes = nodes;
     nodes.pop().expect("there are three").stop().expect("the node ends without an error");
@@ -295,8 +295,8 @@ fn on_a_full_disk_a_node_reads_on_and_writes_again_when_there_is_room() {
         assert_eq!(node.answer(put("more", &value), 3000), ClientAnswer::Full, "refused, and not tried");
         assert_eq!(node.read("k0"), (value.clone(), 1));
     }
-    // If the outcome of the first delete is unknown, the delete is repeated, and gets a higher
-    // version.
+    // `delete` retries after an unknown outcome, so it may be applied more than once. The version
+    // can therefore be higher than 2.
     let deleted = delete(&node, "k0");
     assert!(deleted >= 2 && delete(&node, "k0") > deleted, "deletes are taken");
     assert!(disk.run("mount", &["-o", "remount,size=24m"]));

@@ -1,5 +1,5 @@
-//! A disk that never finishes a commit, and nodes that stop. Every request is answered once and in
-//! time, and every queue is bounded.
+//! Tests nodes whose disk never finishes a commit, and nodes that stop. Every request must be
+//! answered once and in time, and every queue must stay bounded.
 
 use super::network::{Network, Node, answered, get, put, quick, still};
 use super::order::ballot;

@@ -53,8 +53,8 @@ fn open_session(nodes: &mut [Option<Node>], mend: &mut dyn FnMut(&mut [Option<No
     })
 }
 
-/// Has node `victim` of three die at its commit `number`. Returns whether the node came to that
-/// commit.
+/// Runs writes on three nodes, and makes node `victim` die at its commit number `number`. Returns
+/// whether the node reached that commit.
 fn killed_at(victim: usize, number: u64, death: Death) -> bool {
     let network = Network::default();
     let stores: Vec<GateStore> = (0..3).map(GateStore::new).collect();

@@ -114,8 +114,7 @@ fn run_script(seed: u64) {
         node.take(src, message);
         match random.random_range(0..6) {
             0 => node.control.allow_one(),
-            // This waits until the present commit has reached the disk. The next inputs then belong
-            // to a later commit.
+            // This does not block: it waits for a commit that has already begun.
             1 => node.control.begun(node.control.begun_now()),
             2 => std::thread::yield_now(),
             _ => {}
@@ -137,8 +136,8 @@ fn in_no_order_of_commits_does_a_message_leave_before_what_it_needs() {
     (0..150).for_each(run_script);
 }
 
-/// Node 0 of three has voted for slots 0 and 1, and has received a heartbeat after each vote. Its
-/// first commit is held back.
+/// Starts node 0 of three and blocks its first commit. Sends it accepts for slots 0 and 1, each
+/// followed by a heartbeat, and returns the node.
 fn held_at_its_first_vote() -> Node {
     let store = GateStore::new(0);
     store.control.allow(0);
@@ -172,8 +171,8 @@ fn what_precedes_a_save_leaves_as_soon_as_the_batch_before_is_durable() {
 
 #[test]
 fn a_vote_that_leaves_too_early_is_seen() {
-    // This shows that the tests above can fail. The store reports a commit too early, and the same
-    // judge must notice.
+    // This shows that the tests above can fail. Here the store reports a commit as done before it
+    // is durable, and `judge` must notice that the vote was sent too early.
     let store = GateStore::new(0);
     store.control.allow(0);
     store.control.report_early();

@@ -1,5 +1,5 @@
-//! A whole node, with its HTTP interface, whose disk hangs. Clients are told in time what that
-//! means for their requests, and the node can be stopped.
+//! Tests a whole node, including its HTTP interface, while its disk hangs. Clients must be told in
+//! time whether their requests may have been carried out, and it must be possible to stop the node.
 
 use super::store::GateStore;
 use paxos::config::{Config, NodeConfig};

@@ -9,8 +9,8 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream, UdpSocket};
 use std::time::Instant;
 
-/// After a node has logged that it dropped something, it does not log the same reason again for
-/// this time.
+/// The minimum interval between two log lines of a node about input that it dropped for the same
+/// reason.
 const QUIET_SECONDS: u64 = 10;
 
 /// Three nodes, and the addresses that an attacker needs.
@@ -79,8 +79,8 @@ impl Attacked {
         self.log(node).lines().filter(|line| line.contains(words)).count() as u64
     }
 
-    /// Asserts that the log mentions what was dropped for `reason`, but at most once in each
-    /// interval.
+    /// Asserts that `node` has logged dropping input for `reason`: at least once, and at most once
+    /// per `QUIET_SECONDS`.
     pub(crate) fn said_once(&self, node: usize, reason: &str) {
         let lines = self.lines(node, &format!("reason=\"{reason}\""));
         let most = 1 + self.begun.elapsed().as_secs() / QUIET_SECONDS;

@@ -33,8 +33,8 @@ fn connections_of_one_who_does_not_stop() {
         scope.spawn(|| {
             let mut held = VecDeque::new();
             while !stop.load(Ordering::Relaxed) {
-                // This can fail, since connections that the node has not accepted yet fill a queue
-                // of the system.
+                // Ignore a failed `connect`: the flood can fill the kernel's queue of connections
+                // that the node has not accepted yet.
                 held.extend(TcpStream::connect(at));
                 count.fetch_add(1, Ordering::Relaxed);
                 if held.len() > 200 {

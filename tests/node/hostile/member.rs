@@ -199,8 +199,8 @@ fn messages_that_no_honest_peer_sends() {
     }
 }
 
-/// Forwarded commands go into the log of all nodes, so they must keep the same limits as those of
-/// clients.
+/// A command that a peer forwards ends up in the log of every node. So the leader must apply the
+/// same limits to it as to a command from a client.
 #[test]
 fn a_key_that_no_client_may_write_is_not_forwarded_either() {
     let (attacked, leader) = Attacked::served(&[("snapshot_every", json!(8))]);
@@ -255,7 +255,7 @@ fn messages_that_would_unfold_are_given_up() {
         attacked.drops(0, "undecodable", dropped);
         assert!(closes(&mut stream));
     }
-    // The node may need memory for the frame, which grows as it arrives, and for as many elements
-    // as a message may have.
+    // Allow 700 MiB more: for the buffer that grows as the frame arrives, and for decoding the
+    // maximum number of elements that a message may have.
     attacked.stops_well(MIB_MAX + 700);
 }

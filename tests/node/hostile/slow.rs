@@ -161,8 +161,9 @@ fn answers_that_nobody_takes_are_bounded_together() {
     let lacks_room = |answer: &Answer| answer.body["error"].as_str().is_some_and(|why| why.contains("not read yet"));
     let refused = until("a refusal", || {
         let answer = large().filter(lacks_room);
-        // If this request was not refused, its answer may have fitted into the last free memory and
-        // then released it. Add one more unread answer, which keeps that memory occupied.
+        // If this request was not refused, there may still be memory for one large answer, and
+        // reading the answer has freed it again. Send one more request and leave its answer unread,
+        // to occupy that memory.
         held.extend(answer.is_none().then(asks));
         answer
     });
@@ -182,8 +183,9 @@ fn answers_that_nobody_takes_are_bounded_together() {
     attacked.ends_well(MIB_MAX + 320);
 }
 
-/// The handshake of a new connection can get lost on a broken link, and a node cannot tell that
-/// from a slow answer. So it retries soon, and waits longer for the answer to the second attempt.
+/// A node that gets no reply to its handshake cannot tell whether the handshake was lost or the
+/// peer is slow. To cover both cases, it soon opens a second connection, and waits longer for the
+/// reply on that one.
 #[test]
 fn a_link_is_tried_again_soon_and_then_more_patiently() {
     let mut attacked = Attacked::new(&[], &[]);

@@ -126,8 +126,8 @@ fn unknown_paths_and_methods_are_said() {
     }
 }
 
-/// `curl` sends the content type of a form. Windows saves text with a byte order mark, or as
-/// UTF-16.
+/// The node must accept JSON bodies as common tools send them. `curl` labels a body as form data by
+/// default. Windows tools save text with a byte order mark, or as UTF-16.
 #[test]
 fn a_body_is_read_whatever_its_type_is_and_however_it_was_saved() {
     let cluster = one();

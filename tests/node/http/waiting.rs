@@ -80,8 +80,8 @@ fn local_reads_are_served_without_a_quorum_once_a_read_was_confirmed() {
     assert_eq!(cluster.get(0, "k").expect("an answer").body["val"], "a");
     cluster.kill(1);
     cluster.kill(2);
-    // The node takes in eight writes of this size, which then wait for a quorum. The ninth waits to
-    // be taken in.
+    // The node admits eight writes of this size at a time, and they then wait for a quorum. Send
+    // nine, so that one more is waiting for admission.
     let body = json!({"val": "v".repeat(VALUE_MAX)}).to_string();
     let length = body.len();
     let write =

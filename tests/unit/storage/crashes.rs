@@ -1,6 +1,6 @@
-//! A crash during a commit leaves the value before the commit, or the value after it.
+//! Tests that after a crash during a commit, the store holds either the old or the new value.
 //!
-//! The tests write to a store, and then put back a part of what was written, as a crash may.
+//! To simulate a crash, the tests write to a store and then revert some of the written bytes.
 
 #![allow(clippy::disallowed_types, reason = "files are what crashes leave")]
 
@@ -60,8 +60,8 @@ pub(super) enum Step {
     Fill(usize),
     /// Closes the store and opens it again.
     Reopen,
-    /// Commits a vote with a value of this many bytes. A crash leaves only some sectors of it:
-    /// those that the bits of the number select.
+    /// Commits a vote, and simulates a crash that lets only some sectors reach the disk. The first
+    /// field is the size of the vote's value in bytes. The bits of the second select the sectors.
     Torn(usize, u64),
     /// Like `Torn`. The store is then opened, and a second crash leaves only some sectors of what
     /// the opening wrote.
@@ -212,8 +212,9 @@ fn a_torn_record_is_dropped_whichever_sectors_are_left() {
     }
 }
 
-/// LMDB's file as a failed write of a meta page leaves it: `after` the commit, but with the
-/// transaction number and the last page from `before` the commit.
+/// Returns the content of LMDB's file after a failed write of a meta page. It is a copy of `after`,
+/// the file after the commit, with two fields of the meta page taken from `before`: the transaction
+/// number and the number of the last page.
 fn unnumbered(before: &[u8], after: &[u8]) -> Vec<u8> {
     const PAGE: usize = 4096;
     const NUMBERS: std::ops::Range<usize> = 136..152;

@@ -109,8 +109,9 @@ fn another_process() {
         "dies in a commit" => {
             let env = map(&path, Some(ROOM)).unwrap();
             let _txn = env.write_txn().unwrap();
-            // All pages of the commit are in the file, but LMDB has not updated its number of the
-            // last transaction.
+            // Simulate a commit that is interrupted at its very end. Copying the file `later` puts
+            // all its pages in place, but does not update the last transaction number that LMDB
+            // keeps in shared memory.
             fs::write(path.join("data.mdb"), fs::read(path.join("later")).unwrap()).unwrap();
             tell("here");
             wait();
@@ -119,8 +120,8 @@ fn another_process() {
     }
 }
 
-/// The value of commit number `number`. Every sixteenth commit changes the snapshot, the others
-/// only votes.
+/// Returns the value to save in commit number `number`. Every sixteenth commit changes the
+/// snapshot; the others change only votes.
 fn life(number: u64) -> Durable<Machine> {
     let mut value = value(number / 16, number);
     value.snapshot.applied = number / 16;
@@ -191,8 +192,9 @@ fn a_killed_reader_does_not_make_a_store_grow_for_ever() {
     assert_eq!(commit_some(), before);
 }
 
-/// While any process reads a store, LMDB's number of the last transaction stays in memory. It can
-/// be too low after a crash of the writer.
+/// LMDB keeps the number of the last transaction in shared memory for as long as any process reads
+/// the store. If the writer crashes during a commit, that number can be too low. Opening the store
+/// must still find the last commit.
 #[test]
 fn a_store_opens_with_its_last_commit_while_another_process_reads_it() {
     let directory = tempfile::tempdir().unwrap();

@@ -26,8 +26,8 @@ pub(super) enum Step {
     Vote,
     /// The applied state becomes the snapshot. The log keeps this many slots before it.
     Snapshot(u64),
-    /// Another replica takes a snapshot, this many slots ahead. Its snapshot is the one that
-    /// arrives from now on.
+    /// Another replica takes a snapshot that is this many slots ahead. Later `Part` steps deliver
+    /// the items of that snapshot.
     Other(u64),
     /// This many items of the other snapshot arrive. After the last one it becomes the snapshot.
     Part(usize),
@@ -198,8 +198,8 @@ pub(super) fn stories(end: &Step) -> Vec<Vec<Step>> {
             vec![Snapshot(0)],
             vec![Collect, Snapshot(3)],
         ],
-        // A snapshot arrives in parts, some of which end in the middle of a session. It becomes the
-        // replica's own, and then changes.
+        // A snapshot arrives in parts, some of which end in the middle of a session. The replica
+        // installs it, and later takes a newer snapshot of its own.
         vec![
             vec![Decide(30), Snapshot(5), Other(200)],
             vec![Part(1)],
@@ -210,8 +210,8 @@ pub(super) fn stories(end: &Step) -> Vec<Vec<Step>> {
             vec![Part(many)],
             vec![Decide(9), Snapshot(2)],
         ],
-        // An arriving snapshot becomes the replica's own in the same commit as later entries.
-        // Another one begins to arrive at once.
+        // The replica installs a received snapshot in the same commit that saves later log entries.
+        // Another snapshot begins to arrive right afterwards.
         vec![
             vec![Decide(30), Snapshot(5), Other(99), Part(40)],
             vec![Part(many), Decide(30), Vote, Snapshot(9)],

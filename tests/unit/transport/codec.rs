@@ -250,8 +250,8 @@ proptest! {
         prop_assert_eq!(versions.can_read(1.into(), &message), message.is_of_first_release());
     }
 
-    /// The replica keeps its limits in bytes by this estimate. So it must never be less than the
-    /// encoded size.
+    /// The replica enforces its byte limits with the estimate `operation_bytes`. So the estimate
+    /// must never be less than the encoded size.
     #[test]
     fn an_encoded_operation_is_no_larger_than_its_estimate(operation in operation()) {
         let bytes = postcard::to_stdvec(&operation).expect("it has a form in bytes");

@@ -1,4 +1,5 @@
-//! Repeats a counterexample of `check` with the loops of real nodes, over a network in memory.
+//! Replays a counterexample from the model checker, `check`, on the event loops of real nodes, over
+//! an in-memory network.
 //!
 //! ```bash
 //! # If a rule is broken, the check writes target/check/SCOPE-PROPERTY.json.
@@ -6,8 +7,8 @@
 //! tests/simulation/roundtrip target/check/one-slot-three-owners-promises-kept.json
 //! ```
 //!
-//! Each step of the file gives its input to a node. Then the node's messages, saves, state and
-//! timers are compared with those in the file. The exit status tells the outcome:
+//! The input of each step in the file is given to a node. Then the node's messages, saves, state
+//! and timers are compared with those in the file. The exit status tells the outcome:
 //!
 //! - 0: the nodes take the same steps to the end, so they break the property too.
 //! - 1: the nodes act differently in some step.

@@ -11,8 +11,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-/// The number of keys that are written without a version and never deleted. The version of such a
-/// key counts its writes.
+/// The number of keys that clients never delete and write without naming a version. Each write
+/// raises such a key's version by one, so the version equals the number of applied writes.
 const COUNTED: u64 = 6;
 /// The number of keys that are written and deleted with versions.
 const VERSIONED: u64 = 6;
@@ -128,8 +128,8 @@ impl Load {
     }
 }
 
-/// The text of a value: its number, and sometimes up to 20 KB more, so that some messages are
-/// large.
+/// Returns the text to write for `val`: the number itself, sometimes padded with up to 20 KB so
+/// that some messages are large.
 fn text(val: Val, random: &mut Random) -> String {
     if val == 0 {
         return String::new();
@@ -252,8 +252,9 @@ impl Client<'_> {
         self.record(&key, node, begin, Act::Write { val, ver }, outcome);
     }
 
-    /// Writes both keys of a pair by one command. Pairs are never deleted: the cluster may forget
-    /// one of two deleted keys before the other, and then they show different versions.
+    /// Writes both keys of a pair with one command, so that they have the same version. Pairs are
+    /// never deleted: the cluster could forget one deleted key before the other, and the two would
+    /// then report different versions.
     fn write_pair(&mut self) {
         let pair = self.random.below(PAIRS);
         let keys = ["a", "b"].map(|side| format!("pair-{pair}-{side}"));

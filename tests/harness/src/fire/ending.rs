@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 /// reach the same slot.
 const RECOVERY: Duration = Duration::from_secs(30);
 
-/// Calls `attempt` until it returns a value. `what` completes the error message: "30s after the
-/// last fault …".
+/// Calls `attempt` until it returns a value, or fails after the timeout `RECOVERY`. The error
+/// message is then "30s after the last fault", followed by `what`.
 fn until<T>(what: &str, nodes: &mut Nodes<'_>, mut attempt: impl FnMut() -> Option<T>) -> Result<T, String> {
     let end = Instant::now() + RECOVERY;
     loop {
@@ -30,8 +30,8 @@ fn until<T>(what: &str, nodes: &mut Nodes<'_>, mut attempt: impl FnMut() -> Opti
     }
 }
 
-/// Requires that every node does a write. Returns how long that took for all of them, in
-/// microseconds.
+/// Sends a write to each node in turn, and fails if a node does not acknowledge one in time.
+/// Returns the total duration in microseconds.
 pub(crate) fn progress(load: &Load, nodes: &mut Nodes<'_>) -> Result<u64, String> {
     let (sender, begin) = (Sender::default(), load.now());
     for node in 0..nodes.count() {
@@ -60,8 +60,8 @@ pub(crate) fn agreement(load: &Load, nodes: &mut Nodes<'_>, history: &mut Histor
     Ok(())
 }
 
-/// Kills the nodes, and requires that `check` can replay their traces without finding a broken
-/// rule. Returns its summary of what it replayed.
+/// Kills the nodes and runs the program `check` to replay their traces. Fails if the replay finds a
+/// violation or the traces are incomplete. Returns the summary line that `check` prints.
 pub(crate) fn replay(nodes: &mut Nodes<'_>, check: &Path) -> Result<String, String> {
     for node in 0..nodes.count() {
         nodes.kill(node).map_err(|error| error.to_string())?;
@@ -85,8 +85,8 @@ pub(crate) fn replay_in(traces: &Path, check: &Path) -> Result<String, String> {
     Ok(said.lines().next().unwrap_or_default().to_owned())
 }
 
-/// Requires that all logs on disk have the same entry in each decided slot. Returns in how many
-/// slots two logs were compared.
+/// Checks that the nodes' logs on disk have the same entry in each decided slot. Returns the number
+/// of comparisons made.
 pub(crate) fn logs(nodes: &Nodes<'_>, logcat: &Path) -> Result<u64, String> {
     let mut slots: BTreeMap<u64, String> = BTreeMap::new();
     let mut compared = 0;

@@ -238,8 +238,9 @@ impl<'a> Inflictor<'a> {
         }
     }
 
-    /// Lets the disk faults act briefly, then kills all nodes. It suspends them all first, so that
-    /// no node outlives the others and saves the writes that they lose.
+    /// Waits briefly for the disk faults to take effect, then kills all nodes. All nodes are
+    /// suspended before the first is killed. Otherwise a node that is killed later could still save
+    /// the writes that the others lose.
     fn kill_all_soon(&mut self) -> Result<(), String> {
         std::thread::park_timeout(Duration::from_millis(400));
         self.stopped += self.nodes.look()?;
@@ -322,8 +323,8 @@ impl<'a> Inflictor<'a> {
         }
         self.stopped += self.nodes.look()?;
         let count = self.nodes.count();
-        // If all nodes are down, a random one of them starts later. The others form a majority
-        // without it, which must know every acknowledged write.
+        // If all nodes are down, one of them, chosen at random, is restarted late. The others then
+        // form a majority without it, and that majority must know every acknowledged write.
         let late = if (0..count).any(|node| self.nodes.is_running(node)) { None } else { Some(self.any()) };
         for node in (0..count).filter(|node| Some(*node) != late).chain(late) {
             if late == Some(node) {

@@ -79,8 +79,9 @@ pub struct Settings {
     /// Whether each node gets a network namespace. Otherwise a proxy on the loopback interface
     /// carries all messages.
     pub namespaces: bool,
-    /// Whether voters temporarily become learners. Nodes then take their peers' addresses from the
-    /// log and bypass the proxy, so link faults need namespaces.
+    /// Whether the run changes the membership, by turning voters into learners for a while. After
+    /// such a change, nodes take their peers' addresses from the log and so bypass the proxy. Link
+    /// faults then work only with `namespaces`.
     pub members: bool,
     /// Only faults whose names contain this text take place.
     pub only: String,

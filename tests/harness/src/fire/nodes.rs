@@ -33,8 +33,8 @@ pub struct Nodes<'a> {
 }
 
 impl<'a> Nodes<'a> {
-    /// Configures the nodes without starting them. Each node is given the addresses of its links as
-    /// those of its peers.
+    /// Configures the nodes without starting them. Each node gets its own configuration file, with
+    /// the peer addresses that `network` assigns to that node, such as those of the proxy.
     pub fn new(
         directory: &Path,
         program: &Path,
@@ -165,8 +165,8 @@ impl<'a> Nodes<'a> {
         &mut self.nodes[node].shim
     }
 
-    /// How many system calls met a fault of the disk or the clock so far, and how many writes were
-    /// undone.
+    /// Returns two totals over all nodes: the system calls hit by an injected disk or clock fault,
+    /// and the unsynced disk writes that were undone.
     pub fn shims(&self) -> io::Result<(u64, u64)> {
         self.nodes
             .iter()

@@ -173,14 +173,14 @@ impl Drop for Proxy {
     }
 }
 
-/// Listens for datagrams and connections at one port of `at`, and carries them to `to`. Returns the
-/// address with the port.
+/// Listens for UDP datagrams and TCP connections on the same port at `at`, and forwards both to
+/// `to`. Returns the address that was bound.
 async fn open(at: SocketAddrV4, to: SocketAddr, link: Arc<Link>, back: Arc<Link>) -> io::Result<SocketAddr> {
     loop {
         let listener = TcpListener::bind(at).await?;
         let address = listener.local_addr()?;
-        // Another process may have the same port for datagrams. Then the next attempt gets another
-        // port.
+        // The port that was free for TCP may be taken for UDP by another process. In that case the
+        // loop tries again with a new port.
         match UdpSocket::bind(address).await {
             Ok(socket) => {
                 tokio::spawn(datagrams(socket, to, link.clone()));

@@ -126,8 +126,9 @@ fn gather(operations: &[Operation]) -> Result<(BTreeMap<u64, State>, Unknown), S
     Ok((states, unknown))
 }
 
-/// Attributes each state that no answered write explains to a write of unknown outcome, and removes
-/// that write from `unknown`.
+/// Finds a source for each observed state of the key that no acknowledged write produced. The
+/// source is a write of unknown outcome, the start of the run, or a rise of the floor. A write of a
+/// value explains only one state, so it is then removed from `unknown`.
 fn attribute(
     states: &mut BTreeMap<u64, State>,
     unknown: &mut Unknown,
@@ -166,8 +167,8 @@ fn attribute(
     Ok(())
 }
 
-/// Whether a delete of unknown outcome may have been applied by `end`, at a version between the two
-/// given ones.
+/// Returns whether a delete of unknown outcome may have been applied by the time `end`, at a
+/// version strictly between `above` and `below`.
 fn deleted_between(unknown: &Unknown, above: u64, below: u64, end: Time) -> bool {
     above + 1 < below && unknown.deletes.range(above + 1..below).any(|(_, begin)| *begin <= end)
 }

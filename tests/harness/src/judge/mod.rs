@@ -17,8 +17,8 @@ pub fn broken(verdicts: &[Verdict]) -> Vec<String> {
     broken.map(|(what, why)| format!("not so: {what}: {why}")).collect()
 }
 
-/// Judges a history by each promise. `floor` says whether absent keys may show rising versions, as
-/// they do where the cluster forgets deleted keys.
+/// Checks a history against each guarantee of the store. Set `floor` if the cluster forgets deleted
+/// keys: the version of an absent key may then rise without a write.
 pub fn judge(history: &History, floor: bool) -> Vec<Verdict> {
     let mut full = History { keys: history.keys.clone(), ..History::default() };
     // A backup counts as a read of every key.

@@ -17,8 +17,8 @@ pub(super) struct Known {
     unknown: Vec<(Time, Val, Option<u64>)>,
 }
 
-/// How many states to consider after the last certain one. This is an upper bound on the number of
-/// concurrent writes.
+/// The most versions of a key that `presence` examines beyond the last one known to be applied. It
+/// serves as an upper bound on the number of concurrent writes.
 const AHEAD: usize = 64;
 
 impl Known {
@@ -39,8 +39,9 @@ impl Known {
                     *ver
                 }
                 (_, Outcome::Seen(Entry { val, ver })) => {
-                    // Deletes carry no unique value, so this state cannot be attributed to a
-                    // particular delete or to the floor.
+                    // Look up the start time of the write by its value. All deletes have the value
+                    // 0, so for an absent key the write cannot be identified, and the time is left
+                    // at 0.
                     let begin = begins.get(val).filter(|_| *val != 0).copied().unwrap_or(0);
                     known.made.entry(*ver).or_insert((begin, *val));
                     *ver
@@ -101,8 +102,9 @@ pub(super) fn judge_local(history: &History, known: &Keys) -> Result<(), String>
     for (node, mut events) in nodes {
         events.sort_by_key(|(time, ended, ..)| (*time, *ended));
         let mut highest: BTreeMap<&str, u64> = BTreeMap::new();
-        // The latest start time of any write whose result this node has returned. The node must
-        // have applied every write that was answered before that time.
+        // Among the writes whose values this node has returned to readers, `begun` is the latest
+        // start time. Every write that was answered before that time comes earlier in the log, so
+        // the node must have applied it too.
         let mut begun = 0;
         let mut needed: BTreeMap<(&str, Time, Time), u64> = BTreeMap::new();
         for (_, ended, key, operation) in events {

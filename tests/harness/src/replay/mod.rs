@@ -63,8 +63,8 @@ pub struct Repeated {
     pub passed_over: usize,
     /// How many messages a node received from itself in a way that no real loop delivers them.
     pub out_of_turn: usize,
-    /// The first step that the nodes took differently, and how. Steps are numbered from 1; 0 stands
-    /// for the first start.
+    /// The number of the first step in which the nodes differed from the counterexample, and a
+    /// description of the difference. Steps are numbered from 1; 0 means the nodes' initial start.
     pub differs: Option<(usize, String)>,
     /// If the nodes took the same steps, and yet that proves nothing: the reason.
     pub shows_nothing: Option<String>,
@@ -110,8 +110,8 @@ pub fn repeat_from(
     }
     let started = catch_unwind(AssertUnwindSafe(|| start(replay)));
     let mut nodes = match started {
-        // The counterexample has no step because the checked replica panicked at its start, as this
-        // one does.
+        // The model's replica panicked at its start, which is why the counterexample has no step of
+        // a node. The real node has panicked too, so the two agree.
         Err(_) if at_once => return Ok(repeated),
         Err(_) => return Ok(Repeated { differs: Some((0, "a node panics at its first start".into())), ..repeated }),
         Ok(_) if at_once => {

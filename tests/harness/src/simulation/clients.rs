@@ -17,15 +17,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
-/// The number of keys that are written without a version and never deleted. The version of such a
-/// key counts its writes.
+/// The number of keys that clients never delete and write without naming a version. Each write
+/// raises such a key's version by one, so the version equals the number of applied writes.
 const COUNTED: u64 = 3;
 /// The number of keys that are written and deleted with versions.
 const VERSIONED: u64 = 3;
 /// The prefixes that clients list.
 const LISTED: [&str; 3] = ["counted-", "versioned-", "pair-"];
-/// Two keys that are always written together. They are never deleted: the cluster may forget one of
-/// two deleted keys before the other, and then they show different versions.
+/// Two keys that are always written together, so that they have the same version. They are never
+/// deleted: the cluster could forget one deleted key before the other, and the two would then
+/// report different versions.
 const PAIR: [&str; 2] = ["pair-0-a", "pair-0-b"];
 /// The key that a client writes at every node after all faults have ended.
 const PROBED: &str = "counted-probe";
@@ -229,8 +230,8 @@ impl Client {
             && let Some((id, sequence)) = &mut self.session
         {
             *sequence += 1;
-            // All earlier requests of this client have finished, but a client may acknowledge them
-            // late.
+            // The client could acknowledge all its earlier requests, since they have finished. It
+            // sometimes leaves out the last few, to simulate late acknowledgements.
             let acknowledged_below = sequence.saturating_sub(*self.random.pick(&[0, 0, 1, 5])).max(1);
             session = Some((OperationId { session: *id, sequence: *sequence }, acknowledged_below));
         }

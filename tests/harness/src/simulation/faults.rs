@@ -84,8 +84,8 @@ fn draw(plan: &Plan, random: &mut Random) -> Fault {
         6 => Fault::Pause(whom, random.within(20..800) * MS),
         7 => Fault::Slow(whom, random.within(3..100)),
         8 => Fault::Full(whom, *random.pick(&[Full::Log, Full::All])),
-        // A node notices that it has room again only at its next commit. A learner commits seldom,
-        // so this fault is left out where there is one.
+        // A nearly full node notices free space only at its next commit, and a learner seldom
+        // commits. So this fault is used only in clusters without learners.
         9 if plan.configuration.members.len() == plan.configuration.voters().count() => Fault::NearlyFull(whom),
         10..12 => {
             let (out, inward) = *random.pick(&[(true, true), (true, false), (false, true)]);

@@ -291,8 +291,9 @@ impl Life {
         Ok(())
     }
 
-    /// Returns the node if `process` is still its running process and is not paused. If it is
-    /// paused, reschedules the event for the end of the pause.
+    /// Returns node `id` if it can handle an event that was scheduled for its process number
+    /// `process`. Returns `None` if that process has ended or is paused. For a paused process, the
+    /// event is rescheduled for the end of the pause.
     fn awake(&mut self, id: usize, process: u64, event: fn(usize, u64) -> Event) -> Option<&mut Node> {
         if self.nodes[id].processes != process || self.nodes[id].up.is_none() {
             return None;

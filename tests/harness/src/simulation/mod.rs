@@ -2,8 +2,8 @@
 //! clients. Faults disturb the nodes, their links and disks, and then end. Afterwards all nodes
 //! must work again, and the histories of the clients are judged.
 //!
-//! The replica, the code around it that the node's loop uses, the stores, and the codec are those
-//! of the real node. Time is simulated. So are the threads and channels of `src/node/run.rs`, the
+//! The simulation uses the real node's code for the replica, the logic of the event loop, the
+//! stores and the codec. It simulates time, the threads and channels of `src/node/run.rs`, the
 //! sockets of the transport, and HTTP.
 //!
 //! A life depends only on its seed and on the source code. So the same seed gives the same events
@@ -84,8 +84,8 @@ pub fn live(seed: u64) -> Lived {
     attempt(seed, 0).0
 }
 
-/// A digest of the random choices that `seed` yields before its life begins. If the digest changes,
-/// the seed no longer reproduces the same life.
+/// Returns a hash of the settings and the fault schedule that `seed` generates. If a change to the
+/// simulator alters this hash, the seed no longer reproduces the same run.
 pub fn drawn(seed: u64) -> u64 {
     let mut random = Random::new(seed, 0);
     let plan = Plan::draw(&mut random);

@@ -84,9 +84,9 @@ pub(crate) fn by_simulation(cli: &Cli, programs: &Path, mutant: &Mutant) -> Resu
     }
 }
 
-/// Has `check` find a counterexample for the mutant, and replays it on nodes built from the mutant.
-/// These must reproduce it, and nodes without the bug must differ in some step. Keeps the
-/// counterexample below `target/fire/`.
+/// Runs the model checker, `check`, to find a counterexample for the mutant, and replays the
+/// counterexample twice. Nodes built from the mutant must reproduce it. Nodes without the bug must
+/// differ in some step. Saves the counterexample below `target/fire/`.
 pub(crate) fn by_round_trip(root: &Path, programs: &Path, mutant: &Mutant) -> Result<String, String> {
     let scope = header(&mutant.patch, "Scope")?;
     let copy = root.join(COPY);

@@ -12,8 +12,9 @@ use std::process::Command;
 pub(crate) const COPY: &str = "target/fire/work";
 const BUILD: &str = "target/fire/build";
 
-/// The names of the entries in `directory`. If `top` is set, it is the root of the workspace, and
-/// `target`, `data` and hidden entries are left out because they are not sources.
+/// Returns the names of the entries in `directory`. `top` says that the directory is the root of
+/// the workspace. There, `target`, `data` and hidden entries are left out because they are not
+/// sources.
 fn names(directory: &Path, top: bool) -> io::Result<BTreeSet<OsString>> {
     let all = fs::read_dir(directory)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<BTreeSet<_>>>()?;
     let source =
@@ -58,8 +59,8 @@ pub(crate) fn build(root: &Path, mutant: &Mutant, programs: &[&str]) -> Result<P
     let patch = fs::read_to_string(&mutant.patch).map_err(|error| format!("its patch cannot be read: {error}"))?;
     mutant_patch::apply(&patch, &copy).map_err(|why| format!("does not apply: {why}"))?;
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    // All packages are named, as in `tests/harness/run`. So all mutants use the same builds of
-    // dependencies.
+    // Select the same packages as `tests/harness/run`, whichever programs are needed. Cargo can
+    // then use the same builds of the dependencies for all mutants.
     cargo.args(["build", "--quiet", "--locked", "-p", "paxos", "-p", "paxos-spec", "-p", "paxos-harness"]);
     cargo.args(programs.iter().flat_map(|program| ["--bin", program])).arg("--target-dir").arg(&target);
     // A mutant changes a few functions, so most of the build before it can be used again.
