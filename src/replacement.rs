@@ -51,9 +51,9 @@ struct Asker {
     token: Option<String>,
 }
 
-/// Admits peers that come back with a new store, each as soon as that is safe. Runs until the task
-/// is aborted. `token` looks up the access token for HTTP requests between nodes in the state
-/// machine, if there is one.
+/// Admits the new store of each peer that the operator has declared replaced, as soon as that is
+/// safe. Runs until the task is aborted. `token` reads from the state machine the access token for
+/// HTTP requests between nodes, if there is one.
 pub(crate) async fn run<M: Hosted>(
     pins: Arc<Pins>,
     node: NodeHandle<M>,

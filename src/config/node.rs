@@ -203,8 +203,9 @@ impl Config {
 
 /// Checks the options of all nodes.
 pub(super) fn check_nodes(config: &Config) -> Result<(), ConfigError> {
-    // Port 0 means any free port. That works for the client address, which the node prints at
-    // startup. It does not work for the peer address, because peers cannot learn the chosen port.
+    // Port 0 means any free port. That works for `store`, the client address, which the node prints
+    // at startup. If the node has peers, it is refused for `rpc` and in `listen`, because others
+    // cannot learn the chosen port.
     let any_port = |here: &str| {
         error(format!("{here}: port 0 stands for any free port, but others must know the port. Write one from 1 on"))
     };

@@ -184,8 +184,9 @@ impl Service {
         Service { guard: Some(Arc::default()), ..self }
     }
 
-    /// Returns the peers that currently refuse this node's store. Peers that were never started in
-    /// this cluster, and so have registered no store of their own, are left out.
+    /// Returns the peers that currently refuse this node's store. From feature level 1 on, the log
+    /// records each member's store. A peer without such a record was never started in this cluster,
+    /// and is left out.
     pub(super) fn refused_by(&self) -> Vec<u64> {
         let common = self.node.common();
         let settings = common.borrow().settings.clone();

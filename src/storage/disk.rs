@@ -36,8 +36,8 @@ use paxos_model::replica::configuration::Configurations;
 use paxos_model::replica::durable::Durable;
 use std::path::{Path, PathBuf};
 
-/// The size of the first compaction step after a commit has found no room: about this many bytes of
-/// log entries are applied to the snapshot. The step doubles after each success.
+/// After a commit has found no room, compaction applies the log to the snapshot in steps. A step
+/// that follows a successful one is twice as large, and at least this many bytes.
 const COMPACTED_BYTES_MIN: u64 = 256 << 10;
 
 /// A store in a directory of its own.

@@ -1,9 +1,9 @@
-//! Parts of a node, tested inside the process of the test: the node's loop on stores that fail, its
-//! transport, and whole simulated clusters. Also tests the judge of what clients saw.
+//! Tests parts of a node inside the test process: the node's loop on stores that fail, its
+//! transport, and whole simulated clusters. Also tests the harness's checker of client histories.
 //!
-//! All modules form one program, because linking another program takes longer than compiling a
-//! module. It is separate from `tests/node` because these tests read counters, such as that of
-//! dropped messages, from metrics that are global to the test process.
+//! All modules form one test program, because linking another program takes longer than compiling a
+//! module. This program is separate from `tests/node` because its tests read metrics, such as the
+//! count of dropped messages, that are global to the test process.
 
 mod counterexamples;
 mod embed;

@@ -193,7 +193,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     }
 
     /// Runs on each resend tick. If this replica is a non-voter and hears no leader, it sends each
-    /// voter its first undecided slot and asks for the decided entries from that slot on.
+    /// voter its first undecided slot and asks for the decided entries from that slot on. Does
+    /// nothing at feature level 0, or once this replica has left the cluster.
     pub(super) fn ask_voters(&mut self) {
         let hears_leader = self.state.following.is_some() || matches!(self.state.role, Role::Leading(_));
         if hears_leader || self.state.executor.level() == 0 || self.state.has_left(self.id) || self.is_voter() {

@@ -44,8 +44,8 @@ pub struct ProgressOf<M: Specified> {
 pub struct RecordOf<M: Specified> {
     /// All votes. If `collapse` is set, those for chosen values are left out.
     pub votes: Votes<Tagged<M::Command>>,
-    /// All proposals, as slot, ballot and entry. If `Judge::collapse` is set, the proposals of a
-    /// value are dropped once it is chosen.
+    /// All proposals, as slot, ballot and entry. If `collapse` is set, the proposals of a value are
+    /// dropped once it is chosen.
     pub proposals: BTreeSet<(Slot, Ballot, EntryOf<M>)>,
     /// The values chosen in each slot.
     pub chosen: BTreeMap<Slot, BTreeSet<EntryOf<M>>>,

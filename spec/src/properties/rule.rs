@@ -88,7 +88,7 @@ pub enum Rule {
     SameAnswerAgain,
     /// `timers-as-long`: every timer is set to the right duration. The client's request specifies
     /// the duration of a deadline timer, and the options specify those of the election and resend
-    /// timers. See [`timers`](super::timers).
+    /// timers. A flush timer has no delay. See [`timers`](super::timers).
     TimersAsLong,
     /// `snapshots`: every snapshot is taken at the slot where it is due, holds exactly the state
     /// applied there, and is kept as long as another member needs it. See

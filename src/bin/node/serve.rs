@@ -171,9 +171,10 @@ fn secure(config: &mut Config, root: &Path) -> Result<String, String> {
     first_token::make(first, "admin")
 }
 
-/// Fails if the node would accept unencrypted connections from other hosts. In three cases it only
-/// warns: `--insecure` was given; the configuration file is one that the first release could read;
-/// or TLS is configured but not required everywhere, as during a migration.
+/// Fails unless TLS is required for both peers and clients. It is called only if other hosts can
+/// reach the node. In three cases it only warns: `--insecure` was given; the node is listed in a
+/// configuration file that the first release could read; or TLS is configured but not required
+/// everywhere, as during a migration.
 fn refuse_insecure(config: &Config, seat: Seat, is_wanted: bool) -> Result<(), String> {
     let is_encrypted = |tls: &TlsOptions| tls.peers == TlsMode::Required && tls.clients == TlsMode::Required;
     if config.tls.as_ref().is_some_and(is_encrypted) {

@@ -1,5 +1,6 @@
-//! Extracts facts about the abstract state from a scope's nodes, messages and record, grouped by
-//! topic.
+//! Extracts the data that the invariant reads, called *facts*, from the nodes, the messages and the
+//! recorded history of a state. The facts are grouped by *topic*: a part of the abstract protocol's
+//! state that some clauses of the invariant read.
 
 use crate::properties::audit::AuditOf;
 use crate::properties::effect::digest;

@@ -37,9 +37,9 @@ pub struct Memo<M: Specified = Kv> {
     passed: DashMap<Situation, u64, FxBuildHasher>,
 }
 
-/// The state of a simulated run (a *schedule*) between two rounds. It determines the rest of the
-/// run, so it serves as the key for caching a success. Situations are recorded only until a leader
-/// has answered every request.
+/// The state of the cluster between two rounds of a fair schedule. It determines the rest of the
+/// run, so a later run that reaches the same situation can reuse a cached success. A run records
+/// situations only until a leader has answered every request.
 #[derive(PartialEq, Eq, Hash)]
 pub(super) struct Situation {
     pub(super) links: Links,

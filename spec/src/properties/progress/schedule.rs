@@ -8,8 +8,9 @@
 //! those of all other nodes are [`SPREAD`] rounds longer. Deployed nodes draw each timeout at
 //! random, so such a gap occurs sooner or later, provided that the configured range is wide enough.
 //!
-//! A second run covers the case in which no two timeouts are equal. It is made only when node 0 has
-//! the head start and there are at least three nodes.
+//! In that schedule, all other nodes have the same timeout. A second schedule gives every node a
+//! different one. To save time, it runs only when node 0 has the head start. It needs at least
+//! three nodes.
 
 use super::links::Links;
 use super::memo::{Memo, Output, Situation};

@@ -11,8 +11,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-/// The number of keys that clients never delete and write without naming a version. Each write
-/// raises such a key's version by one, so the version equals the number of applied writes.
+/// The number of keys that clients never delete and write without naming a version. Each applied
+/// write raises such a key's version by exactly one.
 const COUNTED: u64 = 6;
 /// The number of keys that are written and deleted with versions.
 const VERSIONED: u64 = 6;
