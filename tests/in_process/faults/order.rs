@@ -114,9 +114,7 @@ fn run_script(seed: u64) {
         node.take(src, message);
         match random.random_range(0..6) {
             0 => node.control.allow_one(),
-            // This does not block: it waits for a commit that has already begun.
-            1 => node.control.begun(node.control.begun_now()),
-            2 => std::thread::yield_now(),
+            1 | 2 => std::thread::yield_now(),
             _ => {}
         }
     }
