@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 const BACK: Duration = Duration::from_secs(20);
 /// How long a node may take to answer a request for its status, in milliseconds.
 const STATUS_MS: u64 = 300;
-/// The timeout for a killed node to fall so far behind that it needs a snapshot. The same timeout
-/// applies to its first answer after the restart.
+/// The timeout for a killed or suspended node to fall far enough behind. The same timeout applies
+/// to a killed node's first answer after the restart.
 const BEHIND: Duration = Duration::from_secs(8);
 /// After all nodes were killed, one of them is started this much later. The others elect a leader
 /// meanwhile.
@@ -23,6 +23,8 @@ const LATE: Duration = Duration::from_millis(1200);
 /// A node that lacks this many slots is sent a snapshot, since the others have truncated their
 /// logs.
 const BEHIND_SLOTS: u64 = super::SNAPSHOT_EVERY + super::TAIL + 16;
+/// After this many slots, the clients have written most of their keys again.
+const STALE_SLOTS: u64 = 40;
 
 /// The effects of all faults of one kind.
 #[derive(Clone, Copy, Debug, Default)]
@@ -227,6 +229,7 @@ impl<'a> Inflictor<'a> {
                 Ok(())
             }
             Fault::KillInTransfer(after_ms) => self.kill_in_transfer(leader, after_ms),
+            Fault::StaleLeader => self.depose_unnoticed(leader),
             Fault::Demote(who) => {
                 for node in self.of(who, leader) {
                     // Other faults may keep it from coming about in time.
@@ -284,17 +287,35 @@ impl<'a> Inflictor<'a> {
         self.status(node)?["applied"].as_u64()
     }
 
+    /// Cuts the leader off and suspends it until the others have gone on without it. A leader that
+    /// is only cut off steps down about when its successor is elected, and so is hardly ever stale.
+    fn depose_unnoticed(&mut self, leader: usize) -> Result<(), String> {
+        // Otherwise all clients would soon wait for the node that hangs, and nobody would write.
+        self.load.serve(|nodes| nodes.retain(|node| *node != leader));
+        self.nodes.hang(leader, true).map_err(told)?;
+        self.partition(Shape::LeaderInMinority, State::Cut, leader)?;
+        let in_majority = (leader + self.nodes.count() - 1) % self.nodes.count();
+        self.await_slots(in_majority, STALE_SLOTS);
+        self.load.serve(|nodes| nodes.push(leader));
+        self.nodes.hang(leader, false).map_err(told)
+    }
+
+    /// Waits until `node` has applied this many more slots, but no longer than [`BEHIND`].
+    fn await_slots(&self, node: usize, slots: u64) {
+        let end = Instant::now() + BEHIND;
+        let begin = self.applied(node);
+        let far = |now: Option<u64>| now.zip(begin).is_some_and(|(now, begin)| now >= begin + slots);
+        while !far(self.applied(node)) && Instant::now() < end {
+            std::thread::park_timeout(Duration::from_millis(30));
+        }
+    }
+
     /// Keeps a node down until it needs a snapshot, and then kills the leader while the snapshot is
     /// on its way over a slow link.
     fn kill_in_transfer(&mut self, leader: usize, after_ms: u64) -> Result<(), String> {
         let behind = (leader + 1) % self.nodes.count();
         self.nodes.kill(behind).map_err(told)?;
-        let end = Instant::now() + BEHIND;
-        let begin = self.applied(leader);
-        let far = |now: Option<u64>| now.zip(begin).is_some_and(|(now, begin)| now >= begin + BEHIND_SLOTS);
-        while !far(self.applied(leader)) && Instant::now() < end {
-            std::thread::park_timeout(Duration::from_millis(30));
-        }
+        self.await_slots(leader, BEHIND_SLOTS);
         let slow = Weather { delay_ms: 40, ..Weather::default() };
         self.links(|_, to| if to == behind { slow } else { Weather::default() })?;
         self.nodes.start(behind).map_err(told)?;

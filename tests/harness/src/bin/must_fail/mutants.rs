@@ -61,6 +61,7 @@ impl Mutant {
     pub(crate) fn faults(&self) -> &'static str {
         match self.name.as_str() {
             "local-read-after-restart" => "kill all",
+            "read-without-round" => "deposed leader",
             "checksums-unchecked" => "corrupted",
             _ => "",
         }
