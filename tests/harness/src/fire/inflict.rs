@@ -23,8 +23,8 @@ const LATE: Duration = Duration::from_millis(1200);
 /// A node that lacks this many slots is sent a snapshot, since the others have truncated their
 /// logs.
 const BEHIND_SLOTS: u64 = super::SNAPSHOT_EVERY + super::TAIL + 16;
-/// After this many slots, the clients have written most of their keys again.
-const STALE_SLOTS: u64 = 40;
+/// A deposed leader sleeps through this many slots, in which the clients write most keys again.
+const MISSED_SLOTS: u64 = 40;
 
 /// The effects of all faults of one kind.
 #[derive(Clone, Copy, Debug, Default)]
@@ -46,6 +46,8 @@ pub(crate) struct Inflictor<'a> {
     pub(crate) done: BTreeMap<&'static str, Done>,
     /// How many times the leader was killed while another node was still receiving a snapshot.
     pub(crate) in_transfer: u64,
+    /// How many times a leader woke up after its successor had decided [`MISSED_SLOTS`] slots.
+    pub(crate) deposed: u64,
     /// How many nodes stopped by themselves because their disk failed.
     pub(crate) stopped: usize,
 }
@@ -57,8 +59,8 @@ fn told(error: std::io::Error) -> String {
 impl<'a> Inflictor<'a> {
     pub(crate) fn new(nodes: Nodes<'a>, network: &'a Network, load: &'a Load) -> Inflictor<'a> {
         let random = Random::new(load.seed, 999);
-        let (done, in_transfer, stopped) = Default::default();
-        Inflictor { nodes, network, load, sender: Sender::default(), random, done, in_transfer, stopped }
+        let (done, in_transfer, deposed, stopped) = Default::default();
+        Inflictor { nodes, network, load, sender: Sender::default(), random, done, in_transfer, deposed, stopped }
     }
 
     /// Carries out one step of the schedule: its pause, its faults, their end, and the recovery of
@@ -229,7 +231,7 @@ impl<'a> Inflictor<'a> {
                 Ok(())
             }
             Fault::KillInTransfer(after_ms) => self.kill_in_transfer(leader, after_ms),
-            Fault::StaleLeader => self.depose_unnoticed(leader),
+            Fault::DeposedLeader => self.depose_unnoticed(leader),
             Fault::Demote(who) => {
                 for node in self.of(who, leader) {
                     // Other faults may keep it from coming about in time.
@@ -288,26 +290,34 @@ impl<'a> Inflictor<'a> {
     }
 
     /// Cuts the leader off and suspends it until the others have gone on without it. A leader that
-    /// is only cut off steps down about when its successor is elected, and so is hardly ever stale.
+    /// is only cut off steps down about when its successor is elected, and so rarely misses a
+    /// write.
     fn depose_unnoticed(&mut self, leader: usize) -> Result<(), String> {
         // Otherwise all clients would soon wait for the node that hangs, and nobody would write.
         self.load.serve(|nodes| nodes.retain(|node| *node != leader));
         self.nodes.hang(leader, true).map_err(told)?;
         self.partition(Shape::LeaderInMinority, State::Cut, leader)?;
         let in_majority = (leader + self.nodes.count() - 1) % self.nodes.count();
-        self.await_slots(in_majority, STALE_SLOTS);
+        if self.await_slots(in_majority, MISSED_SLOTS) {
+            self.deposed += 1;
+        }
         self.load.serve(|nodes| nodes.push(leader));
         self.nodes.hang(leader, false).map_err(told)
     }
 
     /// Waits until `node` has applied this many more slots, but no longer than [`BEHIND`].
-    fn await_slots(&self, node: usize, slots: u64) {
+    /// Returns whether it has. If not, the fault is only weaker, so the run goes on.
+    fn await_slots(&self, node: usize, slots: u64) -> bool {
         let end = Instant::now() + BEHIND;
         let begin = self.applied(node);
         let far = |now: Option<u64>| now.zip(begin).is_some_and(|(now, begin)| now >= begin + slots);
-        while !far(self.applied(node)) && Instant::now() < end {
+        while !far(self.applied(node)) {
+            if Instant::now() > end {
+                return false;
+            }
             std::thread::park_timeout(Duration::from_millis(30));
         }
+        true
     }
 
     /// Keeps a node down until it needs a snapshot, and then kills the leader while the snapshot is

@@ -181,9 +181,10 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
         let inflicted = if lost == 0 { inflicted } else { Err(format!("{lost} clients panicked")) };
         (history, ballots, inflicted, lasted)
     });
-    let Inflictor { nodes, done, in_transfer, stopped, .. } = inflictor;
+    let Inflictor { nodes, done, in_transfer, deposed, stopped, .. } = inflictor;
     let mut report = Report::new(settings, history, done, ballots, lasted);
     report.in_transfer = in_transfer;
+    report.deposed = deposed;
     report.stopped = stopped;
     report.verdict("after every fault somebody is answered again, and no node ends that should not", inflicted);
     report.end(&load, nodes, &network, settings);

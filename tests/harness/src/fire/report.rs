@@ -20,6 +20,7 @@ pub struct Report {
     ballots: BTreeSet<String>,
     lasted: Time,
     pub in_transfer: u64,
+    pub deposed: u64,
     pub stopped: usize,
     verdicts: Vec<Verdict>,
     /// How long after the last fault every node had done a write, in microseconds.
@@ -43,7 +44,7 @@ impl Report {
         lasted: Time,
     ) -> Report {
         let settings = settings.clone();
-        let (in_transfer, stopped, verdicts, recovery, compared, judging, packets, disks, replayed) =
+        let (in_transfer, deposed, stopped, verdicts, recovery, compared, judging, packets, disks, replayed) =
             Default::default();
         Report {
             settings,
@@ -52,6 +53,7 @@ impl Report {
             ballots,
             lasted,
             in_transfer,
+            deposed,
             stopped,
             verdicts,
             recovery,
@@ -157,6 +159,7 @@ impl fmt::Display for Report {
         writeln!(f, "failovers   {} ballots in which somebody was seen to lead", self.ballots.len())?;
         writeln!(f, "            {} nodes stopped since their disk failed", self.stopped)?;
         writeln!(f, "            {} leaders killed while a node was still far behind", self.in_transfer)?;
+        writeln!(f, "            {} deposed leaders woke up after their successor had written", self.deposed)?;
         let worst = self.done.values().map(|done| done.gap).max().unwrap_or(0);
         writeln!(f, "worst time without an answer: {:.2} s, faults included", seconds(worst))?;
         if let Some(recovery) = self.recovery {

@@ -59,8 +59,8 @@ pub(crate) enum Fault {
     /// milliseconds after that node answers again.
     KillInTransfer(u64),
     /// The leader is cut off and hangs until its successor has decided writes. It wakes up while it
-    /// is still cut off, so it believes that it leads, and its state is stale.
-    StaleLeader,
+    /// is still cut off, so it believes that it leads, and lacks those writes.
+    DeposedLeader,
     /// The node stops voting, and only learns.
     Demote(Who),
 }
@@ -79,7 +79,7 @@ pub(crate) struct Possible {
 impl Possible {
     fn has(self, fault: &Fault) -> bool {
         match fault {
-            Fault::Partition(..) | Fault::StaleLeader => self.links,
+            Fault::Partition(..) | Fault::DeposedLeader => self.links,
             Fault::Weather(_) | Fault::KillInTransfer(_) => self.links && self.weather,
             Fault::Demote(_) => self.members,
             _ => true,
@@ -122,7 +122,7 @@ impl Fault {
             Fault::FullDisk(_) => "full disk",
             Fault::Clocks(_) => "wall clocks jump",
             Fault::KillInTransfer(_) => "kill the leader in a snapshot transfer",
-            Fault::StaleLeader => "a deposed leader wakes up cut off",
+            Fault::DeposedLeader => "a deposed leader wakes up cut off",
             Fault::Demote(Who::Leader) => "the leader stops voting",
             Fault::Demote(_) => "a follower stops voting",
         }
@@ -172,7 +172,7 @@ fn deck(random: &mut Random, nodes: usize) -> Vec<Fault> {
         Fault::FullDisk(who(random, nodes)),
         Fault::Clocks(random.within(1_000..1_000_000_000) as i64),
         Fault::KillInTransfer(random.below(150)),
-        Fault::StaleLeader,
+        Fault::DeposedLeader,
     ];
     deck.extend([Fault::Demote(Who::Leader), Fault::Demote(other(random, nodes))]);
     deck.extend(shapes.map(|shape| Fault::Partition(shape, state(random))));
@@ -201,7 +201,7 @@ pub(crate) fn schedule(seed: u64, nodes: usize, ms: u64, only: &str, possible: P
             Fault::KillInTransfer(_)
             | Fault::KillAllAtSlowDisks(_)
             | Fault::KillAllAtFullDisks
-            | Fault::StaleLeader => None,
+            | Fault::DeposedLeader => None,
             _ if possible.members && random.percent(60) => Some(Fault::Demote(who(&mut random, nodes))),
             _ if only.is_empty() && random.percent(25) => {
                 Some(match random.below(if possible.weather && possible.links { 3 } else { 2 }) {
