@@ -114,7 +114,8 @@ fn run_script(seed: u64) {
         node.take(src, message);
         match random.random_range(0..6) {
             0 => node.control.allow_one(),
-            1 | 2 => std::thread::yield_now(),
+            1 => node.control.finish_held(),
+            2 => std::thread::yield_now(),
             _ => {}
         }
     }

@@ -89,6 +89,15 @@ impl Control {
         self.change(|state| state.allowed = state.allowed.map(|count| count + 1));
     }
 
+    /// If a commit is held back, lets it be carried out, and waits until it is done.
+    pub(crate) fn finish_held(&self) {
+        if self.holds_one() {
+            let held = self.begun_now();
+            self.allow(held);
+            self.wait("a commit to end", |state| state.done >= held);
+        }
+    }
+
     /// Lets all commits be carried out.
     pub(crate) fn allow_all(&self) {
         self.change(|state| state.allowed = None);
