@@ -41,8 +41,8 @@ struct Full<M: Hosted> {
     until: Instant,
     /// The value that the store holds.
     stored: StoredOf<M>,
-    /// The least demanding class of save that did not fit. Saves of a less demanding class may
-    /// still fit, since the store keeps a little room for them.
+    /// The lowest class among the saves that did not fit. Saves of a still lower class need less
+    /// room and may fit, since the store keeps a little room for them.
     lacks: SpaceClass,
 }
 

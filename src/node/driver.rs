@@ -155,8 +155,8 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.step(Step::Message(Id::from(CLIENT), Message::Request { number: 0, timeout_ms: 1, request }), now);
     }
 
-    /// Hands one input to the replica. Returns false if the input was dropped, since the store has
-    /// no room for what the step would save.
+    /// Hands one input to the replica. If the store has no room for what the step would save,
+    /// undoes the step, drops the input and returns false.
     fn step(&mut self, step: Step<M>, now: Instant) -> bool {
         let state = self.state.take().expect("the state is back after every step");
         let followed = state.following;

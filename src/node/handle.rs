@@ -47,8 +47,8 @@ pub struct Status {
     pub tombstones: usize,
     /// The number of clients' requests that the replica has not answered yet.
     pub requests: usize,
-    /// Set if this node's state was found to differ from that of a majority: the slot at which the
-    /// states were compared. The node then stops with an error.
+    /// The slot at which this node's state was found to differ from that of a majority. If this is
+    /// set, the node stops with an error.
     pub differs: Option<Slot>,
     /// Whether this node was removed from the cluster, and the others need it no more.
     pub removed: bool,
@@ -188,8 +188,8 @@ impl<M: Hosted> NodeHandle<M> {
         self.common.clone()
     }
 
-    /// Asks the node, if it leads, to let another one lead: `to`, or any other voter. The status
-    /// shows when that has happened.
+    /// Asks the node, if it is the leader, to hand the leadership over to `to`, or to any other
+    /// voter if `to` is `None`. The node's status shows when the leader has changed.
     pub fn hand_over(&self, to: Option<Id>) {
         let _ = self.hand_overs.try_send(to);
     }

@@ -12,8 +12,9 @@ use std::time::{Duration, Instant};
 
 /// After this time without a leader, there is usually no quorum: an election takes a second.
 const ELECTION_TIME: Duration = Duration::from_secs(3);
-/// The delay before a preempted leader is logged as lost. The owner of the higher ballot usually
-/// leads by then, so one line reports both events.
+/// When a higher ballot preempts the leader, this node waits up to this long before it logs the
+/// loss. By then the owner of that ballot usually leads, so one line can report both the loss and
+/// the new leader.
 const HANDOVER_TIME: Duration = Duration::from_secs(1);
 
 /// What a replica says about its leader.

@@ -162,8 +162,9 @@ impl<M: Hosted> PendingRequests<M> {
         self.table().admitted_bytes < ADMITTED_BYTES
     }
 
-    /// Admits request `number`, which the loop took out of its queue. Returns the time that is left
-    /// for it, or none if it is answered already.
+    /// Admits request `number`, which the loop took out of its queue. Returns the time until its
+    /// deadline. Returns `None` if the request is already answered, or if it is refused here
+    /// because its deadline has passed.
     pub(super) fn admit(&self, number: u64, now: Instant) -> Option<Duration> {
         let mut table = self.table();
         let Some(waiting) = table.waiting.get_mut(&number) else {

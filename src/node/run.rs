@@ -373,8 +373,8 @@ impl<M: Hosted> ActorThread<M> {
         self.publish_common.send_replace(common);
     }
 
-    /// Publishes the node's status, if it has changed. Returns the slot at which this node's state
-    /// was found to differ from that of a majority, if it was.
+    /// Publishes the node's status, if it has changed. If this node's state was found to differ
+    /// from that of a majority, returns the slot at which the states were compared.
     fn publish_status(&mut self) -> Option<Slot> {
         self.publish_common();
         let node = self.driver.status();

@@ -25,15 +25,15 @@ use std::sync::Arc;
 
 /// A snapshot that changes fewer bytes is written at once.
 const GRADUAL_BYTES_MIN: u64 = 16 << 20;
-/// The number of LMDB transactions over which a large snapshot is spread. Each time the journal
-/// fills up, it forces a transaction. That happens more than `PARTS` times between two large
-/// snapshots, so one snapshot is fully written before the next.
+/// The number of LMDB transactions over which a large snapshot is spread. A full journal forces a
+/// transaction, and the journal fills up more than `PARTS` times between two large snapshots. So
+/// each snapshot is fully written before the next.
 const PARTS: u64 = 8;
-/// Keeps a snapshot from being written in parts if it results from many small operations. Writing
-/// in parts applies every operation a second time, which would then take too long.
+/// Sets how large the operations in the log must be for a snapshot to be written in parts: at least
+/// 16 KiB on average. That threshold is [`GRADUAL_BYTES_MIN`] divided by this constant.
 ///
-/// Parts are used only if the operations average at least 16 KiB. That threshold is
-/// [`GRADUAL_BYTES_MIN`] divided by this constant.
+/// Writing in parts applies every operation a second time, which would take too long for many small
+/// operations.
 const OPERATION_PART: u64 = 1024;
 
 /// How a store writes the snapshots of its replica.
@@ -85,9 +85,9 @@ impl<M: Hosted> Compaction<M> {
     /// already dropped.
     pub(super) fn continued(&mut self, stored: &StoredOf<M>, value: &StoredOf<M>, pace: Pace) -> StoredOf<M> {
         let Some(saved) = self.saved.clone() else { return value.clone() };
-        // The store can advance its snapshot only through a log without gaps, and its decided
-        // entries end at `saved.decided`. If the log of `value` starts later, as after the replica
-        // has installed a peer's snapshot, there is a gap. So `value` is written as it is.
+        // To advance its snapshot, the store needs a log without gaps. The store's decided entries
+        // end at `saved.decided`. The log of `value` may start later, for example after the replica
+        // has installed a peer's snapshot. That leaves a gap, so write `value` as it is.
         if value.first() > saved.decided {
             return value.clone();
         }

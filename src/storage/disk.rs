@@ -46,8 +46,7 @@ pub struct DiskStore<M: Hosted = Machine> {
     lmdb: LmdbStore<M>,
     /// The commits since the last transaction of LMDB.
     journal: Journal,
-    /// The records that the journal held when it was opened. None once they are loaded, or once
-    /// something is committed.
+    /// The records that the journal held when it was opened. `None` after the first load or commit.
     unread_records: Option<Vec<Vec<u8>>>,
     /// The committed value, from LMDB and the journal together. None before the first load or
     /// commit.
@@ -58,8 +57,8 @@ pub struct DiskStore<M: Hosted = Machine> {
     compaction: Option<Compaction<M>>,
     /// Whether the disk may have the last failed commit or not.
     is_unsettled: bool,
-    /// The error of a failed commit. The store then refuses all further commits, because the value
-    /// that failed may still be found on the disk.
+    /// The error of a failed commit. The store then refuses all further commits, because the failed
+    /// commit may have reached the disk after all.
     failed: Option<String>,
 }
 
@@ -105,8 +104,8 @@ impl<M: Hosted> DiskStore<M> {
     }
 
     /// Whether the store would still be less than 90% full after a journal record of `record`
-    /// bytes. If not, the commit goes to LMDB. The space that journal records will later take in
-    /// LMDB is only an estimate, which is not accurate enough near the limit.
+    /// bytes. If not, the commit goes to LMDB, which reports its exact usage. The usage of journal
+    /// records can only be estimated, and that is not accurate enough near the limit.
     fn is_far_from_full(&self, record: usize) -> bool {
         let Usage { used, limit } = self.usage();
         !Usage { used: used + bytes_in_lmdb(record), limit }.is_nearly_full()
@@ -188,7 +187,8 @@ impl<M: Hosted> DiskStore<M> {
                 self.committed = Some(value.clone());
             }
             // If LMDB failed while writing its meta page, the commit may still have reached the
-            // disk. It would then supersede the journal, so appending there is unsafe.
+            // disk. The journal's records would then be ignored at the next load, so it is unsafe
+            // to append more.
             Err(CommitError::Full(_)) => self.is_unsettled = self.lmdb.is_unusable(),
             Err(CommitError::Failed(_)) => {}
         }
@@ -250,8 +250,8 @@ impl<M: Hosted> DiskStore<M> {
     }
 
     /// Tries to find out whether an earlier, failed commit reached the disk, by reopening and
-    /// syncing the files. While that is unknown, this is called in place of each new commit.
-    /// Returns the error with which the new commit fails.
+    /// syncing the files. Until the outcome is known, each new commit calls this function instead
+    /// of writing. Returns the error with which the new commit fails.
     ///
     /// The new commit fails even if the sync succeeds, because it may build on a state that differs
     /// from the one on disk. The error makes the node reload the stored state.

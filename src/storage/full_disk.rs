@@ -16,12 +16,12 @@ pub(super) fn is_full(error: &io::Error) -> bool {
 
 /// Whether LMDB returned `error` because the disk of `path` is full.
 ///
-/// LMDB reports an input/output error when the disk took only a part of its pages. In that case
-/// this function writes a probe file to find out whether the disk is full.
+/// LMDB reports an input/output error when only some of a transaction's pages could be written. In
+/// that case this function writes a probe file to find out whether the disk is full.
 ///
-/// After such an error the store can go on. LMDB drops a transaction whose pages were not all
-/// written and synced, and no committed value uses those pages. If LMDB fails to write a meta page,
-/// it refuses every later transaction.
+/// The store can continue after such an error: LMDB aborts a transaction whose pages were not all
+/// written and synced, and no committed data uses those pages. The exception is a failed write of a
+/// meta page, after which LMDB refuses every later transaction.
 pub(super) fn is_disk_full(path: &Path, error: &io::Error) -> bool {
     const INPUT_OUTPUT: i32 = 5;
     is_full(error) || error.raw_os_error() == Some(INPUT_OUTPUT) && probe(path, 1).is_err_and(|error| is_full(&error))

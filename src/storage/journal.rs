@@ -288,9 +288,10 @@ impl Journal {
             self.closed = true;
             return Err(if is_full(&error) { AppendError::NoRoom } else { AppendError::Failed(error) });
         }
-        // A failed sync is never reported as a lack of room, even if the disk is full. After it the
-        // kernel may treat the pages as written, and a later sync then reports no error. So the
-        // record may be missing on the disk while readers still find it in memory.
+        // Do not return `NoRoom` for a failed sync, even if the disk is full, because it is unknown
+        // whether the record is on the disk. The kernel may now treat the pages as written, so that
+        // a later sync reports no error. Readers may then find the record in memory although the
+        // disk lacks it.
         if let Err(error) = self.file.sync_data() {
             self.closed = true;
             return Err(AppendError::Failed(error));

@@ -32,8 +32,8 @@ const MAP_BYTES_MIN: usize = 2 << 20;
 /// More tables than any format has.
 const TABLES_MAX: u32 = 16;
 
-/// Opens the store in `path` for reading, and for writing if `bytes_max` is given: the number of
-/// bytes that the store may hold.
+/// Opens the store in `path`. `bytes_max` is the store's size limit in bytes. If it is `None`, the
+/// store is opened read-only.
 pub(super) fn environment(path: &Path, bytes_max: Option<usize>) -> Result<Env<WithoutTls>, OpenError> {
     map(path, bytes_max).map_err(|error| OpenError::from_lmdb(path, error))
 }
@@ -58,8 +58,8 @@ pub(super) fn map(path: &Path, bytes_max: Option<usize>) -> heed::Result<Env<Wit
     // between its write transactions, and other processes read a clone of the file.
     unsafe { options.flags(flags) };
     // SAFETY: only the process that holds the lock file changes the data file, through this
-    // environment. Processes that read the file enter LMDB's table of readers, so no page that they
-    // read is written over, or they read a clone of the file.
+    // environment. Other processes either read a clone of the file, or register in LMDB's reader
+    // table, which keeps the pages that they read from being overwritten.
     unsafe { options.open(path) }
 }
 

@@ -61,8 +61,8 @@ pub(super) fn verify(file: &File) -> Checked<[CommitSummary; 2]> {
 pub(super) struct UnnumberedCommit {
     /// This commit as it will be with its number, and the commit before it.
     pub(super) summaries: [CommitSummary; 2],
-    /// The file offset at which to write `bytes`, which hold the last page number and then the
-    /// transaction number.
+    /// The file offset at which to write `bytes` to repair the meta page. `bytes` holds the number
+    /// of the last page, followed by the transaction number.
     pub(super) at: u64,
     pub(super) bytes: [u8; 16],
 }
@@ -241,8 +241,8 @@ impl<'f> Walk<'f> {
         Ok(())
     }
 
-    /// Walks one page and all pages below it. The keys must not be lower than the first of
-    /// `bounds`, and must be lower than the second.
+    /// Walks one page and all pages below it. Each key must be at least `bounds.0` and less than
+    /// `bounds.1`.
     fn page(
         &mut self,
         number: u64,

@@ -15,7 +15,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 /// Verifies every page of the store in `path`. Returns its identity, and the number of its last
-/// transaction. This only reads, and maps nothing.
+/// transaction. The file is only read, and is not memory-mapped.
 pub(super) fn verify(path: &Path) -> Result<(Identity, u64), OpenError> {
     let file = fs::File::open(path.join(FILE)).map_err(|error| OpenError::Directory(path.into(), error.to_string()))?;
     let damaged = |why: String| OpenError::Damaged(path.into(), format!("{FILE}: {why}"));

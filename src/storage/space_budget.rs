@@ -65,9 +65,9 @@ pub(super) struct SpaceBudget {
 pub(super) enum Shortage {
     /// The store would have exceeded the limit for commits with values.
     Values,
-    /// A commit without client values would have exceeded its own, higher limit, or LMDB's memory
-    /// map is full. The commit may be retried at any time, because it may be a snapshot that frees
-    /// space.
+    /// Either a commit without client values would have exceeded the higher limit that applies to
+    /// such commits, or LMDB's memory map is full. The commit may be retried at any time, because
+    /// it may hold a snapshot that frees space.
     Other,
     /// The disk was full.
     Disk {
@@ -99,8 +99,9 @@ impl SpaceBudget {
     }
 
     /// Returns the used bytes and the limit. If the disk is too small for the configured limit, a
-    /// lower limit is reported. It is chosen so that the store reaches 90%, and the node refuses
-    /// new values, when only the disk's safety margin is still free.
+    /// lower limit is reported. The node refuses new values at 90% of the limit. The lower limit is
+    /// chosen so that the store reaches this point when only the disk's safety margin is still
+    /// free.
     pub(super) fn usage(&self) -> Usage {
         let without_margin = self.capacity - self.margin();
         Usage { used: self.used, limit: self.limit.min((without_margin / 9).saturating_mul(10)) }

@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-/// The transport by which a node sends to its peers. Every node receives by both, so the nodes of a
-/// cluster may be configured differently.
+/// The transport that a node uses to send to its peers. Every node receives over both TCP and UDP,
+/// so the nodes of a cluster need not use the same transport.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Kind {

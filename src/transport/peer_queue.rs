@@ -130,8 +130,8 @@ impl PeerQueue {
         )
     }
 
-    /// Writes encoded messages to the connection, or else queues them, or drops them if the queue
-    /// is full.
+    /// Writes encoded messages directly to the connection if possible, and queues them otherwise.
+    /// Drops those that do not fit in the queue.
     fn push(&self, dst: Id, encoded: &[Arc<[u8]>]) {
         // Locked until all messages are written or queued, so that messages of several threads keep
         // their order.

@@ -41,8 +41,9 @@ const REMEDY: &str = "It says how many nodes the cluster has, and which store ea
     one that lost its disk. If no peer has ever lost or changed its disk, you may instead write the file anew, where N is the number of \
     nodes in the cluster: {\"nodes\": N, \"stores\": {}}";
 
-/// The store ID that is recorded for a replaced peer until its new store is admitted. No real store
-/// has this ID, so older releases, which do not know this placeholder, refuse the peer too.
+/// The store ID that is recorded for a replaced peer until its new store is admitted. Older
+/// releases read this placeholder as an ordinary ID. They also refuse the peer, because no real
+/// store has this ID.
 const EXPECTED: StoreId = StoreId(0);
 
 /// The content of the file.
@@ -251,8 +252,8 @@ impl Pins {
         Ok(was)
     }
 
-    /// Forgets the store of `node`, so that the next one is pinned. Returns false if none was
-    /// pinned.
+    /// Removes the pin of the peer `node`, so that the next store ID that the peer presents is
+    /// pinned. Returns false if there was no pin.
     pub fn forget(&self, node: u64) -> io::Result<bool> {
         let mut known = self.lock();
         let was = known.stores.remove(&node).is_some();

@@ -93,8 +93,9 @@ impl RefusedStores {
         }
     }
 
-    /// The peers whose store this node refuses. Each comes with the reason, and with what the
-    /// operator of `this_node` can do.
+    /// Returns the peers whose store this node refuses. Each peer comes with a text that gives the
+    /// reason and tells the operator what to do. `this_node` is this node's number, for use in that
+    /// text.
     pub(crate) fn of_peers(&self, this_node: u64) -> Vec<(u64, String)> {
         let refused = self.of_peers.at(Instant::now());
         refused.into_iter().map(|(peer, reason)| (peer, advice(this_node, peer, reason))).collect()

@@ -115,8 +115,8 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
         if queue.receiver.is_closed() {
             return;
         }
-        // An incoming connection from the peer ends the backoff early. Always wait the minimum, in
-        // case the peer keeps reconnecting.
+        // An incoming connection from the peer ends the backoff early. Still wait for the minimum
+        // backoff, so that a peer that keeps reconnecting cannot cause a busy loop.
         sleep(BACK_OFF.0).await;
         let _ = timeout(pause - BACK_OFF.0, arrived.notified()).await;
         queue.discard();
@@ -271,8 +271,9 @@ pub async fn listen<M: Hosted>(
             connections.take(number, task)
         });
         if let Some(given_up) = given_up {
-            // An aborted task keeps its socket until it runs once more. Waiting for that bounds the
-            // number of open sockets, even if many connections come at once.
+            // An aborted task keeps its socket open until the runtime drops the task. Wait for the
+            // task to end, so that the number of open sockets stays bounded even if many
+            // connections arrive at once.
             let _ = given_up.await;
             dropped(
                 "strangers",
