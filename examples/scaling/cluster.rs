@@ -102,7 +102,7 @@ impl Cluster {
     }
 }
 
-/// The default options, with the pipeline depth of `setting` and longer timeouts.
+/// Returns the default options, with the pipeline depth of `setting` and longer timeouts.
 ///
 /// The timeouts grow with the round trip time, and are long enough that a disk busy with a snapshot
 /// causes no election. The node for which `leads` is true gets the shorter election timeout, so it

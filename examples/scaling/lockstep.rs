@@ -41,8 +41,9 @@ pub(crate) struct Steps {
 
 const PHASES: usize = 8;
 
-/// The mean time of each phase for slots of `count` operations, and the last durable states that a
-/// follower saved. Those states are the input for measuring disk commits.
+/// The result of a measurement: the mean time of each phase for slots of `count` operations, and
+/// the last durable states that a follower saved. Those states are the input for measuring disk
+/// commits.
 pub(crate) struct Measured {
     pub(crate) count: usize,
     phases: [f64; PHASES],

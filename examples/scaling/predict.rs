@@ -102,8 +102,8 @@ fn http_threads(setting: &Setting) -> f64 {
     (setting.cores - 1.0).max(1.0)
 }
 
-/// The processor time for a group, in seconds. It covers all nodes and clients if they share a
-/// machine, and otherwise only the leader's machine.
+/// Estimates the processor time, in seconds, for `size` operations that share a disk commit. It
+/// covers all nodes and clients if they share a machine, and otherwise only the leader's machine.
 fn work(costs: &Costs, setting: &Setting, size: f64) -> f64 {
     let steps = costs.steps[&(setting.nodes, setting.value)];
     let (nodes, others) = (setting.nodes as f64, setting.nodes as f64 - 1.0);

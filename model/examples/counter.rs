@@ -17,8 +17,8 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::process::ExitCode;
 use std::sync::Arc;
 
-/// The state machine: counters by name. A large one should keep them in a structurally shared map,
-/// so that a clone is cheap.
+/// The state machine: counters by name. A large state machine should keep its data in a
+/// structurally shared map, so that a clone is cheap.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Counters(BTreeMap<String, u64>);
 
@@ -47,7 +47,7 @@ impl StateMachine for Counters {
         add.name.len() + 16
     }
 
-    /// Accepts every command: a counter that has reached the highest number stays there. The result
+    /// Accepts every command: a counter saturates at `u64::MAX` instead of overflowing. The result
     /// depends on nothing but the counters and the command, so equal logs give equal counters on
     /// every replica.
     fn apply(&mut self, add: &Add) -> u64 {
@@ -118,9 +118,9 @@ impl Cluster {
             Some(state) => self.states[node] = state,
             None => {}
         }
-        // First comes the save. A real runtime must sync it to the disk HERE, before any message of
-        // this step or of a later one leaves: a promise or a vote that another replica has seen
-        // must survive a crash.
+        // Save the durable state first. A real runtime must sync it to the disk HERE, before any
+        // message of this step or of a later one leaves. A promise or a vote that another replica
+        // has seen must survive a crash.
         for output in &done.outputs {
             if let Command::Save(durable) = output {
                 self.disks[node] = Some(durable.clone());

@@ -17,8 +17,8 @@ impl<T: Clone + Debug + Eq + Ord + Hash + Serialize + DeserializeOwned + Send + 
 /// A deterministic state machine. Replicas that apply the same log reach equal states and give
 /// equal replies.
 ///
-/// A clone should be cheap, as that of a structurally shared map is: the checker copies the state
-/// with every step, and each snapshot is a clone.
+/// Cloning should be cheap, because the checker copies the state with every step, and each snapshot
+/// is a clone. A structurally shared map achieves this.
 pub trait StateMachine: Clone + Debug + Default + Eq + Hash + Send + Sync + 'static {
     /// A change that a client asks for. It is written to the log before it is applied.
     type Command: Value;

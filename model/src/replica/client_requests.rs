@@ -74,8 +74,8 @@ pub enum ReadStage {
     Waiting,
     /// The leader was asked, in the round of reads with this number.
     Asked(u64),
-    /// The leader has confirmed the round with this number. The read is served once every slot
-    /// below the given one is applied.
+    /// The leader has confirmed the read. The fields are the number of its round of reads, and its
+    /// read index. The read is served once every slot below the index is applied.
     From(u64, Slot),
 }
 
@@ -102,8 +102,9 @@ pub struct ClientRequests<S: StateMachine> {
     pub incarnation: Option<u64>,
     /// The node's session.
     pub session: NodeSession,
-    /// Counts the requests that have had to wait at this node since it started. The count gives
-    /// each its local request number, which also identifies its deadline timer.
+    /// How many requests have had to wait at this node since it started. Each of them takes its
+    /// local request number from this counter. That number also identifies the request's deadline
+    /// timer.
     pub requests: u64,
     /// The writes that are not answered yet, by their number at this node.
     pub writes: BTreeMap<u64, PendingWrite<S>>,
@@ -119,10 +120,10 @@ pub struct ClientRequests<S: StateMachine> {
     pub reads: BTreeMap<u64, PendingRead<S>>,
     /// How many rounds of reads this node has asked for since its start.
     pub read_rounds: u64,
-    /// Whether this node has served a linearizable read since it started. A restart can set the
-    /// applied state back, so until then a local read could return older data than the node
-    /// returned before the restart. Local reads are therefore handled as linearizable reads while
-    /// this is false, and answered at once when it is true.
+    /// Whether this node has served a linearizable read since it started. While this is false,
+    /// local reads are handled as linearizable reads; afterwards they are answered at once. A
+    /// restart can set the applied state back, so a local read could otherwise return older data
+    /// than the node returned before the restart.
     pub current: bool,
 }
 

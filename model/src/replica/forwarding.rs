@@ -122,8 +122,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     }
 
     /// Assigns operation ids in this node's session to the pending writes that have none. Stops
-    /// when the session could not keep another result. If the session is not open, assigns no ids
-    /// and only marks the session as opening; the caller then sends the operation that opens it.
+    /// when `replies_max` sequence numbers are unacknowledged, because the session keeps no more
+    /// results than that. If the session is not open, assigns no ids and only marks the session as
+    /// opening; the caller then sends the operation that opens it.
     fn number_acts(&mut self) {
         let gateway = &self.state.gateway;
         let unnamed: Vec<u64> =
@@ -176,10 +177,10 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// reads that share one request. All reads that are not in a round yet form one new round. If
     /// `again`, the earlier rounds that still have unanswered reads are returned too.
     ///
-    /// That includes rounds that already have a read index. The leader that gave it may have been
-    /// deposed with proposals below the index undecided, and an idle cluster may never fill those
-    /// slots. The new leader may give a lower index. Either index is safe, so the reads use the
-    /// lower one.
+    /// Even a round that already has a read index is requested again, because its reads could
+    /// otherwise wait for ever. The leader that gave the index may have been deposed before it
+    /// decided every slot below the index, and an idle cluster may never fill those slots. The new
+    /// leader may give a lower index. Either index is safe, so the reads use the lower one.
     fn read_rounds(&mut self, again: bool) -> Vec<ReadId> {
         if self.state.gateway.reads.is_empty() {
             return Vec::new();

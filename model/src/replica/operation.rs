@@ -28,8 +28,9 @@ pub enum Entry<C: Value> {
 }
 
 impl<C: Value> PartialEq for Entry<C> {
-    /// Two clones of a batch share their memory, so comparing pointers first settles most
-    /// comparisons. Each save compares the log with a clone of it, and entries can be long.
+    /// Compares the pointers of two batches before their contents. Clones share their memory, so
+    /// the pointers settle most comparisons. This matters because each save compares the log with a
+    /// clone of it, and entries can be long.
     fn eq(&self, other: &Self) -> bool {
         match (self, other) {
             (Entry::Noop, Entry::Noop) => true,
@@ -88,7 +89,7 @@ pub enum OperationKey {
     Open {
         /// The node.
         node: Id,
-        /// The incarnation of the node for which it opens the session; see
+        /// The incarnation number of the node that opens the session; see
         /// [`super::durable::Durable::incarnation`].
         incarnation: u64,
     },
@@ -112,11 +113,11 @@ pub enum Operation<C: Value> {
     InSession {
         /// The name of the operation.
         id: OperationId,
-        /// Whether a node sends the operation in its own session. An operation of a client that
-        /// names a node's session is not applied.
+        /// Whether a node sends the operation in its own session. If a client names a node's
+        /// session, its operation is not applied.
         by_node: bool,
-        /// The sender has the results of all operations of the session below this number, and will
-        /// not ask for them again.
+        /// The sender has received the results of this session's operations with lower sequence
+        /// numbers than this, and will not ask for them again.
         acknowledged_below: u64,
         /// The act to perform.
         act: Act<C>,

@@ -25,8 +25,8 @@ pub struct Options {
     /// replica that is further behind must catch up before it votes, so a promise never reports
     /// more than `horizon` votes.
     ///
-    /// At least `window`, and the same at every node. Twice the window lets a replica vote on new
-    /// slots before it hears that the previous window was decided.
+    /// It must be at least `window`, and the same at every node. With a horizon of twice `window`,
+    /// a replica can vote on new slots before it hears that the previous window was decided.
     pub horizon: u64,
     /// The most operations in one entry of the log; at least 1.
     pub batch_max: usize,

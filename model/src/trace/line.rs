@@ -98,8 +98,9 @@ pub struct Begin<S: StateMachine> {
     pub cluster: String,
     /// The number of the node.
     pub node: Id,
-    /// The life of the node, counted from 0 since it began its trace. A new life begins after a
-    /// crash, and also when the node continues from its stored state because the store was full.
+    /// The number of the replica's life, counted from 0 since the node began its trace. A *life*
+    /// lasts from one start of the replica to the next. A new life begins after a crash, and also
+    /// when the node continues from its stored state because the store was full.
     pub life: u64,
     /// The number of the file in this life, from 0.
     pub file: u64,

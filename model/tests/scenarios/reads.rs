@@ -69,8 +69,9 @@ fn a_deposed_leader_serves_no_old_value() {
     }
 }
 
-/// The read index covers a proposal that is lost when its leader is deposed, and the idle cluster
-/// never fills that slot. The read must still be answered, with the new leader's lower index.
+/// A read waits for a slot whose proposal is lost when the leader is deposed. The idle cluster
+/// never fills that slot. The read must still be answered, using the lower read index that the new
+/// leader gives.
 #[test]
 fn a_confirmed_read_outlives_its_leader() {
     let mut cluster = Cluster::new(3, options());

@@ -165,7 +165,7 @@ fn a_client_cannot_use_a_nodes_session() {
     cluster.settle_after_resend();
     let session = *cluster.nodes[1].executor.sessions.keys().next().expect("node 1 has a session");
     // At node 0, the client names the session of node 1 and a number that node 1 has not used yet.
-    // Node 1 does not hear of it for now.
+    // Node 1 is cut off for now, so it does not see this write.
     cluster.request(0, 2, write_in(session, 2, "x", "x"));
     cluster.timeout(0, Timer::Flush);
     cluster.cut.insert(1);
