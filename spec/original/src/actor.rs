@@ -240,8 +240,8 @@ impl Node {
         }
     }
 
-    /// Models the start of the loop in the Go function `Write`. Returns if the slot is committed at
-    /// this node, and broadcasts `prepare` otherwise.
+    /// Models the start of the loop in the Go function `Write`. If the slot is already committed at
+    /// this node, `Write` returns. Otherwise it broadcasts `prepare`.
     fn begin(&self, id: Id, state: &mut Cow<'_, NodeState>, attempt: u8, proposal: u64, o: &mut Out<Self>) {
         if state.log.proposal == COMMITTED {
             state.to_mut().write = Write::Returned(None);

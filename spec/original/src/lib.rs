@@ -278,8 +278,8 @@ pub fn find_disagreement(mechanism: Mechanism, scope: Scope, property: &'static 
     loop {
         let mut checker = Bounded::new(scope, &[property]).checker();
         if let Some(length) = length {
-            // Search only for shorter runs. The depth limit counts states and is exclusive, and a
-            // run of `length` steps has `length + 1` states.
+            // Search only for shorter runs. A run of `length` steps has `length + 1` states. The
+            // depth limit counts states and is exclusive, so this limit rules out such a run.
             checker = checker.target_max_depth(length + 1);
         }
         let checker = checker.spawn_bfs().join();

@@ -1,8 +1,8 @@
-//! The effect of a step: its votes, proposals, decisions and whatever else is needed to update the
-//! record of the scope's history (`record.rs`).
+//! The *effect* of a step is the data needed to add that step to the recorded history of a run
+//! (`record.rs`). It includes the step's votes, proposals and decisions.
 //!
-//! Many different steps have the same effect. The engine therefore saves work by judging each pair
-//! of record and effect only once.
+//! Many different steps have the same effect. The engine therefore saves work by checking each
+//! combination of history and effect only once.
 
 use super::audit::{AuditOf, EntryOf};
 use super::participants::{MsgOf, Stored};

@@ -117,9 +117,9 @@ fn first_broken(
     }
     decided.extend(chosen.iter().map(|(slot, value)| (*slot, Some(*value))));
     known.decided = decided;
-    // `ProposalIsSafe` makes a claim about every ballot below a proposal's ballot. It suffices to
-    // check the ballots in which some node voted, and the ballot just below each proposal's. If the
-    // claim holds for the ballot just below, it also holds for all lower ballots without votes.
+    // For a proposal in ballot `b`, `ProposalIsSafe` must hold for every ballot below `b`. It
+    // suffices to check the ballots in which some node voted, and `b.before()`. If the clause holds
+    // for `b.before()`, it also holds for each lower ballot in which no node voted.
     let voted = known.votes.iter().map(|(ballot, ..)| *ballot);
     let ballots: BTreeSet<Ballot> = known.proposals.iter().map(|(ballot, ..)| ballot.before()).chain(voted).collect();
     let quorums = match all.ruling.as_slice() {

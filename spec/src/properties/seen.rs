@@ -36,9 +36,10 @@ impl<S: StateMachine> Seen<'_, S> {
         }
     }
 
-    /// Whether the step is known to have changed nothing and sent nothing. The model checker stores
-    /// equal states only once, so comparing addresses suffices. For states stored elsewhere, this
-    /// may return false although they are equal.
+    /// Whether the step is known to have changed nothing and sent nothing. The states before and
+    /// after the step are compared by address, which suffices because the model checker stores
+    /// equal states only once. Outside of the model checker, this may return false for an idle
+    /// step.
     pub(super) fn is_idle(&self) -> bool {
         let stays = ptr::eq(self.before, self.after) && ptr::eq(self.stored_before, self.stored_after);
         stays && self.sends.is_empty() && !self.is_restart()

@@ -89,9 +89,10 @@ pub fn not_the_common_one<S: Judged>(options: &Options, state: &State<S>) -> Opt
     (has != slot).then(|| format!("has a snapshot of slot {has} instead of slot {slot}, with {decided} slots decided"))
 }
 
-/// A replica's snapshot must be at the last multiple of `snapshot_every` that it has applied. A
-/// snapshot received from another node may be later, because that node may use another interval. An
-/// incoming snapshot must lie beyond the decided slots.
+/// Reports a snapshot that is at the wrong slot. A replica's snapshot must be at the last multiple
+/// of `snapshot_every` that the replica has reached. A snapshot received from another node may be
+/// at a later slot, because that node may use another interval. A snapshot that is still arriving
+/// must cover more slots than the replica has decided.
 fn elsewhere<S: Judged>(options: &Options, seen: &Seen<'_, S>, before: &State<S>, state: &State<S>) -> Option<String> {
     let decided = state.durable.decided;
     let has = state.durable.snapshot.applied;

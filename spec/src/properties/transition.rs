@@ -41,8 +41,9 @@ pub fn broken<S: Judged>(step: &ReplicaStep<'_, S>) -> Option<String> {
         .or_else(|| step.sends.iter().find_map(|(_, m)| announced(step, m)))
 }
 
-/// Reports a replica that acts on an answer, such as a promise or a vote, that it did not ask for
-/// in its current role and ballot. Such a late answer must change nothing and trigger no message.
+/// Reports a replica that acts on a stale answer, such as a promise or a vote. An answer is stale
+/// if the replica did not ask for it in its current role and ballot. A stale answer must change
+/// nothing and trigger no message.
 pub fn heeds_another_ballot<S: Judged>(seen: &Seen<'_, S>, before: &State<S>) -> Option<String> {
     let (_, message) = seen.delivered()?;
     let wanted = match (&before.role, message) {

@@ -67,8 +67,8 @@ fn each_clause_can_be_broken_alone() {
     type Change = fn(&mut Protocol<u8>, Ballot, Ballot, fn(usize) -> Id);
     // The valid state that each case below modifies. Nodes 0 and 1 voted for value 7 in slot 0 at
     // ballot `one`, and the slot is decided. Nodes 1 and 2 have since promised ballot `two`. The
-    // decision of slot 0 determines the members of slot 1, so a case can make them unknown by
-    // removing that decision.
+    // decision of slot 0 determines the members of slot 1, so a case that removes this decision
+    // makes those members unknown.
     let chosen = || {
         let mut state = Protocol::default();
         for voter in [0, 1].map(node) {

@@ -82,8 +82,8 @@ impl Playback {
         Playback(Arc::new(Kept { steps: replayed.story(SHOWN), shown, broken: replayed.broken.clone() }))
     }
 
-    /// Serves only stateright's page, until the process ends. [`Playback::page`] returns the
-    /// address of the last state there.
+    /// Serves stateright's page without our Explorer, until the process ends. [`Playback::page`]
+    /// returns the address at which that page shows the last state.
     pub fn serve(self, address: SocketAddr) {
         let _ = self.checker().serve(address);
     }

@@ -135,9 +135,9 @@ pub(super) fn find(paths: &[PathBuf]) -> Result<Traces, String> {
         }
         if let Some(common) = &common {
             let same = |begin: &Begin<Kv>| (begin.cluster.clone(), begin.protocol.clone());
-            // Compare the members only if both nodes took them from their configuration files. The
-            // file of a node that joined later lists no members, and from feature level 1 on the
-            // replicated settings name them instead.
+            // Compare the members only if both nodes took them from their configuration files. Two
+            // kinds of node do not: one that joined later has no members in its file, and one at
+            // feature level 1 or higher takes them from the replicated settings.
             let in_file = |begin: &Begin<Kv>| !begin.configuration.members.is_empty() && !has_settings(begin);
             let other_members = in_file(common) && in_file(&begin) && common.configuration != begin.configuration;
             if same(common) != same(&begin) || other_members {
@@ -229,9 +229,10 @@ fn put_in_order(node: Id, parts: &mut [Part], empty: &BTreeSet<(Id, Number)>) ->
     Ok(if before.is_some_and(|(_, cut)| cut) { Some(Slot::MAX) } else { unseen_below })
 }
 
-/// Checks that no steps are missing between two trace files. Returns true if `number` equals
-/// `before`. Also returns true if `number` comes after `before`, and it and all files between the
-/// two are empty.
+/// Checks that no steps are missing between two consecutive trace files. `before` is the earlier
+/// file, and `number` is the predecessor that the later file names in its header. Returns true if
+/// the two are equal. If `number` is later than `before`, it and all files between the two must be
+/// empty.
 ///
 /// A file is numbered by its life (the time from one start of the replica to the next) and its
 /// position in that life. An empty file has no header that names its predecessor, so the

@@ -72,8 +72,9 @@ impl History {
         }
     }
 
-    /// Learns the members from the settings that a node has applied. A node votes under new members
-    /// only after applying the entry that names them, so they are known before the votes.
+    /// Records the latest membership in the settings that a node has applied. A node votes under a
+    /// new membership only after applying the entry that defines it. So the replay learns of each
+    /// membership before it has to count votes under it.
     pub(super) fn learn_members(&mut self, settings: Option<&Settings>) {
         let Some((from, latest)) = settings.map(|settings| settings.configurations.latest()) else { return };
         if !self.ruling.contains_key(&from) || self.members.is_empty() {

@@ -36,8 +36,8 @@ pub(super) struct Life {
     pub(super) saved: Option<Stored>,
     /// The number of the next step.
     pub(super) step: u64,
-    /// The timers that are set; `None` if the traces begin in the middle of the life, because they
-    /// are unknown then.
+    /// The timers that are set, or `None` if that is unknown because the traces begin in the middle
+    /// of the life.
     pub(super) timers: Option<BTreeSet<Timer>>,
     /// The number of messages that were put out, and the number of those that have left.
     sent: u64,

@@ -145,10 +145,10 @@ impl Play {
         Ok(true)
     }
 
-    /// Lets each node follow up to `TURN` lines of its trace, stopping before a line written after
-    /// the time `until`. Returns whether any node advanced, and the blocked nodes: the index of
-    /// each in `players`, with the sender whose message it awaits. Returns at once when a rule is
-    /// broken.
+    /// Replays up to `TURN` lines of each node's trace, stopping before a line written after the
+    /// time `until`. Returns whether any node advanced, and a list of the nodes that wait for a
+    /// message. Each entry has the node's index in `players` and the sender of that message.
+    /// Returns at once when a rule is broken.
     fn turn_until(&mut self, until: u64, players: &mut [Player]) -> Result<(bool, Vec<(usize, Id)>), String> {
         let (mut moved, mut waits) = (false, Vec::new());
         for (index, player) in players.iter_mut().enumerate() {
@@ -184,9 +184,9 @@ impl Play {
             if self.history.was_sent(message) {
                 self.history.rules_asked.insert(AT_BORDER[2]);
             } else {
-                // Wait for the message to be sent if the sender's trace is complete, or shows it
-                // being sent later. Otherwise assume that it was sent in a missing part of that
-                // trace.
+                // The replay has not yet seen this message sent. Wait if the sender's trace is
+                // complete, or if the message appears later in that trace. Otherwise assume that
+                // the message was sent in a missing part of the trace.
                 let known = self.known.as_ref().filter(|_| !self.history.whole.contains(src));
                 if known.is_none_or(|known| known.contains(&message)) {
                     return Ok(Followed::Waits(*src));
@@ -209,8 +209,9 @@ impl Play {
                 player.life()?.release(messages, &mut self.history, &mut self.broken);
             }
         }
-        // A `Committed` or `Released` line belongs to no step, so the last step shown may be
-        // another node's. Therefore each new violation is prefixed with its place in the trace.
+        // Prefix each new violation with its place in the trace, because the last step shown may be
+        // misleading. A `Committed` or `Released` line belongs to no step, so after such a line the
+        // last step shown may be another node's.
         for (_, why) in self.broken.0[before..].iter_mut().filter(|(_, why)| !why.starts_with(&place)) {
             *why = format!("{place}: {why}");
         }

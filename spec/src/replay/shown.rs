@@ -68,8 +68,8 @@ impl Moment {
     }
 }
 
-/// The slots, keys and sessions that are shown of a node. Consecutive states share one selection,
-/// so that every visible difference is a real change.
+/// Selects which of a node's slots, keys and sessions are shown. Consecutive states use the same
+/// selection, so that a visible difference between them is a real change of state.
 pub(super) struct Cut {
     /// The first slot.
     first: Slot,
@@ -139,8 +139,8 @@ pub(super) struct Shown {
 }
 
 impl Shown {
-    /// Formats the time of this step as a time of day (UTC) by the node's clock. If the trace lacks
-    /// the clock, gives the seconds since the trace began.
+    /// Formats the time of this step as a time of day (UTC) by the node's clock. If the trace has
+    /// no wall-clock time, gives the seconds since the trace began.
     pub(super) fn time(&self) -> String {
         self.clock_ms().map_or_else(|| format!("{:.3} s", self.us as f64 / 1e6), time_of_day)
     }

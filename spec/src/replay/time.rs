@@ -32,9 +32,9 @@ impl Period {
     }
 
     /// Returns for each of `times` whether it matches this daily period. A time matches if it lies
-    /// in the period. The first time after the period starts also matches, so that a search finds
-    /// the next step if none lies in the period. The times are milliseconds since 1970. They may be
-    /// out of order, since the nodes' clocks differ.
+    /// in the period, or if it is the first time after the period's start. So a search for a period
+    /// without steps finds the next step. The times are milliseconds since 1970. They may be out of
+    /// order, since the nodes' clocks differ.
     pub(super) fn matches(&self, times: impl Iterator<Item = Option<u64>>) -> Vec<bool> {
         let mut latest = None;
         let mut is_match = |ms: u64| {

@@ -73,9 +73,9 @@ impl<'a> Windows<'a> {
         self.steps(from, (from + size).min(total), near - from)
     }
 
-    /// The page's data for the steps `from..end`, counted from 0, and for the state before them.
-    /// After each step, only the state of the node that took it is included. The page opens at the
-    /// state after the first `at` of these steps.
+    /// Builds the Explorer page's data for the steps `from..end`, counted from 0. The data has the
+    /// nodes' states before these steps and, for each step, the new state of the node that took it.
+    /// The page opens at the state after the first `at` of these steps.
     pub(super) fn steps(&self, from: usize, end: usize, at: usize) -> Value {
         let shown = &self.replayed.shown;
         let state = |moment: &Moment, cut: &Cut| {

@@ -41,13 +41,13 @@ pub enum Topic {
 pub struct ClauseFacts {
     /// The topic.
     pub topic: Topic,
-    /// Whether these facts are checked separately. The invariant is evaluated once for each set of
-    /// facts with `alone` set. The facts on the same topic without `alone` are the shared context,
-    /// and are included in every evaluation.
+    /// Whether these facts get a check of their own. On each topic, the invariant is evaluated once
+    /// for each `ClauseFacts` in which `alone` is true. Those in which it is false are the shared
+    /// context: they are included in every evaluation on that topic.
     pub alone: bool,
-    /// The checker's history may drop the proposals and votes for a value once it is chosen. Facts
-    /// inferred from nodes and messages then fill the gap. For such facts, this field is the hash
-    /// of the slot and value that they concern. For all other facts it is `None`.
+    /// For facts that replace dropped history, the hash of the slot and value that they concern;
+    /// otherwise `None`. The checker's history may drop the proposals and votes for a value once it
+    /// is chosen, so the checker also infers them from nodes and messages.
     ///
     /// Facts with a hash are used only if the history has dropped that value's proposals and votes
     /// ([`forgotten`]), and if they can change the verdict (`Facts::bears`). Facts with `None` are
@@ -238,8 +238,8 @@ impl Facts {
         known.log.extend(own.log.iter().map(|(node, log)| (*node, log.clone())));
         for (place, vote) in &own.reports {
             // Two reports for the same promise and slot should be equal; `refines-spec` checks
-            // that. If they differ, keep the lower vote, which is the stricter test of
-            // `ReportIsLatest`.
+            // that. If they differ, keep the lower vote, because it is the more likely one to
+            // violate `ReportIsLatest`.
             known.reports.entry(*place).and_modify(|known| *known = (*known).min(*vote)).or_insert(*vote);
         }
         known.proposals.extend(&own.proposals);

@@ -164,9 +164,9 @@ pub(crate) fn remembers<S: Judged>(known: &Known<S>, state: &State<S>) -> Result
     }
 }
 
-/// Checks that a resent promise would report only what the abstract state (`known`) already
-/// contains. If the node is still able to resend its promise, `known.reports` must have an entry
-/// for that promise in every slot that the node has not stored as decided.
+/// Checks that the node could resend its promise without reporting anything that the abstract state
+/// `known` lacks. While a resend is possible, `known.reports` must have an entry for that promise
+/// in every slot that the node has not stored as decided.
 fn may_report<S: Judged>(domain: &Domain, known: &Known<S>, node: Id, stored: &Durable<S>) -> Result<(), String> {
     let mut slots = domain.slots.clone().filter(|slot| reports(stored) && *slot >= stored.decided);
     match slots.find(|slot| !known.reports.contains_key(&(node, stored.promised, *slot))) {

@@ -102,8 +102,8 @@ impl<S: Judged> Reads<'_, S> {
     }
 
     /// Checks rule 1 of the module documentation: a read-index request must cover only reads that
-    /// arrived before the request was numbered. So a read that gets a request number in this step
-    /// must get a new one.
+    /// arrived before the request was numbered. So if this step assigns a read to a request, the
+    /// number of that request must have been issued in this step, too.
     fn numbers(&self) -> Result<(), String> {
         let (after, before) = (&self.seen.after.gateway, self.before());
         let given = before.map_or(0, |before| before.read_rounds);
@@ -148,8 +148,9 @@ impl<S: Judged> Reads<'_, S> {
             ));
         }
         // The read index of a new round must be at least `next`, the leader's first unused slot
-        // before this step. If the node became leader in this step, use the value after the step,
-        // which lies above the slots in which it had to propose earlier votes again.
+        // before this step. A node that became leader in this step had no such slot, so use its
+        // `next` after the step. That lies above the slots in which it had to propose earlier
+        // values again.
         let (before, next) = led.map_or((0, leads.next), |led| (led.round, led.next));
         let is_so = |round: u64, slot: Slot, reads: &[(Id, ReadId)]| match led.and_then(|led| led.rounds.get(&round)) {
             Some((begun_at, asked)) => slot == *begun_at && reads == asked.as_slice(),
