@@ -61,8 +61,8 @@ struct Summary {
     rate: f64,
     /// The quantiles 50%, 99% and 99.9%, in milliseconds.
     latencies: [f64; 3],
-    /// Processor time of all three nodes for each request, in microseconds. Other programs disturb
-    /// this figure least.
+    /// Processor time of all three nodes for each request, in microseconds. Of all the figures,
+    /// this one is least affected by other programs on the machine.
     cost_us: f64,
     /// Processor time for each request, in microseconds: of the generator, the leader, and the
     /// other nodes.

@@ -1,5 +1,5 @@
-//! Tests of the judge in `paxos_harness::judge`. It refutes wrong histories, and for one key it
-//! agrees with a naive judge on random histories.
+//! Tests `paxos_harness::judge`, the checker of client histories. It must reject incorrect
+//! histories. On random histories of one key, it must agree with a naive judge.
 
 use super::naive_judge::is_linearizable;
 use Outcome::{Applied, Refused, Seen, Unknown};

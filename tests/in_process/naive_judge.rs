@@ -1,5 +1,5 @@
-//! A judge of one key that tries all orders of the operations. It is slow and simple, and shows
-//! that the fast judge is right.
+//! Checks the history of one key by trying all orders of its operations. This judge is slow but
+//! simple, and serves as the reference for testing the fast judge.
 
 use paxos_harness::judge::history::{Act, Entry, Operation, Outcome};
 use std::collections::BTreeSet;

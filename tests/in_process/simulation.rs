@@ -1,5 +1,5 @@
-//! Short simulated lives of clusters, which must keep every promise. `tests/simulation/run` runs
-//! more of them.
+//! Runs short simulations of clusters, and checks that every guarantee holds.
+//! `tests/simulation/run` runs more of them.
 
 use paxos_harness::simulation::{EFFECTS, ON_DISK, drawn, live};
 use std::collections::BTreeMap;

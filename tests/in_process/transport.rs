@@ -1,5 +1,5 @@
-//! Both transports, TCP and UDP, over real sockets. They accept only real peers and whole messages,
-//! and no peer delays another.
+//! Tests the TCP and UDP transports over real sockets. They must accept only genuine peers and
+//! intact messages, and one peer must not delay another.
 
 #![allow(clippy::disallowed_types, reason = "sockets are what is tested")]
 

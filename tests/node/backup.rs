@@ -1,5 +1,5 @@
-//! Backup and restore: a backup shows the state of one moment, a restore brings it back, and both
-//! refuse what they cannot do completely.
+//! Tests backup and restore. A backup must show the state at one moment, and a restore must bring
+//! that state back. Both must refuse work that they cannot complete.
 
 use paxos_harness::{Cluster, kv, until};
 use serde_json::{Value, json};

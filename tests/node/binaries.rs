@@ -1,5 +1,5 @@
-//! The programs as an operator runs them: each error is one line, the exit status tells the
-//! outcome, and logs have the wanted form.
+//! Tests the programs as an operator runs them. Each error must be one line, the exit status must
+//! tell the outcome, and logs must have the expected format.
 
 use paxos_harness::{Cluster, request, send_signal, until, wait};
 use serde_json::{Value, json};

@@ -1,5 +1,5 @@
-//! Clients in other languages: those of the Go original, unchanged, and the clients of this
-//! project.
+//! Tests clients written in other languages: the unchanged clients of the original Go
+//! implementation, and this project's own clients.
 
 mod page;
 mod rust;
@@ -118,8 +118,8 @@ print("done")
     assert_eq!(finished(&output), "done\n");
 }
 
-/// Plays a node that answers every request with these bytes and closes the connection. Returns its
-/// address.
+/// Starts a fake node that replies to every request with `answer` and closes the connection.
+/// Returns its address.
 fn answering(answer: &'static str) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = format!("http://{}", listener.local_addr().expect("an address"));
@@ -350,8 +350,9 @@ for _ in range(int(sys.argv[1])):
 print(done, unknown)
 "#;
 
-/// Runs several counting clients side by side while `meanwhile` happens. Each begins with another
-/// node. Returns the sums of what they print.
+/// Runs `clients` copies of the script `COUNT` concurrently, and calls `meanwhile` while they run.
+/// Client `i` tries node `i % 3` first. Returns the total numbers of increments that were done and
+/// that have an unknown outcome.
 fn count(cluster: &mut Cluster, clients: usize, each: usize, meanwhile: impl FnOnce(&mut Cluster)) -> (u64, u64) {
     let running: Vec<_> = (0..clients)
         .map(|client| {

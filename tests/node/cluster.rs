@@ -1,5 +1,5 @@
-//! Three nodes that are killed, made to hang, and started again: the others go on, and no
-//! acknowledged write is lost or applied twice.
+//! Tests a cluster of three whose nodes are killed, made to hang, and restarted. The remaining
+//! nodes must keep working, and no acknowledged write may be lost or applied twice.
 
 use paxos_harness::load::Load;
 use paxos_harness::{Cluster, until};

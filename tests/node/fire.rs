@@ -1,5 +1,5 @@
-//! Real nodes under fire, for a short time. `tests/fire/soak` does the same for longer. Three
-//! faults that need a certain order of events have tests of their own.
+//! Runs real nodes under load and injected faults for a short time. `tests/fire/soak` does the same
+//! for longer. Three faults that need a certain order of events have tests of their own.
 
 use paxos_harness::fire::network::Network;
 use paxos_harness::fire::nodes::Nodes;
@@ -9,9 +9,9 @@ use paxos_harness::{programs, until};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// LMDB overwrites its meta pages in place. Even that can fail for want of room: on some file
-/// systems, and after a thin-provisioned volume was full. LMDB then refuses all further work until
-/// it is opened anew.
+/// LMDB overwrites its meta pages in place. Even such a write can fail for lack of space, on some
+/// file systems or after a thin-provisioned volume has filled up. LMDB then refuses all further
+/// work until it is reopened.
 #[test]
 fn a_node_whose_meta_page_finds_no_room_goes_on_by_itself() {
     let directory = tempfile::tempdir().unwrap();

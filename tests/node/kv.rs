@@ -1,5 +1,5 @@
-//! The operator's client, `kv`: what it prints, its exit statuses, and that a write which it
-//! repeats is applied once.
+//! Tests `kv`, the operator's client: its output and its exit statuses. Also tests that a write is
+//! applied only once when `kv` retries it.
 
 mod files;
 pub(crate) mod proxy;
@@ -63,8 +63,8 @@ fn kv_tells_the_outcome_by_its_exit_status() {
     assert_eq!(kv(&all, &["status"]).0, 1, "one does not answer");
     assert_eq!(kv(&all[..1], &["get", "a key"]).0, 1);
     assert_eq!(kv(&all[..1], &["put", "a key", "y"]).0, 1);
-    // Without a quorum, not even a session can be opened. So the write is refused, and its outcome
-    // is not unknown.
+    // Without a quorum, not even a session can be opened. So `kv` must report a definite failure of
+    // the write, rather than an unknown outcome.
     cluster.kill(1);
     let (status, _, err) = kv(&all[2..], &["--timeout-ms=400", "put", "a key", "z"]);
     assert!(status == 1 && !err.is_empty(), "{status}: {err}");

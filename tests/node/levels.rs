@@ -56,7 +56,7 @@ fn settings_are_changed_for_all_nodes_once_the_level_is_raised() {
     }
 
     // The changed settings override the configuration file, even after all nodes restart. They are
-    // also stored in snapshots, so write enough to cause one.
+    // also stored in snapshots, so write enough keys to trigger a snapshot.
     (0..40).for_each(|number| drop(cluster.put(0, &format!("k{number}"), "v", None)));
     for node in 0..3 {
         assert!(cluster.terminate(node).success());

@@ -1,5 +1,5 @@
-//! What a cluster does without being asked: it ends unused sessions and forgets deleted keys.
-//! Neither harms clients that write.
+//! Tests a cluster's automatic maintenance: it ends unused sessions and forgets deleted keys.
+//! Neither may harm clients that write.
 
 use paxos_harness::{Answer, Cluster, raw, until};
 use serde_json::{Value, json};

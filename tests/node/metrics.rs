@@ -42,7 +42,7 @@ fn every_metric_of_the_table_is_there_and_none_else() {
     cluster.put(node, "k", "a", Some(1)).expect("an answer");
     cluster.get(node, "k").expect("an answer");
     cluster.ask(node, "GET", "/kvstore/?limit=x", None).expect("an answer");
-    // Some metrics appear only after a client that is no peer has connected to the peer port.
+    // Some metrics appear only after something other than a peer has connected to the peer port.
     // Others appear only after the limit on client connections was exceeded.
     let config: Value = serde_json::from_str(&std::fs::read_to_string(&cluster.config).expect("a file")).expect("JSON");
     let rpc = config["nodes"][node]["rpc"].as_str().expect("an address");

@@ -1,5 +1,5 @@
 //! Clients write far more than the store can hold, but most of it replaces earlier values. The
-//! cluster must go on for as long as they do.
+//! cluster must keep working for as long as the clients write.
 
 use paxos_harness::{Answer, Cluster, first_line, text, until};
 use serde_json::{Value, json};
@@ -45,8 +45,8 @@ fn rewritten(cluster: &Cluster, clients: usize, writes: usize) -> usize {
 fn goes_on(nodes: usize, clients: usize, writes: usize, store_max_mib: u64) {
     let cluster = Cluster::started(nodes, &[("store_max_mib", json!(store_max_mib))]);
     until("a leader", || cluster.ask(0, "GET", "/readyz", None).filter(|answer| answer.status == 200));
-    // A store may make room before the next write reaches its node. Then no write is refused, and
-    // the clients write another round.
+    // A full store may free space before the next write reaches its node, so a round can pass
+    // without a refused write. Repeat the round until a write is refused.
     let was_full = (0..ROUNDS_MAX).any(|_| rewritten(&cluster, clients, writes) > 0);
     assert!(was_full, "the stores were never full");
     let status: Vec<Value> = (0..nodes).map(|node| until("a status", || cluster.status(node))).collect();
@@ -100,8 +100,8 @@ fn a_node_with_little_address_space_or_small_files_has_a_smaller_store_or_says_w
     }
 }
 
-/// About 30 MiB of the 48 MiB store cannot be freed: the values of the 12 keys, as many answers
-/// cached in the nodes' sessions, and the tail of the log.
+/// About 30 MiB of the 48 MiB store cannot be freed: the values of the 12 keys, 12 answers cached
+/// in the nodes' sessions, and the tail of the log.
 #[test]
 fn more_under_way_than_fits_is_refused_and_done_later() {
     goes_on(3, 12, 72, 48);
@@ -130,8 +130,8 @@ impl SmallDisks {
         command
     }
 
-    /// Starts the nodes of `cluster`. Returns none, and prints the reason, if this machine does not
-    /// allow it.
+    /// Starts the nodes of `cluster` on file systems of `mib` MiB. Returns `None`, and prints the
+    /// reason, if this machine does not allow mounting them.
     fn start(cluster: &Cluster, mib: usize) -> Option<SmallDisks> {
         let tried = SmallDisks::command(mib).arg(cluster.directory.path()).arg("true").output();
         let refused = match tried {

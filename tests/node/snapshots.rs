@@ -101,7 +101,7 @@ fn caught_up(cluster: &Cluster, node: usize, had: u64, hold_up: impl Fn()) {
 }
 
 /// Asserts that linearizable reads at `node` show the last value of every key. Local reads at all
-/// other nodes must show the same, once these have applied as much.
+/// other nodes must show the same, once those nodes have caught up.
 fn agree(cluster: &Cluster, node: usize, last: &Last) {
     let read = |node: usize, path: String| {
         until("a read", || cluster.ask(node, "GET", &path, None).filter(|answer| answer.status == 200)).body
@@ -192,8 +192,8 @@ fn with_much_to_send() -> Cluster {
     cluster
 }
 
-/// Kills node 2, writes 130 MB, and starts it again. Kills the node that `victim` chooses while
-/// node 2 receives the snapshot. Returns the slot of that snapshot.
+/// Kills node 2, writes 130 MB, and restarts node 2. While node 2 is receiving a snapshot, kills
+/// the node that `victim` chooses. Returns the slot of that snapshot.
 fn killed_in_the_middle(cluster: &mut Cluster, victim: impl Fn(&Cluster) -> usize) -> u64 {
     for _ in 0..5 {
         cluster.kill(2);

@@ -1,5 +1,5 @@
-//! Traces of real nodes replay without a broken rule. If a trace is altered, as if the node had
-//! acted wrongly, the replay names the rule that this breaks.
+//! Tests that replaying the traces of real nodes finds no violation. If a trace is altered to look
+//! as if the node had misbehaved, the replay must name the violated rule.
 
 #![allow(clippy::disallowed_methods, reason = "real nodes take real time")]
 
@@ -74,7 +74,7 @@ fn files(directory: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// Offers each line of a file to `alter`, until `alter` returns true because it has changed the
+/// Calls `alter` on the lines of a file in turn, until it returns true to say that it has changed a
 /// line.
 fn altered(path: &Path, mut alter: impl FnMut(&mut Value) -> bool) {
     let mut done = false;

@@ -22,8 +22,8 @@ pub fn write(address: &str, clients: u64, keys: u64, enough: &(dyn Fn(u64) -> bo
             if enough(number) {
                 return durations;
             }
-            // 7919 is prime, so that successive writes go to distant keys, and each key has its
-            // turn.
+            // Multiplying by 7919 sends successive writes to distant keys. It is prime, so every
+            // key has its turn, unless `keys` is a multiple of it.
             let url = format!("http://{address}/kvstore/k{:08}", number.wrapping_mul(7919) % keys);
             let begin = Instant::now();
             agent.put(&url).send(json!({ "val": format!("{number:032}") }).to_string()).expect("a write is answered");

@@ -1,5 +1,5 @@
-//! Nodes whose store fails, hangs or is full, and nodes that die at any moment. The tests run the
-//! loop of a real node, on stores that they control, and over a network in memory.
+//! Tests nodes whose store fails, hangs or is full, and nodes that die at any moment. The nodes run
+//! the real event loop, on stores that the tests control, and over an in-memory network.
 
 #![allow(clippy::disallowed_methods, reason = "real nodes take real time")]
 

@@ -62,8 +62,8 @@ fn clients_hear_in_time_what_a_hung_disk_means_and_the_node_stops() {
     let (status, body) = put(400);
     assert_eq!(status, 504, "the write may be done: {body}");
     assert!((400..3000).contains(&begin.elapsed().as_millis()), "{:?}", begin.elapsed());
-    // The loop handles no later input before the commit is done, not even a read that saves
-    // nothing.
+    // While the write's commit hangs, the event loop handles no further input. So even a read
+    // fails, although it needs no commit.
     let (status, body) = served.ask("GET", "/kvstore/k?timeout_ms=200", "");
     assert!(status == 503 || status == 504, "{status}: {body}");
     assert_eq!(served.ask("GET", "/healthz", "").0, 200, "the process lives");

@@ -239,8 +239,8 @@ fn messages_that_would_unfold_are_given_up() {
     let open: Operation<Command> = Operation::Open { node: 0.into(), incarnation: 0 };
     let none: Msg = Message::Forward { operations: [].into(), relayed: false };
     let nothing: Msg = Message::Decided { from: 0, entries: Vec::new() };
-    // The messages are put together byte by byte. As values in memory, they would take gigabytes in
-    // this process too.
+    // Build the encoded messages directly from bytes. As Rust values, they would take gigabytes of
+    // memory in the test process.
     let bytes = |value: &Msg| codec::encode(value).expect("the message is small enough");
     let [tag, 0, relayed] = bytes(&none)[..] else { panic!("the form of messages is another one") };
     let [decided, from, 0] = bytes(&nothing)[..] else { panic!("the form of messages is another one") };

@@ -1,5 +1,5 @@
-//! Attackers that begin something and do not finish it, that send very slowly, or that do not read
-//! their answers.
+//! Tests a node against attackers that leave their input unfinished, send very slowly, or do not
+//! read their answers.
 
 use super::attacked::{Attacked, closes, connect, framed, hello, introduce, introduction, is_alive, read_frame};
 use paxos::transport::Rejection;

@@ -29,7 +29,7 @@ fn ask(cluster: &Cluster, method: &str, path: &str, body: Option<Value>) -> Answ
 }
 
 /// Sends a request with `headers`, each of which ends with a line break. Returns the head of the
-/// response in small letters, and the answer.
+/// response in lower case, and the answer.
 fn send(cluster: &Cluster, node: usize, request: &str, headers: &str, body: &str) -> (String, Answer) {
     let mut stream = TcpStream::connect(&cluster.stores[node]).expect("the node listens");
     stream.set_read_timeout(Some(PATIENCE)).expect("a read timeout can be set");

@@ -42,8 +42,8 @@ fn sessions_let_a_write_be_sent_again_and_be_done_once() {
     assert!(cluster.terminate(0).success());
 }
 
-/// Sends a write with an idempotency key. Returns the answer, and whether it is that of an earlier
-/// attempt.
+/// Sends a write with an idempotency key. Returns the answer, and whether the node marked it as a
+/// replay of the answer to an earlier attempt.
 fn once(cluster: &Cluster, node: usize, request: &str, name: &str, body: &str) -> (Answer, bool) {
     let (head, answer) = send(cluster, node, request, &format!("Idempotency-Key: {name}\r\n"), body);
     (answer, head.contains("idempotent-replayed: true"))

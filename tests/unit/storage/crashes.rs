@@ -63,8 +63,8 @@ pub(super) enum Step {
     /// Commits a vote, and simulates a crash that lets only some sectors reach the disk. The first
     /// field is the size of the vote's value in bytes. The bits of the second select the sectors.
     Torn(usize, u64),
-    /// Like `Torn`. The store is then opened, and a second crash leaves only some sectors of what
-    /// the opening wrote.
+    /// Like `Torn`. The store is then opened, and a second crash lets only some of the sectors
+    /// written during opening reach the disk.
     TornAgain(usize, u64, u64),
 }
 
@@ -114,8 +114,8 @@ impl Subject {
         self.store.as_mut().unwrap().commit(&self.committed).unwrap();
     }
 
-    /// Commits a vote, and leaves only some sectors of it, as a crash may. Returns the value that
-    /// was committed.
+    /// Commits a vote, and then simulates a crash in which only some of the written sectors reach
+    /// the disk. The bits of `picks` select the sectors. Returns the value that was committed.
     pub(super) fn tear(&mut self, length: usize, picks: u64) -> Stored {
         let before = read(self.path(), journal::FILE);
         let tried = Arc::new(vote(&self.committed, length));
@@ -283,8 +283,8 @@ fn a_commit_whose_meta_page_could_not_be_written_is_completed() {
 }
 
 /// While another process has the store open, LMDB keeps its last transaction number in shared
-/// memory. After the interrupted commit is completed, that number is too low, and the next commit
-/// would overwrite the last one. So the store must refuse to open.
+/// memory. Opening the store completes the interrupted commit. The shared number is then too low,
+/// and the next commit would overwrite the completed one. So the store must refuse to open.
 #[test]
 fn a_store_whose_last_commit_was_completed_is_refused_while_another_process_reads_it() {
     let (mut subject, _, [_, after]) = with_an_unnumbered_commit(10);

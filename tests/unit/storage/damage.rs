@@ -24,8 +24,8 @@ use tempfile::TempDir;
 
 const PAGE: usize = 4096;
 
-/// A store with trees of several levels, records on pages of their own, free pages, and a vote in
-/// its very last commit.
+/// The store to be damaged. It has B-trees of several levels, records that need pages of their own,
+/// and free pages. Its last commit contains a vote.
 struct Subject {
     directory: TempDir,
     stored: Stored,

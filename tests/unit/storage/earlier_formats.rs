@@ -41,8 +41,8 @@ fn make_old(path: &Path, identity: &Identity, value: Option<&Durable<Machine>>) 
     change_tables(path, |_, _| {});
 }
 
-/// Creates a store as a program of format 2 or 3 leaves it. In format 3 the last vote is in the
-/// journal.
+/// Creates a store in format 2 or 3, as an earlier version of the program would leave it. In format
+/// 3 the last vote is in the journal.
 fn make_before(path: &Path, identity: &Identity, value: Option<&Durable<Machine>>) {
     create(path, identity, ROOM).unwrap();
     let has_journal = identity.format >= journal::SINCE_FORMAT;

@@ -71,7 +71,7 @@ impl Disk {
         self.0.path()
     }
 
-    /// Mounts a file system of this many KiB. Returns none, and prints the reason, if this machine
+    /// Mounts a file system of `kib` KiB. Returns `None`, and prints the reason, if this machine
     /// does not allow it.
     pub(super) fn new(kib: usize) -> Option<Disk> {
         let disk = Disk(tempfile::tempdir().unwrap(), None);

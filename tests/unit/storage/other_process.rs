@@ -1,4 +1,5 @@
-//! Two processes that use one store: one writes it, and others read it, open it or die.
+//! Tests a store that is shared between processes. One process writes it, while another reads it,
+//! opens it or dies.
 //!
 //! The other process runs this test program again. Environment variables tell it what to do.
 
@@ -221,8 +222,8 @@ fn a_store_opens_with_its_last_commit_while_another_process_reads_it() {
     drop(looks_on);
 }
 
-/// LMDB tells readers apart by their process numbers. Two processes in different containers may
-/// have the same one.
+/// LMDB tells readers apart by their process IDs. Two processes in different containers may have
+/// the same ID.
 #[test]
 fn a_store_is_in_use_and_not_damaged_if_another_reader_has_the_same_process_number() {
     const HOLDS: &str = "

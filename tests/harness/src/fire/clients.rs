@@ -11,8 +11,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-/// The number of keys that clients never delete and write without naming a version. Each applied
-/// write raises such a key's version by exactly one.
+/// The number of keys that clients write without naming a version. These keys are never deleted.
+/// Each applied write raises such a key's version by exactly one.
 const COUNTED: u64 = 6;
 /// The number of keys that are written and deleted with versions.
 const VERSIONED: u64 = 6;
@@ -311,8 +311,8 @@ impl Client<'_> {
         loop {
             let (node, ms) = (self.node(), self.ms());
             let to = self.load.stores[node];
-            // Some clients with a session give up before they can be answered, and at once repeat
-            // the write, mostly at another node.
+            // For some writes in a session, the first attempt gets a very short timeout. If it
+            // expires, the client retries the write, usually at another node.
             let wait = match hasty {
                 true => Duration::from_micros(self.random.within(500..8000)),
                 false => longer(ms),

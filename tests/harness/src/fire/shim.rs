@@ -1,6 +1,6 @@
 //! Controls the disk and the wall clock of a node's process. A small library, `shim.c`, is loaded
-//! into that process and replaces some system calls. It shares a file with this module, and reads
-//! there which faults to cause.
+//! into that process and replaces some system calls. Through a shared file, this module tells the
+//! library which faults to cause.
 
 #![allow(clippy::disallowed_types, reason = "the node's process shares this file")]
 
@@ -93,8 +93,8 @@ impl Shim {
         self.read(HITS)
     }
 
-    /// How many writes were undone, because the node was killed or a sync failed before they were
-    /// synced.
+    /// Returns how many unsynced disk writes were undone because the node was killed or a sync
+    /// failed.
     pub fn undone(&self) -> io::Result<u64> {
         Ok(self.read(HELD)?.saturating_sub(self.read(WRITTEN)?))
     }

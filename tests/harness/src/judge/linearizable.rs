@@ -1,9 +1,9 @@
 //! Decides whether the operations on one key are linearizable: whether they could have happened one
 //! after the other, each between its start and its end.
 //!
-//! The versions of a key only rise. So they give the order of all states that clients saw, no
-//! search over orders is needed, and *n* operations are judged in *n* log *n* steps. A history is
-//! linearizable if and only if all of this holds:
+//! The versions of a key only rise. So they give the order of all states that clients saw. The
+//! judge therefore needs no search over possible orders, and checks *n* operations in *n* log *n*
+//! steps. A history is linearizable if and only if all of this holds:
 //!
 //! 1. All operations that saw one version saw the same value, and that state has a source. The
 //!    source is a write that was answered with this version, a write of unknown outcome, or the

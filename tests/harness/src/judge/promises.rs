@@ -17,8 +17,8 @@ pub(super) struct Known {
     unknown: Vec<(Time, Val, Option<u64>)>,
 }
 
-/// The most versions of a key that `presence` examines beyond the last one known to be applied. It
-/// serves as an upper bound on the number of concurrent writes.
+/// `presence` examines at most this many versions of a key after the last one known to be applied.
+/// This assumes that no more writes than that are concurrent.
 const AHEAD: usize = 64;
 
 impl Known {
@@ -67,8 +67,8 @@ impl Known {
         count.checked_sub(1).map_or(0, |index| self.shown[index].1)
     }
 
-    /// Whether the key may have had a value at some moment between `begin` and `end`, and whether
-    /// it may have been absent.
+    /// Returns two flags for the interval from `begin` to `end`: whether the key may have had a
+    /// value at some moment, and whether it may have been absent at some moment.
     fn presence(&self, begin: Time, end: Time) -> (bool, bool) {
         let least = self.answered_before(begin);
         let there = self.made.get(&least).map_or(0, |(_, val)| *val);
@@ -102,9 +102,9 @@ pub(super) fn judge_local(history: &History, known: &Keys) -> Result<(), String>
     for (node, mut events) in nodes {
         events.sort_by_key(|(time, ended, ..)| (*time, *ended));
         let mut highest: BTreeMap<&str, u64> = BTreeMap::new();
-        // Among the writes whose values this node has returned to readers, `begun` is the latest
-        // start time. Every write that was answered before that time comes earlier in the log, so
-        // the node must have applied it too.
+        // `begun` is the start time of the most recently started write whose value this node has
+        // returned to a reader. Any write that was answered before `begun` precedes that write in
+        // the log, so the node must have applied it too.
         let mut begun = 0;
         let mut needed: BTreeMap<(&str, Time, Time), u64> = BTreeMap::new();
         for (_, ended, key, operation) in events {
@@ -170,8 +170,8 @@ pub(super) fn partner(key: &str) -> Option<String> {
     name.map(|name| format!("pair-{name}"))
 }
 
-/// Checks that backups of one slot are equal, that versions only rise from slot to slot, and that a
-/// later backup never shows an earlier slot.
+/// Checks that backups taken at the same slot are equal, and that versions never fall as the slot
+/// rises. Also checks that a backup taken later never shows an earlier slot.
 pub(super) fn judge_cuts(cuts: &[Cut]) -> Result<(), String> {
     let about =
         |cut: &Cut| format!("the backup of node {} at slot {}, {}–{} µs", cut.node, cut.slot, cut.begin, cut.end);

@@ -1,5 +1,6 @@
-//! The nodes that repeat a counterexample. Each has the loop of a real node, without its threads,
-//! and a store in memory. It takes one input at a time, and its commits are done at once.
+//! The nodes on which a counterexample is replayed. Each runs the event loop of a real node,
+//! without its threads, on a store in memory. A node takes one input at a time, and its commits
+//! finish immediately.
 
 use super::file::{Input, Replay, Saved, Seen, Step};
 use crate::outbox::Outbox;

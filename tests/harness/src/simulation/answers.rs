@@ -1,5 +1,5 @@
-//! Decides what an answer of a simulated node means for the client that asked, and records it in
-//! the history.
+//! Interprets a simulated node's answer to a client's request, and records the outcome in the
+//! history.
 
 use super::clients::{Client, Doing, Task};
 use super::{Machine, Time};

@@ -17,8 +17,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
-/// The number of keys that clients never delete and write without naming a version. Each applied
-/// write raises such a key's version by exactly one.
+/// The number of keys that clients write without naming a version. These keys are never deleted.
+/// Each applied write raises such a key's version by exactly one.
 const COUNTED: u64 = 3;
 /// The number of keys that are written and deleted with versions.
 const VERSIONED: u64 = 3;

@@ -29,8 +29,8 @@ pub(crate) enum Fault {
     NearlyFull(Whom),
     /// The links of a node are cut: those by which it sends, those by which it receives, or both.
     Isolate(Whom, bool, bool),
-    /// All links are mended, and then those of the leader are cut. When this happens repeatedly,
-    /// each leader in turn is cut off, and comes back with entries that the others do not know.
+    /// Restores all links, and then cuts the leader's links. When this happens repeatedly, each
+    /// leader in turn is cut off, and comes back with entries that the others do not know.
     Rotate,
     /// Each link is cut with this probability, in percent.
     CutAtRandom(u64),

@@ -56,8 +56,9 @@ pub(crate) struct Mutant {
 }
 
 impl Mutant {
-    /// Under fire, only faults whose names contain this text take place. Some bugs show only during
-    /// one kind of fault, which is too rare in a schedule with all kinds.
+    /// Returns a filter for the runs of this mutant on real nodes: only faults whose names contain
+    /// the returned text are injected. Some bugs show only during one kind of fault, which is too
+    /// rare in a schedule with all kinds.
     pub(crate) fn faults(&self) -> &'static str {
         match self.name.as_str() {
             "local-read-after-restart" => "kill all",
