@@ -8,8 +8,8 @@
 
 use paxos_model::OVERFLOW_CHECKS;
 
-/// Concatenates the literals `$before` and a line that says whether the protocol was checked. This
-/// is a macro because `concat!` takes literals only.
+/// Builds a string from the literals `$before`, followed by a line that says whether the protocol
+/// was checked. It is a macro rather than a function because `concat!` takes only literals.
 macro_rules! told {
     ($($before:expr),*) => {
         match PANICS_AT_OVERFLOW {

@@ -57,8 +57,9 @@ impl DifferenceLog {
     }
 }
 
-/// The lowest session limit that an operator may set. Nodes and idempotency keys use sessions too,
-/// and at the limit each new client evicts another's session.
+/// The lowest session limit that an operator may set. The limit must leave room for clients beside
+/// the sessions that nodes and idempotency keys use. Once it is reached, each new client evicts
+/// another's session.
 const SESSIONS_MIN: u64 = 1024;
 
 /// Validates the settings that an operator asks for, and returns them as changes. An error names a

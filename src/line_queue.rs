@@ -30,8 +30,9 @@ struct Shared {
     state: Mutex<State>,
     /// Notified when a line is queued, and when the writer thread has written what it took.
     changed: Condvar,
-    /// Whether the log formatter uses colour. If so, escape sequences are kept: the formatter has
-    /// already escaped any in user input.
+    /// Whether the log formatter uses colour. If so, the queue lets the escape sequences in log
+    /// lines through. That is safe because the formatter has already escaped those that come from
+    /// user input.
     coloured: bool,
 }
 

@@ -64,8 +64,8 @@ impl ChangeLimit {
 /// The most reasons that are logged while a peer is not connected.
 const REASONS_MAX: usize = 16;
 
-/// The reasons already logged for a peer being unreachable. Each is logged once, because a
-/// powered-off host can alternate between timeouts and "no route" for hours.
+/// Remembers which reasons for failing to reach a peer were logged, so that each is logged once.
+/// Attempts to reach a powered-off host can alternate between timeouts and "no route" for hours.
 #[derive(Debug, Default)]
 pub(crate) struct LossReasons {
     last: String,

@@ -99,8 +99,8 @@ pub async fn run<M: Hosted>(node: NodeHandle<M>, limits: Limits) {
             collect(&node, limits.tombstones_max).await;
         }
         // If the store is nearly full, `fill` forces a snapshot to free log space. If nothing was
-        // applied since its last run, wait `FILL_AGAIN` first: another snapshot then frees space
-        // only once the node has released the log that it kept for a peer.
+        // applied since the last `fill`, wait `FILL_AGAIN` before repeating it. Until then the node
+        // may be keeping its log for a peer, so another snapshot might free nothing.
         if full && filled.is_none_or(|(at, slot)| slot != applied || now.duration_since(at) >= FILL_AGAIN) {
             filled = fill(&node, limits.snapshot_every).await.map(|slot| (now, slot));
         }
@@ -180,8 +180,8 @@ type InSession = Option<(OperationId, u64)>;
 /// Opens a temporary session, performs `act` in it, and ends the session. `perform` is the function
 /// that submits an operation.
 ///
-/// The leader delays some kinds of `Act` until its peers respond. In the session that the node's
-/// requests share, such a delay would block the other operations.
+/// The leader delays some kinds of `Act` until its peers respond. Such an `Act` needs its own
+/// session: in the node's shared session, it would block the node's other requests.
 pub(crate) async fn apart<'a, M: Hosted, E>(
     node: &NodeHandle<M>,
     act: Act<M::Command>,

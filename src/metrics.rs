@@ -1,5 +1,5 @@
-//! The metrics of a node, for Prometheus. The documentation has the same tables, and a test
-//! compares the two.
+//! The metrics of a node, for Prometheus. The documentation lists the metrics, too, and a test
+//! checks that it agrees with the code.
 
 use crate::node::Status;
 use crate::transport::codec::PROTOCOL;

@@ -188,9 +188,10 @@ pub fn check(
             format!("node {other} does not answer at {address} ({why}), and may be the only one that has some writes. Start it first")
         })?;
         let catch_up = format!("start node {index}, wait until /readyz answers 200 at node {other}, and stop it again");
-        // Check that `other` is up to date. Its `/readyz` needs a quorum, so ask it only if the
-        // nodes besides this one and the replaced peer form a majority. Otherwise, compare the
-        // number of slots that `other` has decided with this node's.
+        // Check that `other` is up to date. Its `/readyz` needs a quorum, but this node is stopped
+        // and the peer has lost its store. So ask `/readyz` only if the remaining nodes form a
+        // majority. Otherwise, compare the number of slots that `other` has decided with this
+        // node's.
         if others.len() > config.nodes.len() / 2 {
             is_up_to_date(address, asker).map_err(|why| format!("node {other} is not ready ({why}): {catch_up}"))?;
         } else if status["decided"].as_u64().unwrap_or(0).saturating_add(config.window) < decided {

@@ -203,9 +203,9 @@ impl Config {
 
 /// Checks the options of all nodes.
 pub(super) fn check_nodes(config: &Config) -> Result<(), ConfigError> {
-    // Port 0 means any free port. That works for `store`, the client address, which the node prints
-    // at startup. If the node has peers, it is refused for `rpc` and in `listen`, because others
-    // cannot learn the chosen port.
+    // Port 0 means any free port. It is allowed in `store`, the client address, because the node
+    // prints that address at startup. A node with peers may not use port 0 in `rpc` or `listen`,
+    // because others cannot learn the chosen port.
     let any_port = |here: &str| {
         error(format!("{here}: port 0 stands for any free port, but others must know the port. Write one from 1 on"))
     };

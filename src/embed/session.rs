@@ -34,8 +34,8 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
-/// Retries `request` until it has an outcome or `time` has passed. After an unknown outcome, it
-/// retries only if `may_repeat` allows it.
+/// Submits `request`, and retries until it succeeds or `time` has passed. If an attempt's outcome
+/// is unknown, `may_repeat` decides whether to retry.
 pub(super) async fn ask<M: Hosted>(
     node: &NodeHandle<M>,
     request: RequestOf<M>,

@@ -307,8 +307,9 @@ pub(crate) async fn warn_if_open(node: NodeHandle) {
 /// Makes the user `name` an administrator, and sets that user's token hash to `hash`. Returns true
 /// once the change is known to be in the log.
 ///
-/// `of` is the node at which the token was made, and `number` identifies this change. Both are
-/// stored with the users, so that a retry does not apply the change again.
+/// `of` is the node at which the token was made, and `number` identifies this change. The entry
+/// that holds the users records the latest `number` of each node, so a retry does not apply the
+/// change again.
 pub(crate) async fn set_first_token(node: &NodeHandle, number: &str, of: u64, name: &str, hash: &str) -> bool {
     let Some(entry) = entry_of_users(node).await else { return false };
     let Ok(mut users) = Users::parse(&entry.val) else { return false };

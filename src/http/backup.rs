@@ -139,8 +139,8 @@ impl Service {
                 }
                 Err(present) => return Ok(entry_of(409, &present)),
             };
-            // Send the command even if nothing is missing, so that a retry in a client's session
-            // gets the result of the first attempt.
+            // Send the command even if no entry is missing. The request may be a retry in a
+            // client's session, and the session then answers with the result of the first attempt.
             let act = Act::Apply(Command::Write { puts: lacking, atomic: true });
             let written = match self.act(request, session, act).await? {
                 Done::Applied(Reply::Written(written)) => written,
@@ -170,9 +170,9 @@ fn lacking(mut machine: Machine, puts: &[Put]) -> Result<Vec<Put>, Entry> {
         };
         match written.into_iter().next() {
             Some(Written::Conflict(found)) => {
-                // If the key is deleted both in the backup and in the cluster, the versions may
-                // differ without a conflict. Once the cluster has collected the key's tombstone, it
-                // reports the version floor instead of the key's own version.
+                // If the key is deleted both in the backup and in the cluster, different versions
+                // do not count as a conflict. The cluster may have collected the key's tombstone,
+                // and then it reports the version floor instead of the key's own version.
                 let both_deleted = found.val.is_empty() && put.val.is_empty();
                 if !both_deleted && (&found.val, Some(found.ver)) != (&put.val, put.ver) {
                     return Err(found);

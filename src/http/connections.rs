@@ -141,8 +141,8 @@ where
         metrics::gauge!("paxos_http_connections").decrement(1);
     }
 
-    /// Serves a connection until it closes. If the connection exceeds the limit, `beyond` holds
-    /// that limit and only one request is answered.
+    /// Serves a connection until it closes. `beyond` is `Some(limit)` if this connection exceeds
+    /// the node's limit of connections. In that case only one request is answered.
     async fn serve(self, stream: TcpStream, beyond: Option<usize>) {
         let Connection { routes, tls, mut stop, occupied } = self;
         let activity = &occupied.activity;

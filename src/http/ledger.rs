@@ -49,9 +49,9 @@ const REMEMBERED: u64 = 4096;
 const PAGES_MAX: u64 = 900;
 /// The session keeps fewer pages if their values take more than this many bytes.
 const VALUES_BYTES_MAX: usize = 4 << 20;
-/// Each page (one write in a ledger) may carry copies of the idempotency records of older pages. It
-/// takes no more copies once they reach this many bytes, so that they fit into one log entry
-/// together with the longest value.
+/// Limits the bytes of idempotency records that a page (one write in a ledger) copies from older
+/// pages. Copying stops once this size is reached, so that the copies and the longest value fit
+/// into one log entry.
 const REPEATED_BYTES_MAX: usize = 64 << 10;
 /// The first words of each page.
 const MARK: &str = "paxos idempotency 1";

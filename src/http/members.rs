@@ -173,8 +173,8 @@ impl Service {
         self.grant(request, Wish::Add { rpc: new.rpc, http, is_told, promotion }).await
     }
 
-    /// The default client address for a node with peer address `rpc`. It uses the same offset
-    /// between the two ports as this node.
+    /// Derives the default client address of a node from its peer address `rpc`. The client port is
+    /// as far from the peer port as it is on this node.
     fn usual_http(&self, rpc: &str, port: u16) -> String {
         let own = self.members.all().remove(&self.about.node);
         let port_of = |address: &str| split(address).map(|(_, port)| port);

@@ -85,8 +85,8 @@ pub async fn serve(service: Service, listeners: impl Into<Listeners>, connection
     }
 }
 
-/// Wakes the node loop for queued requests. Waking costs more than a request does, so the loop is
-/// woken once for all requests that arrived together.
+/// Wakes the node loop for queued requests. Waking the loop costs more than handling a request, so
+/// the loop is woken once for all requests that arrived together.
 async fn wake_node(node: NodeHandle, queued: &Notify) {
     loop {
         queued.notified().await;

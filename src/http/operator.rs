@@ -120,8 +120,9 @@ async fn bytes_on_disk(directory: &Path) -> Option<u64> {
     .await
 }
 
-/// Runs `question` on a blocking thread, since the disk may hang. Returns `None` after `time`.
-/// `turn` serializes the calls, so at most one thread is ever stuck.
+/// Runs `question` on a blocking thread, since the disk may hang. Returns `None` if it does not
+/// finish within `time`. The semaphore `turn` lets one call run at a time, so a hung disk blocks at
+/// most one thread.
 async fn ask_disk<T: Send + 'static>(
     turn: &'static Semaphore,
     time: Duration,

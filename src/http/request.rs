@@ -37,8 +37,8 @@ pub(super) const BODIES_BYTES_MAX: usize = 256 << 20;
 
 /// The header that names the client's session, as `slot.position`.
 pub(super) const SESSION: &str = "paxos-session";
-/// The header with the number of the operation in its session, counted from 1. It also says that
-/// the client has the answers to all lower numbers.
+/// The header with the number of the operation in its session, counted from 1. By sending a number,
+/// the client also acknowledges the answers to all operations with lower numbers.
 const SEQUENCE: &str = "paxos-sequence";
 /// The parameter that names a key in place of the path.
 const KEY: &str = "key";
@@ -173,7 +173,8 @@ fn parse_timeout_ms(query: &BTreeMap<String, String>, default: u32) -> Result<u3
 }
 
 /// Whether the client has announced a body that is too long, and is waiting for `100 Continue`
-/// before it sends that body. Without that response, the body will not arrive.
+/// before it sends that body. Such a request is refused at once: the body will not arrive without
+/// that response.
 fn waits_in_vain(headers: &HeaderMap) -> bool {
     let text = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
     text(EXPECT).is_some_and(|expected| expected.eq_ignore_ascii_case("100-continue"))

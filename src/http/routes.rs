@@ -136,9 +136,9 @@ impl Route {
         }
     }
 
-    /// The value of the metrics label `kind` for a request to this path with an unsupported method.
-    /// Under `/kvstore/` the label depends on the method, so none fits and `other` is used. For all
-    /// other paths, the route's usual label is used.
+    /// Returns the metrics label `kind` for a request that has this route's path but an unsupported
+    /// method. That is normally the route's own label. Under `/kvstore/` it is `other`, because the
+    /// labels there depend on the method.
     fn kind_without_method(&self) -> &'static str {
         if self.path.starts_with("/kvstore/") { OTHER } else { self.kind }
     }

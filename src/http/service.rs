@@ -185,8 +185,8 @@ impl Service {
     }
 
     /// Returns the peers that currently refuse this node's store. From feature level 1 on, the log
-    /// records each member's store. A peer without such a record was never started in this cluster,
-    /// and is left out.
+    /// records each member's store. A peer whose own store is not recorded there was never started
+    /// in this cluster, so its refusal is ignored.
     pub(super) fn refused_by(&self) -> Vec<u64> {
         let common = self.node.common();
         let settings = common.borrow().settings.clone();
@@ -289,8 +289,8 @@ impl Service {
         Ok(applied)
     }
 
-    /// A copy of the applied state, in which everything below `slot` is applied. The copy costs
-    /// little, since it shares its memory with the node.
+    /// Returns a copy of the applied state. Fails unless every slot below `slot` is applied in it.
+    /// The copy is cheap, since it shares its memory with the node's state.
     pub(super) async fn applied_state(
         &self,
         request: &HttpRequest,
@@ -299,8 +299,8 @@ impl Service {
         let late = |_| HttpError::read_failed("the node does not answer in time");
         let executor = timeout_at(request.deadline + GRACE, self.node.applied()).await.map_err(late)?;
         let executor = executor.map_err(|_| HttpError::overloaded())?;
-        // When the store is full, the replica restarts from its stored state, which may be older
-        // than a state that clients have already seen.
+        // The state can be behind `slot`: when the store is full, the replica restarts from its
+        // stored state. Refuse the request, because clients may already have seen a newer state.
         if executor.applied < slot {
             let message = "the node has begun anew, since its store is full; ask another";
             return Err(HttpError::new(ErrorCode::NoAnswer, message));

@@ -98,7 +98,8 @@ async fn only_a_client_with_a_session_is_told_that_it_has_ended() {
 }
 
 /// When the store is full, the replica restarts from its stored state, which may be older than a
-/// state that clients have already seen.
+/// state that clients have already seen. A read must then fail with 503 rather than show the older
+/// state.
 #[tokio::test]
 async fn a_read_never_shows_less_than_an_earlier_one() {
     for path in ["/backup", "/kvstore/", "/kvstore/?consistency=local"] {
@@ -141,8 +142,8 @@ async fn a_deleted_key_that_is_forgotten_meanwhile_does_not_stop_a_restore() {
     player.join().expect("the loop was asked");
 }
 
-/// To list a million keys takes longer than the other nodes wait for a heartbeat, so the loop must
-/// not do it.
+/// The node loop must not build listings. Listing a million keys would delay its heartbeats for
+/// longer than the other nodes wait.
 #[tokio::test]
 async fn a_long_listing_is_made_without_the_loop_and_equals_that_of_the_state_machine() {
     const TURN: u64 = KEYS_PER_TURN;

@@ -120,9 +120,9 @@ pub trait Hosted: StateMachine {
         None
     }
 
-    /// One number of the machine's state that the store saves separately from the snapshot items.
-    /// The key-value store uses it for its version floor, the version reported for absent keys. The
-    /// snapshot item that holds the floor then needs no record of its own on disk.
+    /// Returns a number from the machine's state that the store saves separately from the snapshot
+    /// items. A snapshot item that holds only this number then needs no record on disk. The
+    /// key-value store returns its version floor, the version reported for absent keys.
     fn floor(&self) -> u64 {
         0
     }

@@ -23,8 +23,8 @@ fn missing(common: &Common, id: Id, own: &Registration) -> Option<(u64, Registra
 }
 
 /// Submits `own`, the addresses and store of node `id`, to the log, and calls `done` once the log
-/// has them. It then returns, so a later change to the registration is not corrected until the node
-/// restarts.
+/// has them. The function then returns. If the registration in the log is changed later, this node
+/// does not correct it until it restarts.
 pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, id: Id, own: Registration, done: impl Fn()) {
     let mut common = node.common();
     let is_member =

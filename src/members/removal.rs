@@ -15,8 +15,8 @@ pub(crate) fn is_credible<M: Hosted>(node: &NodeHandle<M>, versions: &PeerVersio
     node.common().borrow().settings.is_some() || versions.levels().is_empty()
 }
 
-/// Interrupts pending client requests once peers report this node as removed, since it will never
-/// learn their outcomes.
+/// Interrupts pending client requests once peers report this node as removed, since a removed node
+/// will never learn the outcomes of those requests.
 pub(crate) async fn run<M: Hosted>(
     node: NodeHandle<M>,
     versions: impl AsRef<PeerVersions>,

@@ -1,8 +1,8 @@
 //! Plans the steps of a membership change that an operator requests.
 //!
-//! A *wish* specifies a target state, so anyone can safely repeat it after an interruption. Each
-//! step is a log operation conditional on the current settings. If those change first, the step has
-//! no effect and is planned again.
+//! The operator's request, called a *wish*, specifies a target state, so it is safe to repeat after
+//! an interruption. Each step is a log operation based on the current settings. If the settings
+//! change before the step is applied, the step has no effect and is planned again.
 
 use crate::Command;
 use paxos_model::replica::configuration::Role;
@@ -227,8 +227,8 @@ impl Wish {
         Step::Act(Act::ChangeMembers { based_on: settings.since, members: members.into_iter().collect() })
     }
 
-    /// The learners awaiting promotion, except the node that this request is about.
-    /// [`Wish::voters`] counts them as voters.
+    /// Returns the learners that await promotion, except the node that this request is about.
+    /// [`Wish::voters`] includes them when it counts the voters after the change.
     pub(crate) fn not_voting_yet(&self, settings: &Settings) -> Vec<u64> {
         let members = members_of(settings);
         let about = match self {

@@ -9,8 +9,8 @@ use std::fs;
 use std::io::{self, BufReader, Cursor, Read};
 use std::path::Path;
 
-/// Reads a text file. An error says what is wrong, and for wrong bytes also where; it doesn't name
-/// the file.
+/// Reads a text file. An error says what is wrong, and gives the position of bytes that are not
+/// valid UTF-8. It does not name the file.
 pub fn read(file: &Path) -> Result<String, String> {
     decode(&fs::read(file).map_err(|error| error.to_string())?)
 }

@@ -9,9 +9,9 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio_rustls::TlsStream;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
-/// Matches the first three bytes of a TLS handshake of any version. Plain traffic never matches. An
-/// HTTP request starts with a letter. A peer's first message starts with its length, and these
-/// bytes would encode a length above the limit.
+/// Matches the first three bytes of a TLS handshake of any version. Unencrypted traffic never
+/// matches: an HTTP request starts with a letter, and a peer's first message starts with its
+/// length. Read as a length, these three bytes would exceed the limit for that message.
 const HANDSHAKE: [fn(u8) -> bool; 3] = [|byte| byte == 0x16, |byte| byte == 3, |byte| byte > 0];
 
 /// A stream whose first bytes may have been read already, to see what it is.

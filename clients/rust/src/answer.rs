@@ -24,13 +24,12 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// Combines this failure with the outcome of another attempt of the same write. Pass `unknown`
-    /// if that attempt's outcome is unknown; the text says why. With `None`, the failure is
-    /// returned unchanged.
+    /// Combines this failure with the outcome of another attempt of the same write. If that outcome
+    /// is unknown, pass the reason in `unknown`. With `None`, the failure is returned unchanged.
     ///
-    /// A refusal becomes `Unknown`, because the other attempt may still have been carried out. A
-    /// conflict stays a conflict, because the session gives every attempt of a write the same
-    /// result.
+    /// If a reason is given, a refusal becomes `Unknown`, because the other attempt may still have
+    /// been carried out. A conflict stays a conflict, because the session gives every attempt of a
+    /// write the same result.
     pub fn after_unknown(self, unknown: Option<&str>) -> Failure {
         let Some(unknown) = unknown else { return self };
         match self {

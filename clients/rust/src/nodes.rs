@@ -68,8 +68,8 @@ pub struct Request {
 }
 
 impl Request {
-    /// The client-side timeout: `timeout_ms`, by which the node answers, plus a margin for the
-    /// round trip.
+    /// How long the client waits for the response: the node's own time limit, `timeout_ms`, plus a
+    /// margin for the round trip.
     fn time(&self) -> Duration {
         Duration::from_millis(u64::from(self.timeout_ms) + 500)
     }
@@ -236,9 +236,9 @@ impl Client {
     /// an endpoint fails or is silent for `patience`. Stops at the first success, or at an error
     /// that every endpoint would return.
     ///
-    /// If a write is rejected with such an error, this still waits for the running attempts,
-    /// because one of them may carry out the write. The write is reported as not done only if every
-    /// attempt was refused.
+    /// If one endpoint rejects a write with such an error, this function still waits for the
+    /// attempts at other endpoints, because one of them may carry out the write. The write is
+    /// reported as not done only if every attempt was refused.
     fn try_each<T: Send + 'static>(
         &self,
         effect: Effect,

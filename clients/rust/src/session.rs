@@ -74,10 +74,10 @@ impl Session {
                 Some(name) => name.clone(),
                 None => {
                     let opened = client.open_session().map_err(|failure| after(&lost, failure.into()))?;
-                    // A node is reachable again, so try to end the abandoned session, which stops
-                    // its last write from being applied late. A failure is ignored: that write may
-                    // then still be applied, but only while the key's version is below the one in
-                    // the write.
+                    // An earlier session may have been abandoned because a write's outcome was
+                    // unknown. Now that a node answers, try to end that session, so that the write
+                    // cannot be applied late. A failure is ignored: the write may then still be
+                    // applied, but only if its version is still higher than the key's.
                     if let Some(left) = self.left.take() {
                         client.end_session(&left);
                     }

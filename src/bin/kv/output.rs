@@ -60,8 +60,8 @@ pub(crate) fn report(failure: Failure) -> ExitCode {
     ExitCode::from(status)
 }
 
-/// Whether a result could be printed. If the reader of a pipe has closed it, as `head` does, there
-/// is nothing left to print, and the command succeeds.
+/// The outcome of printing a result. `NobodyReads` means that the reader has closed the pipe, as
+/// `head` does. The command still succeeds in that case.
 pub(crate) enum Printed {
     Yes,
     NobodyReads,

@@ -1,5 +1,5 @@
-//! What the program writes: its log, which goes to the standard error, and the lines that it
-//! prints. Neither ever waits for a reader, see [`paxos::line_queue`].
+//! Writes the program's log to the standard error, and its printed lines to the standard output.
+//! The caller does not block if nobody reads them; see [`paxos::line_queue`].
 
 #![allow(clippy::disallowed_types, reason = "the outputs are open files")]
 
@@ -81,8 +81,8 @@ fn log_panic(panic: &PanicHookInfo<'_>) {
     }
 }
 
-/// A duplicate of an output's file descriptor. A thread that blocks on it does not hold the
-/// standard library's stdout or stderr lock.
+/// A duplicate of the file descriptor of stdout or stderr. Writes to it bypass the standard
+/// library's lock for that stream, so a blocked write does not hold the lock.
 struct Descriptor(File);
 
 impl Descriptor {

@@ -171,10 +171,10 @@ fn secure(config: &mut Config, root: &Path) -> Result<String, String> {
     first_token::make(first, "admin")
 }
 
-/// Fails unless TLS is required for both peers and clients. It is called only if other hosts can
-/// reach the node. In three cases it only warns: `--insecure` was given; the node is listed in a
-/// configuration file that the first release could read; or TLS is configured but not required
-/// everywhere, as during a migration.
+/// Refuses to run a node that allows unencrypted connections from peers or clients. It is called
+/// only if other hosts can reach the node. It warns instead of failing in three cases: `--insecure`
+/// was given (`is_wanted`); the node is listed in a configuration file that the first release could
+/// read; or TLS is configured but not required everywhere, as during a migration.
 fn refuse_insecure(config: &Config, seat: Seat, is_wanted: bool) -> Result<(), String> {
     let is_encrypted = |tls: &TlsOptions| tls.peers == TlsMode::Required && tls.clients == TlsMode::Required;
     if config.tls.as_ref().is_some_and(is_encrypted) {

@@ -15,8 +15,9 @@ use tokio::time::Instant;
 /// example, signals twice: first the process, then its whole group.
 const SAME_SIGNAL: Duration = Duration::from_millis(100);
 
-/// Signals that would end the process by default, and that log rotation tools send. The node only
-/// logs them, except that SIGHUP reloads its certificates if it has any.
+/// Signals that log rotation tools send, and that by default would end the process. The node keeps
+/// running. On SIGHUP it reloads its certificates, if it has any. Otherwise it only logs the
+/// signal.
 const IGNORED: [(SignalKind, &str); 3] = [
     (SignalKind::hangup(), "SIGHUP"),
     (SignalKind::user_defined1(), "SIGUSR1"),
