@@ -70,8 +70,8 @@ pub struct Record {
     pub fingerprint: Fingerprint,
     /// The counts of the default scopes.
     pub scopes: Vec<RecordedScope>,
-    /// The counts of the further scopes of `--full`; empty if they have not run since the sources
-    /// changed.
+    /// The state counts of the scopes that run only with `--full`. Empty if these scopes have not
+    /// run since the sources changed.
     pub larger: Vec<RecordedScope>,
 }
 
@@ -145,9 +145,10 @@ pub fn status(root: &Path, fingerprint: &Fingerprint) -> Result<Status, String> 
     })
 }
 
-/// Compares the record with `fingerprint` and with the state counts of the default `scopes` and, if
-/// they ran, the `larger` ones. If `whole` is set, every recorded scope must have run; otherwise
-/// only the given scopes are compared. The error is one line.
+/// Compares the record of the last successful check with this run: its `fingerprint`, and the state
+/// counts of the default `scopes`. If `larger` is given, also compares the counts of those scopes,
+/// which run only with `--full`. If `whole` is set, each list must contain every scope that was
+/// recorded for it. Otherwise only the given scopes are compared. An error is a one-line message.
 pub fn verify(
     root: &Path,
     fingerprint: &Fingerprint,

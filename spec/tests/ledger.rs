@@ -188,9 +188,9 @@ fn a_property_is_judged_where_its_row_says() {
         for name in quoted(row[1]) {
             let judging = scopes.iter().filter(|scope| Scopes.properties(&scope.name, true).iter().any(|p| p == name));
             let judging = set(judging.map(|scope| scope.name.as_str()));
-            // Rules on steps are checked in every scope of replicas, but their rows name only the
-            // scopes in which the rule has something to check. So for these rules the row may list
-            // a subset.
+            // A rule on steps is checked in every scope of replicas. But its row in the README's
+            // table names only the scopes in which the rule has something to check. So for such a
+            // rule the row may list a subset of the scopes.
             let exact = !replicas.is_subset(&judging);
             let missing: Vec<_> = spoken_of.difference(&judging).collect();
             assert!(missing.is_empty(), "{name} is not judged in {missing:?}");

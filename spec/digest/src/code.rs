@@ -69,8 +69,8 @@ fn append(tokens: TokenStream, commas: Commas, code: &mut String) {
     }
 }
 
-/// Leaves out `#[doc = "…"]` and `#![doc = "…"]`, which is also what the lexer makes of a doc
-/// comment.
+/// Removes the attributes `#[doc = "…"]` and `#![doc = "…"]` from `tokens`. This removes doc
+/// comments too, because the lexer turns them into these attributes.
 fn without_docs(tokens: Vec<TokenTree>) -> Vec<TokenTree> {
     let is_doc = |token: &TokenTree| match token {
         TokenTree::Group(group) if group.delimiter() == Delimiter::Bracket => {

@@ -95,7 +95,7 @@ pub fn versions(manifest: &str) -> Result<Vec<String>, String> {
     Ok(lines.into_iter().collect())
 }
 
-/// The features of the package in `directory`, and the dependencies that it declares, in sorted
+/// Returns the features and dependencies that the package in `directory` declares, as sorted
 /// tables. The result is the same before and after cargo rewrites the manifest for packaging.
 fn declared(directory: &Path) -> Result<String, String> {
     let manifest = toml_file(directory, "Cargo.toml")?;
@@ -130,8 +130,9 @@ fn dependency(directory: &Path, name: &str, declared: &Value) -> Result<Table, S
     if let Some(Value::Array(features)) = table.get_mut("features") {
         features.sort_by(|a, b| a.as_str().cmp(&b.as_str()));
     }
-    // Our own packages are referred to by path in the workspace and by version elsewhere, so both
-    // keys are ignored. The digest covers the sources of the two protocol crates directly.
+    // A manifest refers to our own packages by `path` inside the workspace and by `version` outside
+    // it. Drop both keys, so that the digest is the same in either case. The digest covers the
+    // sources of the two protocol crates directly.
     if super::MODEL.iter().any(|(own, _)| *own == name) || name == "compiler-flags" {
         table.retain(|key, _| key != "path" && key != "version");
     }

@@ -103,7 +103,7 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
         Vec::new()
     }
 
-    /// The hinges that are true by this record: see [`TopicFacts::hinge`].
+    /// Returns the numbers of the conditions that `record` meets: see [`TopicFacts::hinge`].
     fn hinges(&self, record: &Self::Record) -> Vec<u64> {
         let _ = record;
         Vec::new()
@@ -349,8 +349,8 @@ impl<'a, A: Subject, G: Ghost<A>> View<'a, A, G> {
         self.universe.record(self.state.ghost)
     }
 
-    /// The relevant facts of this state, grouped into the sets on which predicates are evaluated.
-    /// Each set comes with its topic.
+    /// Returns the facts that predicates see in this state, grouped into sets. Predicates are
+    /// evaluated on one set at a time. Each set comes with its topic.
     pub fn facts_by_topic(&self) -> Vec<(G::Topic, Vec<&'a G::Facts>)> {
         let universe = self.universe;
         let mut all = Vec::new();

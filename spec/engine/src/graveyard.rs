@@ -9,9 +9,9 @@
 //! For each local state of a node, the graveyard keeps the messages that were dead there. A node
 //! may still reply to a dead message, as long as the reply adds nothing new to the network. So each
 //! dead message has a set of harmless replies, its *known outputs*. At first these are the messages
-//! that its delivery would send, all of which are in flight or dead. Messages that the node sends
-//! in later steps join the set, because the network can duplicate them anyway. Messages that
-//! are delivered at most once do not join.
+//! that its delivery would send, all of which are in flight or dead. Any message that the node
+//! sends in a later step joins the set: the network can duplicate that message, so sending it again
+//! adds nothing. The exception is a message that is delivered at most once.
 //!
 //! Whenever the node steps from one local state to another, every message that was dead before the
 //! step must be quiet after it, and its delivery must send known outputs only. If several steps
@@ -204,8 +204,9 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     }
 }
 
-/// Records `message` as dead in `local`. If it already was, keeps only those of its known outputs
-/// (its harmless replies) that are also in `outputs`. Returns whether the entry is new or changed.
+/// Records `message` as dead in `local`. `outputs` lists the replies that its delivery may send
+/// without harm. If the message already has an entry, the stored list is intersected with
+/// `outputs`. Returns whether the entry is new or changed.
 #[inline]
 fn lay(known: &mut Burials, local: u32, message: u32, outputs: &Numbers) -> bool {
     let graves = known.graves.entry(local).or_default();

@@ -238,8 +238,8 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     }
 
     /// Notes in this thread's cache that `message` is dead in `local`, provided that its delivery
-    /// sends nothing. Only then is the result independent of the other messages in flight, so that
-    /// it can be reused in other states.
+    /// sends nothing. If the delivery sends replies, whether the message is dead may depend on the
+    /// other messages in flight. That result could not be reused in other states.
     #[inline]
     fn note_buried(&self, local: u32, message: u32) {
         if let (number, Some(outputs)) = self.delivery(local, message)

@@ -200,8 +200,8 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         System { control: Arc::new(control), ..self.clone() }
     }
 
-    /// The same system, but states that break a rule have successors. This is needed to replay a
-    /// counterexample of one property that violates others on the way.
+    /// Returns this system, changed so that a run can continue after it breaks a rule. Replaying a
+    /// counterexample needs this, because the path may violate other properties on the way.
     #[inline]
     pub fn past_violations(&self) -> Self {
         self.controlled(Control { focus: Some(Focus::NOTHING), ..Control::default() })

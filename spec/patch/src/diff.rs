@@ -41,8 +41,8 @@ impl Hunk {
         self.lines.iter().all(|(kind, _)| *kind == Kind::Added)
     }
 
-    /// A line by which a reader recognises the hunk: the first line that it removes, or else the
-    /// first that it adds.
+    /// Returns a line that helps a reader to recognise the hunk: the first removed line, or else
+    /// the first added line.
     pub(super) fn shown(&self) -> String {
         let first = |wanted| self.lines.iter().find(|(kind, line)| *kind == wanted && !line.trim().is_empty());
         let (sign, line) =

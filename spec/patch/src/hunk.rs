@@ -38,8 +38,8 @@ impl Hunk {
         }
     }
 
-    /// All places in the Rust source `text` where the hunk fits, ignoring its comments and up to
-    /// `dropped` context lines at each end.
+    /// Finds all places where the hunk fits in the Rust source `text`. Ignores comments, and up to
+    /// `dropped` context lines at each end of the hunk.
     pub(super) fn places(&self, text: &str, dropped: usize) -> Vec<HunkMatch> {
         self.places_of(text, dropped, is_code)
     }
@@ -139,8 +139,8 @@ impl HunkMatch {
         self.partners.iter().flatten().next().map_or(0, |partner| partner.start + 1)
     }
 
-    /// The index in the text at which to insert an added line. In the hunk, the added line follows
-    /// the first `passed` old lines.
+    /// Returns the index in the text at which to insert an added line. In the hunk, the added line
+    /// follows the first `passed` old lines.
     ///
     /// It goes directly after the preceding old line, if that line was found in the text. Otherwise
     /// it goes before the next old line that was found, or, failing that, after the last one found.
@@ -162,9 +162,9 @@ fn is_comment(line: &str) -> bool {
     line.trim_start().starts_with("//")
 }
 
-/// How many lines at the start of `lines` together match the line `wanted`. The result is 1 if the
-/// first line equals it, and higher if `rustfmt` has broken the line, perhaps with braces around
-/// its last part. `None` if `lines` begins with anything else.
+/// Matches the line `wanted` against the start of `lines`, and returns the number of lines that the
+/// match spans. That is 1 if the first line equals `wanted`. It is higher if `rustfmt` has split
+/// the line, perhaps adding braces around its last part. Returns `None` if there is no match.
 fn lines_of(wanted: &str, lines: &[&str]) -> Option<usize> {
     if lines.first()?.trim() == wanted.trim() {
         return Some(1);

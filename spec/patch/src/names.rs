@@ -103,8 +103,9 @@ fn module(word: &str) -> Option<&'static str> {
     FILES.iter().find(|(old, _)| stem(old) == Some(word)).and_then(|(_, new)| stem(new))
 }
 
-/// The present name of the type `Place`, if `word` is that type. Associated types called `Place`
-/// have kept their name; they are recognised by the text `before` the word.
+/// If `word` names the former type `Place`, returns the name that this type now has in `file`.
+/// Associated types called `Place` were not renamed. They are recognised by `before`, the text that
+/// precedes the word.
 fn place(word: &str, before: &str, file: &Path) -> Option<&'static str> {
     let is_associated = before.ends_with("::") || before.ends_with("type ");
     let name = if file.ends_with("kv.rs") { "StoreKey" } else { "SnapshotKey" };

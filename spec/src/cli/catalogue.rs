@@ -105,8 +105,8 @@ pub trait Catalogue: Sync {
     /// Calls `progress` a few times a second at most.
     fn run(&self, name: &str, options: &RunOptions, progress: &mut dyn FnMut(Progress)) -> ScopeRun;
 
-    /// Like [`Self::run`], with the time limit `time`. Returns `None` without running the scope if
-    /// it cannot be interrupted.
+    /// Like [`Self::run`], with the time limit `time`. If the scope's search cannot be stopped
+    /// early, returns `None` and does not run it.
     fn run_for(
         &self,
         name: &str,
@@ -119,8 +119,8 @@ pub trait Catalogue: Sync {
         Some(self.run(name, &RunOptions { seconds, ..options.clone() }, progress))
     }
 
-    /// Follows random runs of scope `name`. A property that no run breaks is
-    /// [`crate::report::Verdict::Incomplete`], since other runs might.
+    /// Follows random runs of scope `name`. A property that none of them breaks gets the verdict
+    /// [`crate::report::Verdict::Incomplete`], since an untried run might still break it.
     fn simulate(&self, name: &str, options: &SimulateOptions, progress: &mut dyn FnMut(Progress)) -> ScopeRun;
 
     /// Writes a counterexample to files below `directory`, and returns their paths. An error is a

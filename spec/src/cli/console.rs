@@ -1,5 +1,5 @@
-//! Where a command of `check` reads and writes: the workspace, the working directory, and the two
-//! output streams.
+//! The directories and streams that a command of `check` uses: the workspace, the working
+//! directory, and the two output streams.
 
 use std::io::Write;
 use std::path::Path;

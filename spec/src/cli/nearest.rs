@@ -5,8 +5,8 @@ const SIMILARITY_MIN: f64 = 0.75;
 /// How much less similar than the nearest name another suggested name may be.
 const DISTANCE_MAX: f64 = 0.1;
 
-/// A one-line error for an unknown `name` of this `kind`. It suggests similar names from `known`,
-/// and the command `list_with`, which lists them all.
+/// Builds the one-line error message for an unknown `name` of this `kind`. The message suggests
+/// similar names from `known`. It also mentions `list_with`, the command that lists all names.
 pub(crate) fn unknown(kind: &str, name: &str, known: &[&str], list_with: &str) -> String {
     let mut near: Vec<(f64, &str)> = known.iter().map(|other| (similarity(name, other), *other)).collect();
     let best = near.iter().map(|(similarity, _)| *similarity).fold(0.0, f64::max);

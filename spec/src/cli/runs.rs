@@ -1,4 +1,4 @@
-//! Runs scopes and shows how far each one is.
+//! Runs scopes and shows the progress of each.
 //!
 //! The small scopes run side by side, each on one thread, since several threads in a small scope
 //! would mostly wait for one another. Then the larger ones run one after the other, each on all
@@ -130,8 +130,9 @@ fn run_side_by_side(
             scope.spawn(move || {
                 while let Some(index) = small.get(next.fetch_add(1, Ordering::Relaxed)).copied() {
                     let options = RunOptions { threads: 1, ..tasks[index].options.clone() };
-                    // The receiver is dropped if a counterexample cannot be written to its file.
-                    // Sending then fails, and this worker skips the remaining scopes.
+                    // The calling thread drops the channel's receiver if it cannot write a
+                    // counterexample to a file. Sending on the channel then fails, and this worker
+                    // skips the remaining scopes.
                     let mut heard = true;
                     let run = catalogue.run(&tasks[index].name, &options, &mut |progress| {
                         heard &= sender.send((index, Event::Progress(progress))).is_ok();

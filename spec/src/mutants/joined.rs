@@ -76,9 +76,9 @@ pub(super) fn join(
     Ok(files)
 }
 
-/// The text of one file in which each changed function body is replaced by a `match` that selects a
-/// mutant's variant at run time. Returns `None` if the `changes` do not all start from the same
-/// original text.
+/// Merges the mutants' `changes` to one file, and returns the file's new text. Each changed
+/// function body becomes a `match` that selects a mutant's variant at run time. Returns `None` if
+/// the `changes` do not all start from the same original text.
 fn joined(changes: &[(usize, &Bodies)]) -> Option<String> {
     let original = &changes.first()?.1.original;
     let mut variants: BTreeMap<(usize, usize), String> = BTreeMap::new();
@@ -124,8 +124,8 @@ fn around<'a>(text: &'a str, bodies: &[Range<usize>]) -> Vec<&'a str> {
     starts.zip(ends).map(|(start, end)| &text[start..end]).collect()
 }
 
-/// The byte ranges of the function bodies in `text` that can be swapped for a mutant's variant at
-/// run time, in source order. Returns `None` if the text is not Rust.
+/// Finds the function bodies in `text` that can be swapped for a mutant's variant at run time.
+/// Returns their byte ranges in source order. Returns `None` if the text is not Rust.
 fn bodies(text: &str) -> Option<Vec<Range<usize>>> {
     let file = syn::parse_file(text).ok()?;
     let mut found = Vec::new();

@@ -109,8 +109,8 @@ fn parse(text: &str, shown: &str, file: &Path, scopes: &[ScopeInfo]) -> Result<M
     Ok(Mutant { name, description, from, scope, property, alone, file: file.into(), changed })
 }
 
-/// The files that a patch changes, adds, removes or renames. Names that lead out of the workspace
-/// are left out.
+/// Returns the files that a patch changes, adds, removes or renames. Skips paths that point outside
+/// the workspace.
 fn changed(diff: &str) -> Vec<PathBuf> {
     let name = |line| ["--- a/", "+++ b/", "rename from "].iter().find_map(|start| str::strip_prefix(line, start));
     let inside = |file: &PathBuf| file.components().all(|part| matches!(part, Component::Normal(_)));

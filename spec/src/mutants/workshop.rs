@@ -52,8 +52,8 @@ struct Ended {
 }
 
 impl Workshop {
-    /// Makes the copy, or brings it up to date, and removes the programs and reports of the
-    /// previous run.
+    /// Creates or updates the copy of the workspace in which mutants are built. Removes the
+    /// programs and reports of the previous run.
     pub(super) fn open(root: &Path) -> Result<Workshop, String> {
         let make = |directory: &str| {
             let path = root.join(directory);
@@ -206,8 +206,8 @@ fn run(command: &mut Command, name: &str, limit_seconds: u64) -> Result<Ended, S
     Ok(Ended { status, stderr })
 }
 
-/// The first line of `stderr` that contains `word`, or else the last line, followed by the causes
-/// that cargo lists below it.
+/// Extracts an error message from `stderr`. Takes the first line that contains `word`, or else the
+/// last line, and appends the causes that cargo lists under `Caused by:`.
 fn said(stderr: &str, word: &str) -> String {
     let line = stderr.lines().find(|line| line.contains(word)).or_else(|| stderr.lines().last());
     let causes =

@@ -21,8 +21,8 @@ pub const DIRECTORY: &str = "target/check";
 /// The path that stands for the standard output.
 const OUTPUT: &str = "-";
 
-/// Writes the whole of `text` to `path`, or nothing. `-` stands for the standard output. The error
-/// is one line that names the path.
+/// Writes `text` to `path`. A regular file is replaced atomically. The path `-` means standard
+/// output. An error is a one-line message that names the path.
 pub fn write(path: &Path, text: &str) -> Result<(), String> {
     if path == Path::new(OUTPUT) {
         let mut output = io::stdout().lock();
@@ -41,8 +41,8 @@ pub fn write(path: &Path, text: &str) -> Result<(), String> {
     })
 }
 
-/// Tries to create a file beside `path`, as [`write()`] will. The error is one line that says what
-/// to do.
+/// Checks in advance that [`write()`] can write `path`, by creating a temporary file in the same
+/// directory. An error is a one-line message with advice for the user.
 pub fn ensure_writable(path: &Path) -> Result<(), String> {
     if path == Path::new(OUTPUT) {
         return Ok(());
@@ -118,8 +118,8 @@ pub fn remove_stale(root: &Path, scope: &ScopeReport) {
     }
 }
 
-/// Removes every counterexample that earlier runs wrote for `scope`. Another run may remove the
-/// same files at the same time.
+/// Removes every counterexample that earlier runs wrote for `scope`. A file that is already gone is
+/// no error, since another run may be removing the same files.
 pub fn remove(root: &Path, scope: &str) -> Result<(), String> {
     let failed = |error| format!("cannot read {DIRECTORY}: {error}");
     for entry in fs::read_dir(root.join(DIRECTORY)).map_err(failed)? {
@@ -153,8 +153,8 @@ fn target_of(path: &Path) -> PathBuf {
     fs::canonicalize(path).unwrap_or_else(|_| path.to_path_buf())
 }
 
-/// Whether `path` is something other than a plain file: a terminal, a pipe, `/dev/null`. Renaming
-/// another file to it would replace the device.
+/// Whether `path` is something other than a plain file: a terminal, a pipe, `/dev/null`. Such a
+/// path is written directly, because renaming a temporary file over it would replace the device.
 fn is_special(path: &Path) -> bool {
     fs::metadata(path).is_ok_and(|found| !found.is_file())
 }

@@ -87,8 +87,8 @@ pub struct ScopeReport {
     pub states_per_second: f64,
     /// The highest memory use of the process that was seen during this scope.
     pub peak_memory_bytes: u64,
-    /// The probability that two distinct states have the same 64-bit fingerprint. One of the two
-    /// would not have been visited.
+    /// The probability that two distinct states have the same 64-bit fingerprint. In that case the
+    /// search would have skipped one of them.
     pub collision_odds: f64,
     /// The verdict on every property that was judged.
     pub properties: Vec<PropertyReport>,

@@ -86,8 +86,9 @@ impl Plot<'_> {
     }
 }
 
-/// A step and the rows that it takes. Below its own row there is one for each of its `answers`,
-/// then one for each rule that it breaks. Row 0 is the state before the first step.
+/// A step and its position in the diagram. The step takes one row itself, followed by a row for
+/// each of its `answers` and a row for each rule that it breaks. Row 0 is the state before the
+/// first step.
 struct Placed<'a> {
     step: &'a StoryStep,
     row: usize,
@@ -221,8 +222,8 @@ fn draw(svg: &mut String, plot: &Plot<'_>, placed: &[Placed<'_>], index: usize) 
     }
 }
 
-/// The row where the arrow begins for the message that step `index` delivers. This is the row of
-/// the latest earlier step that sent the message.
+/// Step `index` delivers a message. Returns the row in which that message's arrow begins: the row
+/// of the latest earlier step that sent it.
 ///
 /// If the diagram has no such step, a node's message was sent before the diagram begins, and its
 /// arrow starts in row 0. The arrow of a client's request starts one row above the delivery,

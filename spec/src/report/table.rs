@@ -65,8 +65,9 @@ pub fn table(run: &RunReport, coloured: bool) -> String {
     text
 }
 
-/// Appends to `text` the names of the rules that applied to no step of a scope. If several scopes
-/// ran, only scopes in which no property got a verdict of "holds" or "violated" are mentioned.
+/// Appends to `text` a note for each scope that left some rules unused. The note names the rules
+/// that applied to none of the scope's steps. If several scopes ran, skips each scope in which some
+/// property got the verdict "holds" or "violated".
 fn not_asked(text: &mut String, scopes: &[ScopeReport]) {
     for scope in scopes {
         let rules = scope.properties.iter().filter(|p| p.verdict == Verdict::NotAsked);

@@ -107,10 +107,10 @@ impl Now {
         now
     }
 
-    /// Describes the violation, if there is one: a replica stopped although it does not differ from
-    /// a majority, or it differs and still runs after all messages arrived. Followers are excused
-    /// from stopping if the leader has stopped, because it then notifies no other replica. The next
-    /// leader repeats the comparison.
+    /// Describes the violation, if there is one. A replica may stop only if its state differs from
+    /// a majority's. Such a replica must have stopped once all messages have arrived. A follower
+    /// need not stop if the leader has stopped, because a stopped leader notifies no other replica.
+    /// The next leader repeats the comparison.
     fn broken(&self, held: &[Held]) -> Option<String> {
         let count = |state| held.iter().filter(|other| **other == state).count();
         let agreed = [Held::One, Held::Another].into_iter().find(|state| 2 * count(*state) > held.len());

@@ -51,8 +51,8 @@ impl History {
         refines::actions(&self.configuration, seen)?.into_iter().map(|action| self.with_value(action)).collect()
     }
 
-    /// Fills in the value of a `Store` or `Mark` action that lacks one, from the slot's decision. A
-    /// replica no longer knows the value of a truncated slot, but the history does.
+    /// If a `Store` or `Mark` action lacks its value, fills in the value that was decided in its
+    /// slot. A replica no longer knows the value of a truncated slot, but the history does.
     fn with_value(&self, action: Action<Value<Audit>>) -> Result<Action<Value<Audit>>, String> {
         let decided = |slot: Slot| {
             let found = self.state.decided.iter().find(|(at, _)| *at == slot).map(|(_, value)| value.clone());
@@ -170,10 +170,11 @@ fn the_histories_of_more_runs_are_some_of_the_abstract_protocol() {
     are_runs_of_the_abstract_protocol(&MORE_RUNS);
 }
 
-/// The comparison with the abstract protocol must notice when any one action of a step is left out.
-/// Either the guard of a later action fails, or the history lacks a fact that the replica stores,
-/// sends or knows. Exempt are actions that change nothing, and `Mark` actions, whose effect is
-/// checked only when the leader sends it.
+/// Each step of a replica maps to a list of abstract actions. This test leaves out one action at a
+/// time, and expects the comparison with the abstract protocol to fail. Either the guard of a later
+/// action fails, or the history lacks a fact that the replica stores, sends or knows. Actions that
+/// change nothing are exempt. So is `Mark`, in which a leader declares a slot decided: that claim
+/// is checked only when the leader sends it.
 #[test]
 #[ignore = "slow without optimisation: see `.ci/run`"]
 fn an_action_that_is_left_out_is_missed() {

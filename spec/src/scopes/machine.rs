@@ -93,7 +93,8 @@ fn carry_out(machine: &mut Kv, store: &mut Store, command: &Command) -> Option<S
 }
 
 /// Checks that splitting the machine into snapshot items and restoring it gives an equal machine,
-/// and describes any difference. Also resumes the snapshot after every item.
+/// and describes any difference. Also checks that a snapshot resumed after any item yields exactly
+/// the remaining items.
 fn falls_apart(machine: &Kv) -> Option<String> {
     let items: Vec<_> = machine.items(None).collect();
     let mut whole = Kv::default();

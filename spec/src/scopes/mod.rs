@@ -53,8 +53,8 @@ use witness::Witness;
 pub struct Timers {
     /// Election timers of nodes that do not lead.
     pub election: bool,
-    /// Election timers of leaders. A leader then checks whether it heard a quorum, and may step
-    /// down.
+    /// Election timers of leaders. When one fires, the leader checks whether it has heard from a
+    /// quorum, and may step down.
     pub step_down: bool,
     /// Resend timers.
     pub resend: bool,

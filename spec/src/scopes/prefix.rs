@@ -36,8 +36,8 @@ pub enum Play {
     Fire(usize, Timer),
     /// A timer of a node fires, while all messages from and to the nodes in the list are lost.
     FireWithout(usize, Timer, Vec<usize>),
-    /// A timer of the first node fires. A `Fetch` that this node sends to the second one is held
-    /// back until the exploration begins.
+    /// A timer fires at the node in the first field. If this node sends a `Fetch` to the node in
+    /// the last field, that message is held back until the exploration begins.
     FireWithLateFetch(usize, Timer, usize),
     /// The next request of a client arrives.
     Admit(usize),

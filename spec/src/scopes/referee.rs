@@ -33,9 +33,9 @@ use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// The property that no old member is needed once a membership change is complete. By then a
-/// majority of the new voters must have stored, as decided, every slot below the first one that the
-/// new members govern.
+/// The property that no old member is needed once a membership change is complete. The new members
+/// take over from a certain slot on. When the change is complete, a majority of the new voters must
+/// have stored all earlier slots as decided.
 pub const SUCCESSORS: &str = "successors-have-all";
 
 /// The property that the proved invariant holds in each state.

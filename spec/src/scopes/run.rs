@@ -199,7 +199,7 @@ impl<M: Specified> Catalogue for Own<M> {
     }
 }
 
-/// A catalogue that holds just one scope without replicas. Such a scope always visits all its
+/// Lets a single scope without replicas act as a catalogue. Such a scope always visits all its
 /// states, and ignores the options of a run.
 impl Catalogue for Alone {
     fn scopes(&self) -> Vec<ScopeInfo> {

@@ -1,5 +1,5 @@
-//! Scopes without a system of replicas. Each visits all its states in a function of its own. Random
-//! runs and the Explorer do not support them.
+//! Scopes that the engine does not explore as a system of replicas. Each has its own search
+//! function, which visits all the scope's states. Random runs and the Explorer do not support them.
 
 pub mod scope;
 

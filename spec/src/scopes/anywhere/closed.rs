@@ -143,8 +143,9 @@ impl<'a> Closed<'a> {
                 | Message::Compare { .. }
                 | Message::Compared { .. } => true,
                 Message::PreVote { promised, .. } => self.is_another(*promised),
-                // The ballot in this answer derives from the promise of the node that asked. So any
-                // ballot counts as within the bounds.
+                // `PreVoted` only echoes the ballot of the `PreVote`, which the candidate chose
+                // above its own promise. That ballot need not be listed in the bounds, so any is
+                // accepted.
                 Message::PreVoted { .. } => false,
                 Message::Prepare { ballot }
                 | Message::Accepted { ballot, .. }

@@ -38,8 +38,8 @@ pub(super) fn messages(bounds: &Bounds, src: Id) -> Vec<Msg> {
             }
         }
     }
-    // A pre-vote asks for the successor of the sender's promised ballot, or of a higher ballot that
-    // outbid the sender.
+    // The ballot in a `PreVote` is one round above the sender's promised ballot. If a higher ballot
+    // has outbid the sender, it is one round above that ballot instead.
     let promises = || [Ballot::default()].into_iter().chain(ballots.iter().copied());
     for outbid in promises() {
         let lower = promises().filter(|promised| *promised <= outbid);

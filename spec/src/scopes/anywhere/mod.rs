@@ -333,8 +333,8 @@ mod tests {
     use paxos_model::replica::message::Entry;
     use stateright::actor::{Actor, Out};
 
-    /// Whether node 0 may have `stored` on disk and `memory` in memory. If `leads` is given, the
-    /// node leads with these proposals in slot 0.
+    /// Whether the invariant allows node 0 to have `stored` on disk and `memory` in memory. If
+    /// `leads` is given, the node leads with these proposals in slot 0.
     fn allowed(stored: &Durable<Audit>, memory: &Durable<Audit>, leads: Option<&[Entry<Tagged>]>) -> bool {
         let (node, configuration) = (Id::from(0), Configuration::of_voters(NODES));
         let replica = Replica::<Audit>::new(configuration.clone(), Options { snapshot_every: 0, ..Options::default() });

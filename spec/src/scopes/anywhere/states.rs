@@ -108,8 +108,8 @@ fn durables(bounds: &Bounds) -> Vec<(Durable<Audit>, Durable<Audit>)> {
         if vote.is_some() {
             continue;
         }
-        // The slot is stored as decided: with its value, or covered by a snapshot that was
-        // installed.
+        // Add the states in which the disk has the slot as decided. Either the log holds its value,
+        // or an installed snapshot covers the slot.
         let cut = Durable { snapshot: bounds.truncated(first + 1).snapshot, decided: first + 1, ..stored.clone() };
         let with = |entry| Durable { decided: first + 1, log: OrdMap::unit(first, entry), ..stored.clone() };
         for decided in bounds.values.clone().map(with).into_iter().chain([cut]) {
@@ -243,8 +243,8 @@ pub(super) fn locals(replica: &Replica<Audit>, bounds: &Bounds, node: Id) -> Vec
         for following in [None].into_iter().chain(heard) {
             all.push((State { following, ..started.clone() }, stored.clone()));
         }
-        // A pre-vote is for the successor of the replica's promised ballot, or of a higher ballot
-        // that outbid the replica.
+        // A replica asks for pre-votes for a ballot one round above its promised ballot. If a
+        // higher ballot has outbid the replica, it goes one round above that ballot instead.
         let above = ballots.iter().filter(|ballot| **ballot > stored.promised);
         let polled: BTreeSet<Ballot> = [stored.promised].iter().chain(above).map(|ballot| ballot.next(node)).collect();
         for (ballot, granted) in polled.iter().flat_map(|ballot| sets().map(move |granted| (*ballot, granted))) {

@@ -2,7 +2,7 @@
 //!
 //! Each begins at feature level 1, with a client that has a session. This setup uses slots 0 to 2,
 //! so the first membership change can be in slot 3. A change takes effect `horizon + 1` slots after
-//! its own: with a horizon of one slot, at slot 5.
+//! the slot that holds it. With a horizon of one slot, that first change takes effect at slot 5.
 
 use super::levels::acts;
 use super::{CORE, base, command, elect, item, options, put, read};
