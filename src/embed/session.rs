@@ -34,8 +34,8 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
-/// Submits `request`, and retries until it succeeds or `time` has passed. If an attempt's outcome
-/// is unknown, `may_repeat` decides whether to retry.
+/// Submits `request`, and retries until it is carried out, `time` has passed, or the node has
+/// ended. If an attempt's outcome is unknown, `may_repeat` decides whether to retry.
 pub(super) async fn ask<M: Hosted>(
     node: &NodeHandle<M>,
     request: RequestOf<M>,

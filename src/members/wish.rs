@@ -1,8 +1,8 @@
 //! Plans the steps of a membership change that an operator requests.
 //!
-//! The operator's request, called a *wish*, specifies a target state, so it is safe to repeat after
-//! an interruption. Each step is a log operation based on the current settings. If the settings
-//! change before the step is applied, the step has no effect and is planned again.
+//! The operator's request, called a *wish*, specifies a target state, so anyone can safely repeat
+//! it after an interruption. Each step is a log operation conditional on the current settings. If
+//! the settings change before the step is applied, the step has no effect and is planned again.
 
 use crate::Command;
 use paxos_model::replica::configuration::Role;

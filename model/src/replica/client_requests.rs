@@ -74,8 +74,8 @@ pub enum ReadStage {
     Waiting,
     /// The leader was asked, in the round of reads with this number.
     Asked(u64),
-    /// The leader has confirmed the read. The fields are the number of its round of reads, and its
-    /// read index. The read is served once every slot below the index is applied.
+    /// The leader has confirmed the read. The first field is the round's number from `Asked`, and
+    /// the second is the read index. The read is served once every slot below the index is applied.
     From(u64, Slot),
 }
 
