@@ -130,17 +130,19 @@ fn choose<'a>(mutants: &'a [Mutant], names: &[String]) -> Result<Vec<&'a Mutant>
     Ok(mutants.iter().filter(|mutant| names.iter().any(|name| patch::plain(name) == mutant.name)).collect())
 }
 
-/// Picks the scopes for a control run: the first small scope, and each small scope that a mutant
-/// names. A program that combines several mutants must pass these scopes with no mutant selected.
+/// Picks the scopes that a program combining several mutants must pass with no mutant selected: the
+/// first scope in `small`, and every other one there that a mutant's header names. Returns `None`
+/// if `small` is empty.
 fn control<'a>(mutants: &[&Mutant], small: &[&'a str]) -> Option<Vec<&'a str>> {
     let (first, others) = small.split_first()?;
     let named = others.iter().filter(|name| mutants.iter().any(|mutant| mutant.scope == **name));
     Some(std::iter::once(first).chain(named).copied().collect())
 }
 
-/// Runs `program`, the checker built with `mutant`, and puts the figures into `row`. If `small` is
-/// set, runs it again without state-space reductions. Fails with the reason unless each run detects
-/// the mutant's bug.
+/// Runs `program`, the checker built with `mutant`, on the mutant's scope. Records in `row` the
+/// time taken, the length of the counterexample and the number of states. If the scope is `small`,
+/// runs the checker again without state-space reductions. Fails with the reason unless each run
+/// detects the mutant's bug.
 fn refute(workshop: &Workshop, program: &Program, mutant: &Mutant, small: bool, row: &mut Row) -> Result<(), String> {
     let judged = |reductions| {
         let began = now();

@@ -17,8 +17,9 @@ use crate::{
 use std::path::Path;
 use std::time::Duration;
 
-/// The default memory limit of the process in a default scope, in MiB. A mistake in the replica can
-/// make the number of states infinite, so there is always a limit.
+/// The default limit, in MiB, on the memory of the process while it checks one of the scopes that
+/// run by default. A bug in the replica can make the number of states infinite, so there is always
+/// a limit.
 const MEMORY_MIB: u64 = 6144;
 /// The default memory limit of the process in a larger scope, in MiB.
 const MEMORY_MIB_LARGE: u64 = 12288;

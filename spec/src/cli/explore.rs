@@ -42,8 +42,8 @@ pub(super) fn explore(
     Ok(0)
 }
 
-/// Binds `address`, and returns the listener with its address. Port 0 means any free port. The
-/// error is one line.
+/// Binds `address`, and returns the listener with its address. Port 0 means any free port. Fails
+/// with a one-line message.
 pub(super) fn listen(address: &str) -> Result<(TcpListener, SocketAddr), String> {
     let advice = "give another with --address HOST:PORT";
     let mut resolved = address.to_socket_addrs().map_err(|error| format!("--address {address}: {error}; {advice}"))?;

@@ -130,9 +130,9 @@ fn run_side_by_side(
             scope.spawn(move || {
                 while let Some(index) = small.get(next.fetch_add(1, Ordering::Relaxed)).copied() {
                     let options = RunOptions { threads: 1, ..tasks[index].options.clone() };
-                    // The calling thread drops the channel's receiver if it cannot write a
-                    // counterexample to a file. Sending on the channel then fails, and this worker
-                    // skips the remaining scopes.
+                    // `heard` stays true while sends succeed. The thread that spawned the workers
+                    // drops the channel's receiver if it cannot write a counterexample to a file.
+                    // Sending then fails, and this worker skips the remaining scopes.
                     let mut heard = true;
                     let run = catalogue.run(&tasks[index].name, &options, &mut |progress| {
                         heard &= sender.send((index, Event::Progress(progress))).is_ok();

@@ -18,8 +18,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 /// Serves the Explorer on `listener` until the process ends. `data` maps the query string of a
 /// request for `/walk/data` to the JSON response. `inner` must run stateright's server at the
-/// address that it is given; requests for stateright's pages are passed on to it. The error is one
-/// line.
+/// address that it is given; requests for stateright's pages are passed on to it. Fails with a
+/// one-line message.
 pub(crate) fn serve(
     listener: TcpListener,
     data: &(dyn Fn(&str) -> String + Sync),

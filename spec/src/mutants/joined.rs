@@ -1,15 +1,16 @@
 //! Compiles many mutants into one program, to save build time. A mutant is a copy of the code with
 //! a deliberate bug, and building it takes far longer than checking it.
 //!
-//! A mutant that changes only bodies of functions can be joined. The joined program holds each such
-//! body in all its variants. A switch, read once from the environment, selects the variant. (R. H.
-//! Untch, A. J. Offutt and M. J. Harrold call this *mutant schemata*, ISSTA 1993.) The bodies are
-//! copied as they stand in the mutant's file. So the program runs the selected mutant's code in the
-//! functions that this mutant changes, and the original code everywhere else.
+//! A mutant that changes only bodies of functions can be *joined*, that is, compiled into one
+//! program with other mutants. The joined program holds each such body in all its variants. A
+//! switch, read once from the environment, selects the variant. (R. H. Untch, A. J. Offutt and M.
+//! J. Harrold call this *mutant schemata*, ISSTA 1993.) The bodies are copied as they stand in the
+//! mutant's file. So the program runs the selected mutant's code in the functions that this mutant
+//! changes, and the original code everywhere else.
 //!
-//! The rest of a file cannot be selected while the program runs: types, constants, signatures,
-//! macros, a `const fn`, or a function whose return type contains `impl`. A mutant that changes any
-//! of these is built alone.
+//! The switch cannot choose between variants of the other parts of a file: types, constants,
+//! signatures, macros, a `const fn`, or a function whose return type contains `impl`. A mutant that
+//! changes any of these is built alone.
 
 use mutant_patch::Change;
 use std::{

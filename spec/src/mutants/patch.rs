@@ -25,8 +25,9 @@ pub struct Mutant {
     pub scope: String,
     /// `Property:` the property that it breaks.
     pub property: String,
-    /// Whether only `property` is checked, because the mutant would violate other properties first.
-    /// In the header, `, alone` after the property's name sets this flag.
+    /// Whether the check of this mutant ignores all properties except `property`. This is for a
+    /// mutant that would violate another property first. In the header, `, alone` after the
+    /// property's name sets this flag.
     pub alone: bool,
     /// The path of the file.
     pub file: PathBuf,

@@ -24,7 +24,8 @@ pub(super) struct Built {
 /// mutant selected.
 ///
 /// If a mutant does not apply or build, its own result says so. The function returns `Err`, with a
-/// one-line message, only if the unchanged sources fail too.
+/// one-line message, only if the sources without any mutant also fail to build or to pass
+/// `control`.
 pub(super) fn build(
     workshop: &Workshop,
     mutants: &[&Mutant],
@@ -45,8 +46,9 @@ pub(super) fn build(
             }
         }
     }
-    // Builds and runs the checker without any mutant, but only after a first build with mutants has
-    // failed. If the unchanged sources fail too, no mutant is at fault.
+    // Builds the checker without any mutant and runs it on `control`. This happens lazily, the
+    // first time that a build with mutants fails. If the unchanged sources fail too, no mutant is
+    // at fault.
     let original = LazyCell::new(|| {
         let program = workshop.make_original();
         let right = program.and_then(|program| ensure_right(workshop, &program, control));

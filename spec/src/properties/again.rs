@@ -2,7 +2,8 @@
 //! changes nothing, so that retransmission converges.
 //!
 //! After each step in which a replica receives a prepare or an accept, the rule runs the handler
-//! once more with the same message, and compares.
+//! once more with the same message, and compares the state and the replies to the sender with those
+//! of the first delivery.
 
 use super::judged::Judged;
 use super::seen::Seen;

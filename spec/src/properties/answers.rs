@@ -159,9 +159,10 @@ pub fn numbers_fall<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: &St
     }
 }
 
-/// Finds the write request `attempt` of `client`, which either arrives in this step or was pending
-/// before it. Returns the id of its operation, if it has one yet, and whether the operation uses
-/// the node's session instead of the client's. Returns `None` if there is no such write.
+/// Finds the write request that `client` sent with the number `attempt`, and that either arrives in
+/// this step or was pending before it. Returns the id of its operation, if it has one yet, and
+/// whether the operation uses the node's session instead of the client's. Returns `None` if there
+/// is no such write.
 fn named<M: Specified>(
     seen: &Seen<'_, AuditOf<M>>,
     before: &State<AuditOf<M>>,
@@ -260,9 +261,9 @@ fn is_caused<M: Specified>(
     };
     match outcome {
         Outcome::Done(_) | Outcome::Answer { .. } => true,
-        // A node may refuse a request as `Busy` only on arrival, and only if the operation is new
-        // to it. A retry needs no free capacity: either the session already holds its answer, or it
-        // replaces the pending attempt.
+        // A node may refuse a request as `Busy` only when the request arrives, and only if the node
+        // does not know the operation yet. A retry of a known operation needs no free capacity:
+        // either the session already holds the answer, or the retry replaces the pending attempt.
         Outcome::Refused(Refusal::Busy) => {
             let is_known = |name: OperationId| {
                 before.executor.answer(&name, false).is_some() || before.gateway.named.contains_key(&(name, false))
@@ -289,8 +290,9 @@ fn is_caused<M: Specified>(
     }
 }
 
-/// Whether this step receives the last chunk of a snapshot, and the session of operation `name` no
-/// longer exists afterwards. The snapshot may cover the operation's slot, so without the session
+/// Whether the node receives the last chunk of a snapshot in this step, and the session of
+/// operation `name` does not exist afterwards. The snapshot may cover the operation's slot, which
+/// the node then never applies itself. The session would hold the operation's answer; without it,
 /// the node cannot tell whether the operation was applied.
 fn is_lost_sight_of<M: Specified>(
     seen: &Seen<'_, AuditOf<M>>,

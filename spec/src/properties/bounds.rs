@@ -107,8 +107,8 @@ fn outlived<S: Judged>(state: &State<S>) -> Option<String> {
     Some(format!("has {} twice among its reads", display::read_id(&twice[0].1)))
 }
 
-/// The bytes that an operation takes: as the replica estimates them, but at least the length of its
-/// keys and values.
+/// The size of an operation in bytes: the replica's own estimate, or the total length of the
+/// operation's keys and values if that is larger.
 fn bytes<S: Judged>(operation: &Operation<S::Command>) -> usize {
     let text = match operation {
         Operation::InSession { act: Act::Apply(command), .. } => S::text(command),
@@ -160,8 +160,8 @@ fn together<S: Judged>(options: &Options, message: &MessageOf<S>) -> Option<Stri
 }
 
 /// Reports a replica that resends more than `bytes_max` bytes of operations to one node when its
-/// resend timer fires. Such a burst could overload a slow node. A single message may exceed the
-/// limit.
+/// resend timer fires. Such a burst could overload a slow node. The limit does not apply if only
+/// one message is resent to that node.
 fn too_much_again<S: Judged>(options: &Options, seen: &Seen<'_, S>) -> Option<String> {
     if *seen.input != Input::Timeout(Timer::Resend) {
         return None;

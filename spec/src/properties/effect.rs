@@ -35,8 +35,8 @@ pub struct Effect<M: Specified = Kv> {
     /// with other nodes. Each of the two is listed only if the step changed it or is a restart. A
     /// state with no applied slots is never listed.
     pub applied: Vec<(u64, Executor<AuditOf<M>>)>,
-    /// For each command, by its tag, how many times it was applied. Empty if the step did not
-    /// change the applied state.
+    /// Maps the tag that identifies a command to the number of times that the node's state machine
+    /// has applied the command in total. Empty if the step did not change the applied state.
     pub counts: BTreeMap<u8, u8>,
     /// The proposals that the node sent, including repeated ones: slot, ballot, entry.
     pub proposed: BTreeSet<(Slot, Ballot, EntryOf<M>)>,
@@ -76,9 +76,9 @@ impl<M: Specified> Effect<M> {
             Message::Accept { ballot, slot, entry } => Some((*slot, *ballot, entry.clone())),
             _ => None,
         });
-        // The effect includes the applied state and the snapshot only if this step changed them.
-        // Otherwise an earlier step has already checked them. A restart includes both, so that they
-        // are checked again.
+        // The effect includes the applied state and the snapshot only if this step changed them;
+        // unchanged ones were checked at an earlier step. The effect of a restart always includes
+        // both, so that they are checked again.
         let is_other = |now: &Executor<AuditOf<M>>, then: &Executor<AuditOf<M>>| seen.is_restart() || now != then;
         let applies = is_other(&after.executor, &before.executor);
         let keeps = is_other(&after.durable.snapshot, &before.durable.snapshot);
