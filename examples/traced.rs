@@ -7,9 +7,10 @@
 //! cargo run --release --example traced -- 9 10
 //! ```
 //!
-//! Each round starts three new nodes without a trace, and then three with one. 64 clients write at
-//! the leader. Prints the writes a second of each measurement, and the ratio of the medians. Ends
-//! with status 1 if a trace costs more than a tenth of the throughput.
+//! Each round measures a new cluster of three nodes without tracing, and then another with tracing.
+//! In each measurement, 64 clients send writes to the leader. The program prints each throughput in
+//! writes per second, and then the median with tracing divided by the median without. It exits with
+//! status 1 if tracing costs more than a tenth of the throughput.
 
 #![allow(clippy::disallowed_methods, reason = "times are what is measured")]
 

@@ -8,11 +8,11 @@
 //! cargo run --release --example scaling -- --quick
 //! ```
 //!
-//! First measures the cost of each stage of a write on this machine. From that it predicts how many
-//! writes a second clusters of 3, 5 and 7 nodes can do, over networks with several round trip
-//! times. Then it runs such clusters in this process, with the same delays. Finally it prints
-//! predictions for other machines. The exit status is 1 if a prediction is wrong by more than a
-//! factor of two.
+//! First measures the cost of each stage of a write on this machine. From that it predicts the
+//! throughput, in writes per second, for clusters of 3, 5 and 7 nodes and for several network round
+//! trip times. Then it runs such clusters in this process, and delays their messages to simulate
+//! those round trip times. Finally it prints predictions for other machines. The exit status is 1
+//! if a prediction is wrong by more than a factor of two.
 
 #![allow(clippy::disallowed_methods, reason = "times are what is measured")]
 #![allow(clippy::disallowed_types, reason = "a client has a socket")]
@@ -49,8 +49,8 @@ struct Cli {
     /// Measure less, and for a shorter time.
     #[arg(long)]
     quick: bool,
-    /// Where to put the stores, in a new directory that is then removed. By default that is the
-    /// directory for temporary files.
+    /// Where to put the nodes' stores. They go into a new subdirectory, which is removed
+    /// afterwards. The default is the system's directory for temporary files.
     #[arg(long)]
     directory: Option<PathBuf>,
 }

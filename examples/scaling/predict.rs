@@ -1,5 +1,5 @@
-//! The model that predicts writes a second from the costs of the stages. `docs/performance.md` has
-//! its formulas.
+//! The model that predicts throughput, in writes per second, from the cost of each stage of a
+//! write. `docs/performance.md` has its formulas.
 
 use crate::stages::{Commits, Costs};
 use crate::write::KEY_BYTES;
@@ -84,8 +84,8 @@ fn in_turn(costs: &Costs, setting: &Setting, &Group { size, count }: &Group) -> 
         Deployment::Together => 2.0 * costs.lateness,
         Deployment::Apart => 2.0 * costs.socket.time,
     };
-    // A vote may find the disk busy with another commit. Then it waits for half a commit on
-    // average.
+    // When a node has to save a vote, its disk may be busy with another commit. The vote then waits
+    // for half a commit on average before its own commit begins.
     let shared = setting.pipeline > 1 && setting.requests > 1;
     let commit = commits.time.at(size) * if shared { 1.5 } else { 1.0 };
     [

@@ -15,8 +15,9 @@ use std::time::Duration;
 pub(crate) const NODES: [usize; 3] = [3, 5, 7];
 /// The lengths of values, in bytes.
 pub(crate) const VALUES: [usize; 2] = [32, 4096];
-/// The slot sizes, in operations, at which costs are measured to fit a line. The last is close to
-/// the largest batch that a leader proposes.
+/// The numbers of operations per slot at which each cost is measured. A linear function is then
+/// fitted to the measurements. The last number is close to the largest batch that a leader
+/// proposes.
 const COUNTS: [usize; 3] = [1, 16, 240];
 
 /// The elapsed time and the processor time of a disk commit, in seconds. Each is a linear function

@@ -119,8 +119,8 @@ impl Cluster {
             None => {}
         }
         // Save the durable state first. A real runtime must sync it to the disk HERE, before any
-        // message of this step or of a later one leaves. A promise or a vote that another replica
-        // has seen must survive a crash.
+        // message of this step or of a later step is sent, because a promise or a vote that another
+        // replica has seen must survive a crash.
         for output in &done.outputs {
             if let Command::Save(durable) = output {
                 self.disks[node] = Some(durable.clone());

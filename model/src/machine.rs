@@ -30,8 +30,8 @@ pub trait StateMachine: Clone + Debug + Default + Eq + Hash + Send + Sync + 'sta
     /// The result of a query.
     type Answer: Value;
     /// The key of an item in a snapshot. Snapshots are stored and sent in the order of these keys.
-    /// The name `Place` is part of the released API, and Rust has no aliases for associated types,
-    /// so renaming it would break existing implementations.
+    /// The type keeps the name `Place` because renaming it would break existing implementations:
+    /// the name is part of the released API, and Rust has no aliases for associated types.
     type Place: Value;
     /// A part of the state that is small enough to travel in one message.
     type Item: Value;

@@ -6,7 +6,7 @@
 //! cargo run -p work-queue --bin check_work_queue   # every state of its replicas, in some scopes
 //! ```
 //!
-//! Copy this folder to begin a project. `main.rs` starts the nodes.
+//! To begin a project of your own, copy `examples/work_queue`. `main.rs` starts the nodes.
 
 use paxos::machine::Hosted;
 use paxos::model::machine::StateMachine;

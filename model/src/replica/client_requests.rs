@@ -74,8 +74,9 @@ pub enum ReadStage {
     Waiting,
     /// The leader was asked, in the round of reads with this number.
     Asked(u64),
-    /// The leader has confirmed the read. The first field is the round's number from `Asked`, and
-    /// the second is the read index. The read is served once every slot below the index is applied.
+    /// The leader has confirmed the read. The first field is the number of the round of reads in
+    /// which the leader was asked, and the second is the read index. The read is served once every
+    /// slot below the index is applied.
     From(u64, Slot),
 }
 
@@ -96,9 +97,10 @@ pub struct PendingRead<S: StateMachine> {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(bound = "S: StateMachine")]
 pub struct ClientRequests<S: StateMachine> {
-    /// The incarnation number. It distinguishes this node's current session and reads from earlier
-    /// ones; see [`super::durable::Durable::incarnation`]. It is `None` after a start and after the
-    /// node has lost its session. The node then takes a new number when a request next needs one.
+    /// The incarnation number. It tells this node's current session and reads apart from those that
+    /// the node began before a restart or before it lost a session; see
+    /// [`super::durable::Durable::incarnation`]. It is `None` after a start and after the node has
+    /// lost its session. The node then takes a new number when a request next needs one.
     pub incarnation: Option<u64>,
     /// The node's session.
     pub session: NodeSession,
@@ -244,8 +246,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// Detects that this node's incarnation number is too low to open a new session. Returns the
-    /// number that the node must exceed, or `None` if its own is high enough.
+    /// Checks whether this node's incarnation number is too low to open a new session. If so,
+    /// returns the incarnation number that the node must exceed. Otherwise returns `None`.
     ///
     /// The applied state records which incarnation opened the node's session, and a lower
     /// incarnation cannot replace that session. The node's number can be the lower one after its
