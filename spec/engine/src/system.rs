@@ -38,16 +38,19 @@ pub(crate) struct Shared {
     pub(crate) always: u64,
     /// For each [`Depends`](crate::Depends), a bit for each predicate that depends on it.
     pub(crate) masks: [u64; 6],
-    /// Caches which predicates hold, as a bit mask. There is one table each for `Record`, `Locals`
-    /// and `Both` of [`Depends`](crate::Depends). The key holds the parts of a state that the
-    /// table's predicates read: the recorded history, the local states, or both.
+    /// Three caches of which predicates hold, each result a bit mask. They serve the predicates
+    /// that read the recorded history, the nodes' local states, or both: `Record`, `Locals` and
+    /// `Both` of [`Depends`](crate::Depends). A key holds the parts of a state that those
+    /// predicates read.
     pub(crate) truths: [SharedMap<Key, u64>; 3],
-    /// Caches which predicates hold, for those that are evaluated on facts extracted from a state
-    /// (see `facts.rs`). The key lists all facts of a state, as [`Universe::facts_of_state`]
-    /// returns them. The value has a bit set for each predicate that holds.
+    /// Caches the results of the predicates that read only *facts*: information extracted from a
+    /// state's history, nodes and messages (see `facts.rs`). The key stands for all facts of a
+    /// state, as [`Universe::facts_of_state`] returns them. The value has a bit set for each
+    /// predicate that holds.
     ///
-    /// On a miss, the facts are split by topic and looked up in a second cache, `truths_of_facts`.
-    /// This helps because two different states often have the same facts on a single topic.
+    /// On a miss, the facts are split into *topics*, groups of facts that must be checked against
+    /// each other, and looked up in a second cache, `truths_of_facts`. This helps because two
+    /// different states often have the same facts on a single topic.
     pub(crate) truths_of_items: SharedMap<Box<[u32]>, u64>,
     pub(crate) truths_of_facts: SharedMap<Box<[u32]>, u64>,
 }
@@ -71,8 +74,9 @@ pub(crate) struct Control {
     pub(crate) focus: Option<Focus>,
 }
 
-/// The single property that a search is restricted to. One of the three masks holds the property's
-/// bit, depending on the kind of property. The other two are zero.
+/// The single property that a search is restricted to. The struct has three bit masks, one for each
+/// kind of property. The mask of this property's kind has the property's bit set, and the other two
+/// are zero.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Focus {
     /// The name of the property.
@@ -367,8 +371,8 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
             beyond |= next.restarts > max;
         }
         if beyond {
-            // The search normally skips a step that exceeds the bounds. If the step also breaks a
-            // rule, the search takes it anyway, so that the violation is reported.
+            // Skip a step that exceeds the bounds, unless it also breaks a rule. The search takes
+            // such a step anyway, so that the violation is reported.
             if broken == 0 {
                 return None;
             }

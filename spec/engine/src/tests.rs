@@ -143,9 +143,10 @@ fn verdicts_are_the_same_with_and_without_the_reduction() {
                 continue;
             }
             assert_eq!(outcome.stop, Some(Stop::Violation));
-            // A proposer that forgets its ballot uses it again, which also violates
-            // `dead-stays-dead`. A search for any violation might stop there, so look for a
-            // violation of `agreement` only.
+            // A proposer that forgets its ballot uses it again. That also violates
+            // `dead-stays-dead`, the property that a message removed as useless never has an effect
+            // later. A search for any violation might stop there, so look for a violation of
+            // `agreement` only.
             let outcome = seek(&system, "agreement", &options, |_| {}).expect("it is judged");
             assert_eq!(
                 outcome.violations,

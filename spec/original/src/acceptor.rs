@@ -30,8 +30,8 @@ pub fn quorum(nodes: usize) -> usize {
     nodes / 2 + 1
 }
 
-/// Go `Cmd`: the value that a client writes. Here a value is named by the number of the node at
-/// which it is written, and has no content.
+/// Go `Cmd`: the value that a client writes. In this model a value has no content. It is just the
+/// number of the node at which the client writes.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Value(pub u8);
 

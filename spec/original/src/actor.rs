@@ -179,14 +179,14 @@ pub enum Msg {
     },
 }
 
-/// Events at a node that no message causes. Which of them can happen follows from
-/// [`NodeState::write`].
+/// Events at a node other than the arrival of a message. Which events are possible depends on how
+/// far the node's call of Go `Write` has got ([`NodeState::write`]).
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum Timer {
     /// A client writes at this node.
     ClientWrites,
-    /// Calls fail or time out: with [`Calls::Together`] all calls that have no answer yet, with
-    /// [`Calls::InTurn`] the one under way.
+    /// The proposer's calls to the acceptors fail or time out. With [`Calls::Together`], all
+    /// unanswered calls fail. With [`Calls::InTurn`], the one call under way fails.
     CallsFail,
     /// The sleep in Go `backoff` ends.
     Wake,
@@ -342,9 +342,10 @@ impl Actor for Node {
     type State = NodeState;
     type Timer = Timer;
     type Random = ();
-    /// Nothing is stored, since no scope restarts a node. Leaving out restarts favours the Go
-    /// original: it does not sync its store, so a crash could lose data. A permanent crash needs no
-    /// modelling, because it looks like a run in which no more messages reach the node.
+    /// Nothing is stored, since no scope restarts a node. Leaving out restarts is lenient towards
+    /// the Go original, which does not sync its store and so could lose data in a crash. A
+    /// permanent crash needs no modelling, because it looks like a run in which no more messages
+    /// reach the node.
     type Storage = ();
 
     fn on_start(&self, _id: Id, _storage: &Option<()>, o: &mut Out<Self>) -> NodeState {

@@ -103,8 +103,9 @@ pub struct Scope {
     pub attempts: [u8; NODES],
     /// The order of the calls in a broadcast.
     pub calls: Calls,
-    /// Whether a run goes on after a proposer has met a tie. If not, any violation found is due to
-    /// [`Mechanism::OverwrittenBallot`].
+    /// Whether the search includes runs in which a proposer meets a tie: two answers to a prepare
+    /// with the same ballot and different values. If false, any violation found is due to the other
+    /// form of the bug, [`Mechanism::OverwrittenBallot`].
     pub ties: bool,
     /// The original or its repaired twin.
     pub repair: Repair,
@@ -278,8 +279,9 @@ pub fn find_disagreement(mechanism: Mechanism, scope: Scope, property: &'static 
     loop {
         let mut checker = Bounded::new(scope, &[property]).checker();
         if let Some(length) = length {
-            // Search only for shorter runs. A run of `length` steps has `length + 1` states. The
-            // depth limit counts states and is exclusive, so this limit rules out such a run.
+            // Search only for runs shorter than the last one found, which has `length` steps and so
+            // `length + 1` states. The depth limit counts states and is exclusive, so it admits
+            // runs of at most `length` states.
             checker = checker.target_max_depth(length + 1);
         }
         let checker = checker.spawn_bfs().join();

@@ -1,5 +1,6 @@
-//! Tests of the Go original: the functions transcribed from the Go source, the shortest violations
-//! with their exact lengths and counts, and the reduction compared with runs without it.
+//! Tests the model of the original, a faulty Paxos written in Go. The tests cover the functions
+//! transcribed from Go, and the shortest violations with their exact lengths and counts. They also
+//! compare searches with and without the removal of messages that can no longer have an effect.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;

@@ -1,9 +1,10 @@
 //! Finds the place of a hunk in a text, and applies the hunk there.
 //!
-//! A hunk has *old lines*, which it keeps or removes, and lines that it adds. To fit at a place,
-//! each old line of code needs a *partner* there: the same line in the present text, or several
-//! lines if `rustfmt` has broken it since. Between these partners there may only be comments and
-//! blank lines. An old comment needs no partner, and has one only if its text is unchanged.
+//! A hunk has *old lines*, which it keeps or removes, and lines that it adds. For the hunk to fit
+//! at a place, each old line of code needs a *partner* there: the same line in the present text, or
+//! several lines if `rustfmt` has since split the line. Between these partners there may only be
+//! comments and blank lines. An old comment needs no partner, and has one only if its text is
+//! unchanged.
 
 use super::diff::{Hunk, Kind};
 use std::{collections::BTreeMap, ops::Range};
@@ -142,8 +143,9 @@ impl HunkMatch {
     /// Returns the index in the text at which to insert an added line. In the hunk, the added line
     /// follows the first `passed` old lines.
     ///
-    /// It goes directly after the preceding old line, if that line was found in the text. Otherwise
-    /// it goes before the next old line that was found, or, failing that, after the last one found.
+    /// The added line goes directly after the preceding old line, if that old line was found in the
+    /// text. Otherwise it goes before the next old line that was found or, if there is none, after
+    /// the last old line that was found.
     fn of_added(&self, passed: usize) -> usize {
         let (above, below) = self.partners.split_at(passed);
         let next_to = above.last().cloned().flatten().map(|partner| partner.end);
@@ -185,9 +187,10 @@ fn lines_of(wanted: &str, lines: &[&str]) -> Option<usize> {
     None
 }
 
-/// Matches the comments and blank lines among the hunk's `old` lines with equal `lines` of the
-/// text. `partners` holds the match of each old line. The search starts next to a line that is
-/// already matched, and stops at the next line of code.
+/// Finds the hunk's comments and blank lines in `lines`, the text being patched. `partners[i]` is
+/// the range of `lines` that matches the hunk's line `old[i]`, and this function fills in the
+/// missing entries where it can. Each search starts next to a line that is already matched, and
+/// stops at the next line of code.
 fn find_comments(old: &[&str], lines: &[&str], partners: &mut [Option<Range<usize>>]) {
     let find = |index: usize, line: usize| (lines[line].trim() == old[index].trim()).then_some(line..line + 1);
     for index in 1..old.len() {

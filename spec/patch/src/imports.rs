@@ -7,9 +7,9 @@
 use super::diff::{Hunk, Kind};
 
 impl Hunk {
-    /// Rewrites this hunk to insert its new imports above the first `use` line of `text`. Its
-    /// removals are dropped, since a spare import does no harm. `None` if the hunk changes other
-    /// lines too.
+    /// Returns a hunk that inserts this hunk's new imports above the first `use` line of `text`.
+    /// The new hunk removes no imports, since a spare import does no harm. Returns `None` if this
+    /// hunk changes lines other than imports, or if `text` has no `use` line.
     pub(super) fn as_new_imports(&self, text: &str) -> Option<Hunk> {
         let of = |wanted: Kind| -> Option<Vec<String>> {
             let lines = self.lines.iter().filter(|(kind, _)| *kind == wanted).map(|(_, line)| imports(line));

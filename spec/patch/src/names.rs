@@ -59,8 +59,8 @@ const OPTIONS: [(&str, &str); 10] = [
     ("self.replica.options.snapshot_every", "self.state.executor.snapshot_every(&self.replica.options)"),
 ];
 
-/// Rewrites each access to an option in `line` to its present form. Only whole names match:
-/// `window` does not match `window_bytes_max`.
+/// Replaces each old expression of `OPTIONS` in `line` with the expression that reads the same
+/// setting now. A match must not end inside a name: `window` does not match `window_bytes_max`.
 fn with_present_options(line: &str) -> String {
     let is_part_of_word = |character: char| character.is_alphanumeric() || character == '_';
     OPTIONS.iter().fold(line.to_string(), |line, (old, new)| {

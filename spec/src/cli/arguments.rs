@@ -68,8 +68,8 @@ pub(super) struct CheckArguments {
     /// Search breadth first, with stateright's own checker: slower, with the same numbers of states
     #[arg(long)]
     pub(super) breadth_first: bool,
-    /// Mix this number into the fingerprint of each state; if two salts lead to equal numbers of
-    /// states, no state was lost to a collision
+    /// Mix this number (the salt) into the hash of each state; if runs with two different salts
+    /// count equally many states, no state was lost to a hash collision
     #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = whole)]
     pub(super) salt: Option<u64>,
 }

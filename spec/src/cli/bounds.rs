@@ -47,8 +47,8 @@ pub struct Bounds {
     /// The timers that run out: election, step-down, resend, deadline [default: election]
     #[arg(long, value_name = "NAME,..", value_parser = timers)]
     pub timers: Option<TimerNames>,
-    /// Messages that are always lost, which makes a scope smaller: `heartbeats`, or `counting` for
-    /// heartbeats and the answers to votes [default: none]
+    /// Make the scope smaller by always losing some messages: `heartbeats` loses heartbeats,
+    /// `counting` loses heartbeats and `Accepted` messages [default: none]
     #[arg(long, value_name = "NAME", value_parser = ["none", "heartbeats", "counting"])]
     pub lose: Option<String>,
     /// Whether candidates ask for pre-votes first [default: false]

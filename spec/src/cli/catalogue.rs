@@ -101,8 +101,9 @@ pub trait Catalogue: Sync {
     /// Every scope, in the order in which they are listed.
     fn scopes(&self) -> Vec<ScopeInfo>;
 
-    /// Visits every state of scope `name`, which is one of [`Self::scopes`] or [`Self::exhibits`].
-    /// Calls `progress` a few times a second at most.
+    /// Visits every state of scope `name`. The name comes from [`Self::scopes`], or from
+    /// [`Self::exhibits`], which lists scopes whose protocol is known to be wrong. Calls `progress`
+    /// at most a few times per second.
     fn run(&self, name: &str, options: &RunOptions, progress: &mut dyn FnMut(Progress)) -> ScopeRun;
 
     /// Like [`Self::run`], with the time limit `time`. If the scope's search cannot be stopped
@@ -130,7 +131,8 @@ pub trait Catalogue: Sync {
     }
 
     /// The names of the properties that scope `name` checks and that can be violated there.
-    /// `dead-stays-dead` is among them only if `reductions` is true.
+    /// `dead-stays-dead` checks that a state-space reduction is sound, so it is among them only if
+    /// `reductions` is true.
     fn properties(&self, name: &str, reductions: bool) -> Vec<String>;
 
     /// Returns a one-line error unless scope `name` checks `property`. The error lists scopes that
@@ -164,8 +166,9 @@ pub trait Catalogue: Sync {
     /// Serves the Explorer on scope `name` until the process ends. The error is one line.
     fn explore(&self, name: &str, address: SocketAddr) -> Result<(), String>;
 
-    /// The bounds of scope `name`, in one line: replicas, slots, ballots, the scripted beginning,
-    /// and what is always lost. Empty if they are not known.
+    /// Describes the bounds of scope `name` in one line: the replicas, slots and ballots, the
+    /// scripted steps that run before the search, and the messages that the network always loses.
+    /// Empty if the bounds are not known.
     fn bounds(&self, _name: &str) -> String {
         String::new()
     }
