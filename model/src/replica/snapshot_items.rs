@@ -2,7 +2,7 @@
 //! in this form.
 //!
 //! The items of the state machine come first, then the sessions, then the results that the sessions
-//! keep, and last the settings. Some public names call an item a *piece*.
+//! keep, and last the replicated settings. Some public names call an item a *piece*.
 
 use super::ballot::Slot;
 use super::executor::{Executor, Session};
@@ -37,8 +37,8 @@ pub enum SnapshotItem<I: Value, R: Value> {
     Item(I),
     /// A session without its results.
     Session {
-        /// For a node's own session, the node and the incarnation that opened it; `None` for a
-        /// client's session.
+        /// If a node opened the session for itself: the node's id and its incarnation number, which
+        /// tells this session from the node's earlier ones. `None` for a client's session.
         owner: Option<(Id, u64)>,
         /// The slot of the latest operation in the session.
         used: Slot,
@@ -97,8 +97,8 @@ impl<S: StateMachine> Executor<S> {
     }
 
     /// The items of the applied state, in the order of their keys, beginning with the first key
-    /// above `after`. No item holds `applied`, so the caller must store or send that slot
-    /// separately.
+    /// above `after`. No item holds `applied`, the number of applied slots, so the caller must
+    /// store or send that number separately.
     pub fn pieces(
         &self,
         after: Option<&SnapshotKeyOf<S>>,
@@ -137,8 +137,9 @@ impl<S: StateMachine> Executor<S> {
         items.chain(sessions).chain(done)
     }
 
-    /// Inserts one of [`Executor::pieces`]. The item is ignored if its variant does not match that
-    /// of `key`, or if it is an operation's result whose session has not been inserted.
+    /// Inserts an item, as returned by [`Executor::pieces`], into the applied state. The item is
+    /// ignored if its variant does not match that of `key`, or if it is an operation's result whose
+    /// session has not been inserted.
     pub fn put(&mut self, key: SnapshotKeyOf<S>, item: SnapshotItemOf<S>) {
         match (key, item) {
             (SnapshotKey::Item(place), SnapshotItem::Item(part)) => self.machine.put(place, part),

@@ -78,8 +78,8 @@ pub enum Line<S: StateMachine> {
     },
     /// Messages are about to leave the node.
     Released {
-        /// The total number of messages that have been cleared for sending since the replica last
-        /// started from its stored state.
+        /// The total number of messages that the node has released to the network since the replica
+        /// last started from its stored state. It includes those that are about to leave.
         messages: u64,
         /// The time, in microseconds since the node began its trace.
         us: u64,
@@ -226,9 +226,9 @@ where
 
 /// A digest of the change between two saved states. It is cheap when little has changed.
 ///
-/// The contents of snapshots are not hashed: only the slot of the replica's snapshot, and the slot
-/// and last key of an incoming one. The replay compares the contents at the start of a trace file
-/// instead.
+/// The digest leaves out the contents of snapshots; the replay compares those at the start of a
+/// trace file instead. The digest does include the slot of the replica's own snapshot, and the slot
+/// and last received key of an incoming one.
 fn change<S: StateMachine>(before: Option<&Durable<S>>, after: &Durable<S>) -> Digest {
     let empty = Durable::default();
     let before = before.unwrap_or(&empty);

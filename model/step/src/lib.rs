@@ -32,8 +32,8 @@ pub type OutputOf<A> = Command<<A as Actor>::Msg, <A as Actor>::Timer, <A as Act
 pub struct Step<A: Actor> {
     /// The state after the step; `None` if the step did not change it.
     pub state: Option<A::State>,
-    /// The outputs, in the order in which the actor produced them. The last save among them is what
-    /// is stored after the step.
+    /// The outputs, in the order in which the actor produced them. If several of them save state,
+    /// the last of those determines the node's stored state after the step.
     pub outputs: Vec<OutputOf<A>>,
 }
 

@@ -173,8 +173,8 @@ fn a_voter_that_has_voted_is_not_asked_again() {
 fn a_deposed_leader_does_not_announce_its_own_proposal_as_decided() {
     let (l, f, m, c) = (0, 1, 2, 3);
     let mut cluster = Cluster::new(5, options());
-    // 1. A client writes at L, which follows no leader and so fetches from every member. The fetch
-    //    to C is delayed.
+    // 1. A client writes at L, which knows no leader and so sends every member a `Fetch` for
+    //    decided entries. The `Fetch` to C is delayed.
     cluster.request(l, 1, write("k", "p"));
     cluster.timeout(l, Timer::Resend);
     let late = cluster.take(|e| e.dst == c && matches!(e.msg, Message::Fetch { .. }));
@@ -190,8 +190,8 @@ fn a_deposed_leader_does_not_announce_its_own_proposal_as_decided() {
     // L and F vote for the entry of L. All other messages are lost.
     deliver_where(&mut cluster, |e| [l, f].contains(&e.dst) && matches!(e.msg, Message::Accept { .. }));
     cluster.pool.clear();
-    // 3. M prepares a higher ballot. C and the fifth node promise it and have no votes to report,
-    //    and M decides an entry of its own.
+    // 3. M prepares a higher ballot. C and node 4 promise it and have no votes to report. So M does
+    //    not learn of the entry of L, and decides an entry of its own.
     cluster.cut.extend([l, f]);
     cluster.request(m, 2, write("k", "v"));
     cluster.elect(m);

@@ -1,5 +1,5 @@
-//! Tests that a replica ignores or survives bad messages. Also tests the messages of learners, the
-//! default options, and the JSON form of every message.
+//! Tests that a replica ignores or survives bad messages. Also tests the default options, the JSON
+//! form of every message, and that a learner (a non-voting member) has no say in elections.
 
 use crate::cluster::{Cluster, Msg};
 use crate::phrases::{accept, applied, ballot, fetch, messages, options, put, write};

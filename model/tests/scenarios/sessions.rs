@@ -99,8 +99,8 @@ fn an_older_sessions_expiry_does_not_end_the_new_one() {
     cluster.request(0, 3, Request::Write { session: None, act: Act::OpenSession });
     cluster.settle_after_resend();
     assert!(!cluster.nodes[0].executor.sessions.contains_key(&session), "it ended to make room");
-    // The third write shows node 1 that its session has ended. The fourth one opens a new session
-    // and is applied.
+    // Node 1's third write is refused, which tells the node that its session has ended. For its
+    // fourth write the node opens a new session, and that write is applied.
     cluster.request(1, 4, write("a", "3"));
     cluster.settle_after_resend();
     assert_eq!(cluster.reply(4), Some(&Outcome::Refused(Refusal::SessionExpired)));
@@ -122,8 +122,9 @@ fn an_older_sessions_expiry_does_not_end_the_new_one() {
     );
 }
 
-/// The message that opened the node's session arrives a second time, when that session has already
-/// ended.
+/// Node 1's session ends, and then the message that opened it reaches the leader a second time. The
+/// node's next write is refused because the session has expired, but the write after that must be
+/// applied.
 #[test]
 fn a_duplicate_opening_does_not_stop_the_node() {
     let mut cluster = two_sessions();
@@ -154,9 +155,10 @@ fn a_duplicate_opening_does_not_stop_the_node() {
     );
 }
 
-/// If a client could write in a node's session, it could use a sequence number that the node later
-/// assigns to another client's write. That write would then count as a duplicate, and be answered
-/// as done without being applied.
+/// A node has a session of its own for the writes of clients that have none. If a client could name
+/// that session in a write, it could use a sequence number that the node later assigns to another
+/// client's write. That write would then count as a duplicate, and be answered as done without
+/// being applied.
 #[test]
 fn a_client_cannot_use_a_nodes_session() {
     let mut cluster = Cluster::new(3, options());

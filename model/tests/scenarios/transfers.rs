@@ -194,8 +194,9 @@ fn a_snapshot_that_arrives_slowly_is_not_replaced_by_a_later_one() {
     assert_eq!(arriving(&cluster), Some(80));
 }
 
-/// The client's session was opened after the snapshot was taken, so the snapshot lacks it. The node
-/// must still answer the write, once it has applied the log that follows the snapshot.
+/// While a client's write waits at node 2, that node installs a snapshot. The snapshot lacks the
+/// client's session, which was opened after the snapshot was taken. Node 2 must still answer the
+/// write, once it has applied the log that follows the snapshot.
 #[test]
 fn a_client_is_answered_although_an_installed_snapshot_lacks_its_session() {
     let mut cluster = led(3, &[2], short(), 41);

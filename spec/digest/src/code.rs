@@ -35,9 +35,9 @@ pub fn code(source: &str) -> Result<String, String> {
 enum Commas {
     /// Layout: the code means the same without it.
     Layout,
-    /// The trailing comma is part of the code, though trailing commas in nested delimiters are not.
-    /// This applies to a one-element tuple, and to the arguments of a macro, which may treat `a, b`
-    /// and `a, b,` differently.
+    /// The trailing comma is part of the code. This applies to a one-element tuple, and to the
+    /// arguments of a macro, which may treat `a, b` and `a, b,` differently. Trailing commas inside
+    /// nested delimiters are judged separately.
     Count,
     /// A token like any other, within inner delimiters too: the definition of a macro.
     CountBelow,

@@ -1,10 +1,10 @@
-//! Digests that identify the sources on which a check passed.
+//! Digests that identify the sources on which the model check passed.
 //!
 //! - [`digest`] covers packages of a workspace: the code of their sources, the versions of their
 //!   dependencies in `Cargo.lock`, the dependencies and features that their manifests declare, the
-//!   build profiles and the compiler. `check` computes it for its own sources.
-//! - [`protocol::protocol`] covers the model alone. The build script of the node compares this
-//!   digest with the one that the last successful check recorded.
+//!   build profiles and the compiler. The program `check` computes it for its own sources.
+//! - [`protocol::protocol`] covers only the packages that implement the protocol. The build script
+//!   of the node compares this digest with the one that the last successful check recorded.
 //!
 //! Comments and layout don't count ([`code`]), so a comment can be corrected without a new check.
 

@@ -6,10 +6,11 @@
 //! rewritten.
 //!
 //! `Cargo.lock` is excluded, because it can vary between builds: `cargo install` without `--locked`
-//! resolves all versions anew, and a program that embeds the node has a lock file of its own. This
-//! package's manifest pins exact versions instead, and cargo obeys them everywhere. Build profiles
-//! are excluded too, since they also vary between builds. Their only relevant setting is overflow
-//! checks, which the program detects by itself.
+//! resolves all versions anew, and a program that embeds the node has a lock file of its own.
+//! Instead, the manifest of this digest crate pins the exact versions of the protocol's
+//! dependencies, and cargo obeys these pins in every build. Build profiles are excluded too, since
+//! they also vary between builds. Their only relevant setting is overflow checks, which the program
+//! detects by itself.
 
 use super::{Parts, compiler, sha256, sources, toml_file};
 use std::collections::BTreeSet;
@@ -131,8 +132,8 @@ fn dependency(directory: &Path, name: &str, declared: &Value) -> Result<Table, S
         features.sort_by(|a, b| a.as_str().cmp(&b.as_str()));
     }
     // A manifest refers to our own packages by `path` inside the workspace and by `version` outside
-    // it. Drop both keys, so that the digest is the same in either case. The digest covers the
-    // sources of the two protocol crates directly.
+    // it. Drop both keys, so that the digest is the same in either case. Dropping the version hides
+    // no change to the two protocol crates, because the digest covers their sources.
     if super::MODEL.iter().any(|(own, _)| *own == name) || name == "compiler-flags" {
         table.retain(|key, _| key != "path" && key != "version");
     }

@@ -63,8 +63,8 @@ pub(crate) fn stable_hash(item: &impl Hash) -> u64 {
 ///
 /// # Panics
 ///
-/// If the index is 2^30 or more. The high bits are reserved: the input of a step is encoded in one
-/// `u32`, whose high bits tell a timer or a restart from a message.
+/// If the index is 2^30 or more. The two high bits must stay free, because the input of a step is
+/// encoded in one `u32`, whose high bits say whether the input is a message, a timer or a restart.
 pub(crate) fn number(place: usize) -> u32 {
     assert!(place < 1 << 30, "too many distinct components");
     place as u32

@@ -1,5 +1,5 @@
-//! A per-thread cache of the results in the tables that all threads share. A thread that repeats a
-//! lookup finds the result here, without taking a lock.
+//! A per-thread cache in front of the checker's tables, which all threads share. A thread that
+//! repeats a lookup finds the result here, without taking a lock.
 
 use crate::reduction::Expansion;
 use crate::state::Key;
@@ -17,8 +17,9 @@ pub(crate) struct CachedStep {
     pub(crate) fate: Fate,
 }
 
-/// Whether delivering a message to a node in a given local state has any effect.
-/// [`reduction`](crate::reduction) defines the terms *live* and *dead*.
+/// Whether delivering a message to a node in a given local state has any effect. A message is
+/// *live* if its delivery changes that state or breaks a rule; [`reduction`](crate::reduction) has
+/// the full definition.
 #[derive(Clone, Copy)]
 pub(crate) enum Fate {
     /// This thread has not found out yet.
@@ -26,13 +27,13 @@ pub(crate) enum Fate {
     /// The message is live.
     Live,
     /// The node ignores the message, now and later. Delivering it leaves the node unchanged and
-    /// sends nothing. The [`graveyard`](crate::graveyard) also found no later local state in which
-    /// the node reacts to it.
+    /// sends nothing. Also, the [`graveyard`](crate::graveyard) module found no later local state
+    /// in which the node reacts to it.
     ///
     /// The delivery may still change the history that the checker records (`Ghost::Record`). In
     /// that case the field holds the number of the delivery's `Ghost::Effect`. The engine may then
-    /// remove the message only from states in which that effect leaves the history unchanged and
-    /// breaks no rule.
+    /// remove the message from the network only in states in which that effect leaves the history
+    /// unchanged and breaks no rule.
     Buried(Option<u32>),
 }
 
