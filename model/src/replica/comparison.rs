@@ -22,8 +22,8 @@ use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 
-/// A digest covers items of about this many bytes. A leader computes one in a fraction of a
-/// millisecond.
+/// One digest covers snapshot items that total about this many bytes. A leader computes such a
+/// digest in a fraction of a millisecond.
 const COMPARED_BYTES: usize = 64 << 10;
 
 /// The comparison that a leader began last.
@@ -100,9 +100,10 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// Handles a leader's `Compare`, if this replica's snapshot is at `slot`. If `agreed` is
-    /// `None`, sends the leader a digest of the requested range of the snapshot. Otherwise `agreed`
-    /// is the digest that a quorum reported, and this replica stops if its own differs.
+    /// Handles a leader's `Compare`, if this replica's snapshot is at `slot`. Computes the digest
+    /// of the range of snapshot items that follows the key `after`. If `agreed` is `None`, sends
+    /// that digest to the leader. Otherwise `agreed` is the digest that a quorum reported, and this
+    /// replica stops if its own differs.
     pub(super) fn on_compare(&mut self, src: Id, slot: Slot, after: Option<SnapshotKeyOf<S>>, agreed: Option<u64>) {
         let snapshot = &self.state.durable.snapshot;
         if snapshot.applied != slot {

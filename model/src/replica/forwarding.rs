@@ -27,14 +27,15 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// Resends the unanswered requests. A leader puts them into its own queue. Any other replica
-    /// sends them to the leader and to all other members, which relay them in case the leader
-    /// cannot be reached from here. It sends the oldest operations first, up to
+    /// Resends the unanswered requests of this node's clients. A leader puts them into its own
+    /// queue. Any other replica sends them to the leader and to all other members, which relay them
+    /// in case the leader cannot be reached from here. It sends the oldest operations first, up to
     /// [`super::Options::bytes_max`] bytes in one call.
     ///
-    /// It also asks each of these nodes for decided entries, because it must apply the log before
-    /// it can answer its clients. Asking only the leader would not be enough: the link may fail in
-    /// one direction, so that heartbeats arrive here but no `Fetch` reaches the leader.
+    /// A replica that does not lead also sends each of these nodes a `Fetch` for decided entries,
+    /// because it must apply the log before it can answer its clients. Asking only the leader would
+    /// not be enough: the link may fail in one direction, so that heartbeats arrive here but no
+    /// `Fetch` reaches the leader.
     pub(super) fn resend_requests(&mut self) {
         if self.state.gateway.idle() {
             return;
@@ -86,8 +87,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     }
 
     /// Returns the client writes to forward to the leader, as operations, and marks them as sent
-    /// (`handed_on`). Normally only unsent writes are returned. If `again`, all unanswered writes
-    /// are. The list is cut off at `bytes_max` bytes, but its first operation may be of any size.
+    /// (`handed_on`). Returns all unanswered writes if `again` is true, and otherwise only those
+    /// not sent yet. The returned list is cut off at `bytes_max` bytes, but its first operation may
+    /// be of any size.
     ///
     /// A write whose client has no session uses this node's session, and needs an operation id from
     /// that session. It is left out until it has an id. If the session is not open yet, the list

@@ -15,9 +15,9 @@ use std::cmp::Reverse;
 
 impl<S: StateMachine> Handler<'_, '_, S> {
     /// Asks the voter `to` to take over the leadership. If `to` is `None`, the leader chooses among
-    /// the other voters. It prefers voters in its `contacts`, those recently heard from. Ties go to
+    /// the other voters. It prefers voters that it has heard from recently (`contacts`). Ties go to
     /// the voter that has voted for the most undecided proposals, and then to the lowest node
-    /// number. It does not compare how far their logs are decided.
+    /// number. The leader does not compare how far the voters' logs are decided.
     ///
     /// Does nothing at feature level 0, where some members may run an older release that does not
     /// know `TakeOver`.
@@ -45,8 +45,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// follower begins a ballot without asking for pre-votes, because the other voters still follow
     /// the old leader and would grant none.
     ///
-    /// A follower that is far behind ignores the request: it would have to catch up before it could
-    /// lead.
+    /// `decided` is the leader's first undecided slot. A follower that is far behind that slot
+    /// ignores the request: it would have to catch up before it could lead.
     pub(super) fn on_take_over(&mut self, ballot: Ballot, decided: Slot) {
         let lacks_much = !self.is_near(decided);
         if lacks_much || self.state.following != Some(ballot) || !self.is_voter() {

@@ -1,12 +1,13 @@
 //! How the feature level is raised. [`super::settings`] says what a level is.
 //!
-//! A client asks for it with [`Act::RaiseLevel`]. The leader proposes that operation only once
-//! every member has recently confirmed that it supports the level. Until then it drops the
-//! operation and asks the members that have not confirmed. The node of the client forwards the
-//! operation again when its resend timer fires.
+//! A client asks for a higher level with [`Act::RaiseLevel`]. The leader proposes that operation
+//! only once every member has recently confirmed that it supports the level. Until then it drops
+//! the operation and asks the members that have not confirmed. The node that took the client's
+//! request forwards the operation again when its resend timer fires.
 //!
-//! A member may be downgraded after it has confirmed. It then ignores every entry and every
-//! snapshot that it cannot apply, and catches up once it runs the later version again.
+//! A member may be downgraded to an older release after it has confirmed. It then ignores every
+//! entry and every snapshot that it cannot apply, and catches up once it runs the newer release
+//! again.
 
 use super::ballot::{Ballot, Slot};
 use super::message::{Message, MessageOf};

@@ -7,8 +7,11 @@
 //!
 //! A change in slot s takes effect at slot s + `horizon` + 1. So a replica whose first undecided
 //! slot is d knows the members of all slots up to and including d + `horizon`. As an acceptor, it
-//! votes only in slots below d + `horizon`. A candidate that has decided as much as its acceptors
-//! therefore knows the members of every slot in which they voted, and of the next slot.
+//! votes only in slots below d + `horizon`. Take a candidate that has decided at least as many
+//! slots as the acceptors that promised its ballot. It knows the members of every slot in which
+//! they voted, and of the slot after the last of those.
+//!
+//! The rules for a change:
 //!
 //! - A leader that learns of a membership change begins a new ballot, and a candidate needs a
 //!   quorum of both the old and the new members. So a leader has promises from the members of every
@@ -20,10 +23,11 @@
 //! - An idle cluster completes the change with no-ops.
 //! - The next change is refused until the one before is complete.
 //! - A node joins as a learner, and must catch up before it becomes a voter.
-//! - A node number is never used again. So a replica knows which nodes were removed.
+//! - A node number is never used again. So a replica knows which nodes were removed: those whose
+//!   number was given out and that are not members now.
 //! - A non-voter that hears no leader tells the voters how far it has decided, and fetches any
-//!   later entries from them. It does both because either it or a voter may have missed a
-//!   membership change.
+//!   later entries from them. Either side may have missed a membership change, and this exchange
+//!   lets the side that is behind catch up.
 
 use super::ballot::Slot;
 use super::configuration::{Configuration, Role as MemberRole};
@@ -51,9 +55,13 @@ impl Settings {
     }
 
     /// Returns the settings that result when the entry in `slot` changes the membership to
-    /// `members`. Returns `None` if the change is refused: for example, if it is based on outdated
-    /// settings, the previous change is not complete, it reuses the number of a removed node, or a
-    /// new voter was not a learner first.
+    /// `members`. Returns `None` if the change is refused, for example because:
+    ///
+    /// - the change was requested for other settings than the current ones (`based_on` differs from
+    ///   `self.since`);
+    /// - the previous change is not complete;
+    /// - `members` reuses the number of a removed node;
+    /// - a new voter was not a learner first.
     pub(super) fn with_members(&self, slot: Slot, based_on: Slot, members: &[(Id, MemberRole)]) -> Option<Settings> {
         let latest = self.latest();
         let is_new = |node: &Id| !latest.members.contains_key(node);
