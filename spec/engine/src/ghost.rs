@@ -42,8 +42,8 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
     /// Adds a step to the recorded history, by applying the step's `effect` to `record`. Returns
     /// the new record, if it changed, and the rules that the step breaks given this history.
     ///
-    /// A step that changes no node and sends nothing new should leave the record alone, since the
-    /// engine skips such steps.
+    /// A step that changes no node and sends nothing new should leave the record unchanged, so that
+    /// the engine can skip the step.
     fn observe(&self, record: &Self::Record, effect: &Self::Effect) -> Observed<Self::Record>;
 
     /// Checks the rules that need only this one step, and no history. Returns the broken rules as a
@@ -109,8 +109,8 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Lets the engine skip irrelevant facts when it evaluates predicates. Returns false if `shown`
-    /// cannot affect the result of any predicate.
+    /// Lets the engine skip irrelevant facts when it evaluates predicates. Returns true if `shown`
+    /// may affect the result of a predicate, and false if the engine can skip it.
     ///
     /// `shown` holds facts extracted from a node or a message. `given` holds the facts on the same
     /// topic that were extracted from the recorded history.
@@ -191,16 +191,16 @@ pub struct TopicFacts<T, F> {
     pub topic: T,
     /// How these facts are combined with others on the topic.
     pub part: Part,
-    /// Hides these facts from predicates in states where they are irrelevant, so that more states
-    /// share one cached result.
+    /// An optional condition under which predicates see these facts. Hiding the facts in states
+    /// where they are irrelevant lets more states share one cached result.
     ///
     /// The number stands for a condition on the recorded history; the implementation of `Ghost`
     /// chooses the numbering. [`Ghost::hinges`] lists the conditions that hold in a state.
     /// Predicates see these facts only if their condition is listed and [`Ghost::bears`] does not
     /// rule them out.
     ///
-    /// With `None`, predicates always see the facts. The field is ignored for facts that come from
-    /// the record itself.
+    /// With `None`, predicates always see the facts. Use `None` for facts that come from the
+    /// recorded history itself: predicates do not see such facts if they have a condition.
     pub hinge: Option<u64>,
     /// The facts themselves.
     pub facts: F,
@@ -241,8 +241,8 @@ pub enum Cost {
     /// The step uses no allowance.
     Free,
     /// The step counts against the limit with this index in
-    /// [`Settings::caps`](crate::Settings::caps). It is out of bounds once the run has reached that
-    /// limit.
+    /// [`Settings::caps`](crate::Settings::caps). The step is out of bounds if earlier steps on its
+    /// path have already used up that limit.
     Counter(usize),
 }
 
@@ -307,8 +307,8 @@ pub struct StepView<'a, A: Subject> {
     pub after: &'a A::State,
     /// The node's storage after the step.
     pub stored_after: &'a Option<A::Storage>,
-    /// The messages that the node sent, in order and each once, with their destinations.
-    /// Destinations outside of the system are included.
+    /// The messages that the node sent, with their destinations, in the order of sending and
+    /// without duplicates. Destinations outside of the system are included.
     pub sends: &'a [(Id, &'a A::Msg)],
     /// Whether the step is a crash followed by a restart.
     pub restart: bool,

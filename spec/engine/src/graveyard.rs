@@ -6,20 +6,20 @@
 //! in addition, the receiver's replies add nothing new to the network. Removing it is sound only if
 //! it stays dead in all later states.
 //!
-//! For each local state of a node, the graveyard keeps the messages that were dead there. A node
-//! may still reply to a dead message, as long as the reply adds nothing new to the network. So each
-//! dead message has a set of harmless replies, its *known outputs*. At first these are the messages
-//! that its delivery would send, all of which are in flight or dead. Any message that the node
-//! sends in a later step joins the set: the network can duplicate that message, so sending it again
-//! adds nothing. The exception is a message that is delivered at most once.
+//! For each local state of a node, this module (the *graveyard*) keeps the messages that were dead
+//! there. A node may still reply to a dead message, as long as the reply adds nothing new to the
+//! network. So each dead message has a set of harmless replies, its *known outputs*. At first these
+//! are the messages that its delivery would send, all of which are in flight or dead. Any message
+//! that the node sends in a later step joins the set: the network can duplicate that message, so
+//! sending it again adds nothing. A message that is delivered at most once does not join the set.
 //!
 //! Whenever the node steps from one local state to another, every message that was dead before the
 //! step must be quiet after it, and its delivery must send known outputs only. If several steps
 //! lead to the same local state, their sets of known outputs are intersected.
 //!
-//! Each node is looked at by itself, so a dead message may be tracked along a sequence of steps
-//! that occurs in no real run. The property may therefore reject a harmless reduction, but it never
-//! accepts a harmful one.
+//! The graveyard examines each node separately, so it may track a dead message along a sequence of
+//! steps that occurs in no real run. The property may therefore reject a harmless reduction, but it
+//! never accepts a harmful one.
 
 use crate::reduction::Verdict;
 use crate::text::who;
@@ -149,9 +149,9 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     }
 
     /// Checks that `message`, which is dead before `step`, is still dead after it, and records it
-    /// as dead there. Returns `None` if the message has an effect after the step. Otherwise returns
-    /// whether the entry for the new local state changed, in which case the caller must check that
-    /// state's successors again.
+    /// as dead in the local state that the step leads to. Returns `None` if the message has an
+    /// effect in that state. Otherwise returns whether the message's entry in `known.graves` for
+    /// that state is new or changed. If so, the caller must check that state's successors again.
     #[inline]
     fn carry(&self, known: &mut Burials, step: u32, message: u32) -> Option<bool> {
         let taken = self.step(step);

@@ -4,8 +4,8 @@
 //! `stateright`'s own `ActorModel` copies and sorts sets of messages at each step, and runs every
 //! handler again. This engine stores each component of a state (a node's local state, a message,
 //! the record of history) once and refers to it by a number. A state is then a short sequence of
-//! numbers, and a handler runs only once for each pair of local state and input. The actors are the
-//! very values that are deployed.
+//! numbers, and a handler runs only once for each pair of local state and input. The engine checks
+//! the same actor code that is deployed.
 //!
 //! The files on the search's hot path mark their functions `#[inline]`. These functions are
 //! compiled in the crate that checks an actor, in several codegen units. Without the attribute,
@@ -63,8 +63,8 @@ pub use universe::{Envelope, Local, LocalParts, Universe};
 
 use stateright::actor::Actor;
 
-/// An actor that the engine can check: its components can be compared, ordered, and shared among
-/// threads.
+/// An actor that the engine can check. Its messages and timers can be ordered, and its state and
+/// storage can be compared for equality. Threads can share all of these, and the actor itself.
 pub trait Subject:
     Actor<
         Msg: Ord + Send + Sync + 'static,

@@ -22,8 +22,8 @@ pub struct StepRecord<A: Subject> {
     pub before: Local<A>,
     /// The node's local state after the step.
     pub after: Local<A>,
-    /// The messages that the node sent, in order and each once, with their destinations. The flag
-    /// says whether this step added the message to the network.
+    /// The messages that the node sent, in the order of sending and without duplicates. Each tuple
+    /// holds the destination, the message, and whether this step added the message to the network.
     pub sends: Vec<(Id, A::Msg, bool)>,
     /// The timers that the step set, including those that were set already.
     pub timers_set: Vec<A::Timer>,

@@ -76,9 +76,10 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         properties
     }
 
-    /// Evaluates the properties in `state`. Returns false if the state is the first violation that
-    /// this run finds. Also returns the names of the `Sometimes` predicates that hold here and in
-    /// no state visited earlier.
+    /// Evaluates the properties in `state`, and returns a flag and a list of names. The flag is
+    /// false if `state` is the first violation that this run finds. It is true if `state` violates
+    /// nothing, or if a violation was already found. The names are those of the `Sometimes`
+    /// predicates that hold in `state` and in no state visited earlier.
     #[inline]
     pub(crate) fn judge(&self, state: &State) -> (bool, impl Iterator<Item = &'static str>) {
         let truth = self.truth(state, asked(self));
@@ -237,7 +238,8 @@ fn bits(mask: u64) -> impl Iterator<Item = usize> {
 }
 
 /// A bit mask of the predicates that the run still has to evaluate. A `Sometimes` predicate is
-/// dropped once some state has satisfied it. A search for one property evaluates no other.
+/// dropped once some state has satisfied it. If the search targets a single property, the mask
+/// holds no predicate other than that property.
 #[inline]
 fn asked<A: Subject, G: Ghost<A>>(system: &System<A, G>) -> u64 {
     let control = &system.control;

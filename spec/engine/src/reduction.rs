@@ -10,8 +10,8 @@
 //! - A *local state* is the state of one node, with its storage and timers.
 //! - The *record* is the history that the checker keeps in order to evaluate properties.
 //! - A message is *quiet* in a local state if delivering it leaves that state unchanged and breaks
-//!   no rule. This must also hold if the receiver restarts first. The receiver may send messages in
-//!   response. A message that is not quiet is *live*.
+//!   no rule. If the receiver may restart, the same must hold for a delivery after a restart. The
+//!   receiver may send messages in response. A message that is not quiet is *live*.
 //! - A message is *dead* if it belongs to a set D that meets three conditions. Every message in D
 //!   is quiet. Delivering it adds nothing to the record. Every message sent in response is either
 //!   in D or already in flight.
@@ -103,9 +103,10 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         })
     }
 
-    /// Returns the number of the step that delivers `message` to a node in the local state `local`.
-    /// If the message is quiet (it leaves the node unchanged and breaks no rule), also returns the
-    /// messages that the node sends in response.
+    /// Looks up the step that delivers `message` to a node in the local state `local`. Returns the
+    /// number that identifies the step, and the messages that the node may send in response. The
+    /// responses are `None` unless the message is quiet (it leaves the node unchanged and breaks no
+    /// rule).
     #[inline]
     fn delivery(&self, local: u32, message: u32) -> (u32, Option<&Numbers>) {
         let known = cache::with(self.number, |cache| cache.step(local, message));
@@ -239,7 +240,8 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
 
     /// Notes in this thread's cache that `message` is dead in `local`, provided that its delivery
     /// sends nothing. If the delivery sends replies, whether the message is dead may depend on the
-    /// other messages in flight. That result could not be reused in other states.
+    /// other messages in flight. A cached answer could then be wrong in another state of the
+    /// system.
     #[inline]
     fn note_buried(&self, local: u32, message: u32) {
         if let (number, Some(outputs)) = self.delivery(local, message)

@@ -13,14 +13,14 @@ pub struct Settings<A: Actor> {
     pub restarts: Vec<bool>,
     /// How many restarts a run may have in all; `None` for any number.
     pub restarts_max: Option<u8>,
-    /// Limits on the number of steps in a run. `caps[i]` limits the steps whose cost is
-    /// [`Cost::Counter`](crate::Cost::Counter) with index `i`.
+    /// Limits on the number of steps along any one path of the search. `caps[i]` limits the steps
+    /// whose cost is [`Cost::Counter`](crate::Cost::Counter) with index `i`.
     pub caps: Vec<u8>,
     /// Whether a message may be removed once it is dead.
     pub reducible: fn(&A::Msg) -> bool,
-    /// Whether a message is delivered at most once; the network may duplicate all others. A
-    /// client's request is such a message, because it arrives over a connection that does not
-    /// duplicate data.
+    /// Returns true if the message is delivered at most once, and false if the network may
+    /// duplicate it. For example, a client's request is delivered at most once, because it arrives
+    /// over a connection that does not duplicate data.
     pub once: fn(src: Id, &A::Msg) -> bool,
     /// Whether the network always loses this message.
     pub lost: fn(src: Id, dst: Id, &A::Msg) -> bool,

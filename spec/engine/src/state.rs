@@ -34,8 +34,9 @@ pub struct State {
 
 impl State {
     /// A bit mask of the rules that the step into this state broke. One more bit is set if that
-    /// step was out of bounds. The search does not continue from a state with any bit set. The
-    /// exception is a search for one particular property, which goes on past violations of others.
+    /// step was out of bounds. The search normally does not continue from a state with any bit set.
+    /// A search for one particular property does continue past violations of other properties, but
+    /// not past a step that was out of bounds.
     #[inline]
     pub fn broken(&self) -> u32 {
         self.broken
