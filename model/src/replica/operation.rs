@@ -20,17 +20,18 @@ use std::sync::Arc;
 #[serde(bound = "C: Value")]
 pub enum Entry<C: Value> {
     /// No operation. A new leader proposes it in each hole: a slot for which phase 1 reported no
-    /// vote, although it reported one for a later slot. A leader also proposes it to fill the slots
-    /// that complete a membership change.
+    /// vote, although it reported one for a later slot. An idle leader also proposes it after a
+    /// membership change, because the change is complete only once enough further slots are
+    /// decided.
     Noop,
     /// Operations, which are applied in order.
     Batch(Arc<[Operation<C>]>),
 }
 
 impl<C: Value> PartialEq for Entry<C> {
-    /// Compares the pointers of two batches before their contents. Clones share their memory, so
-    /// the pointers settle most comparisons. This matters because each save compares the log with a
-    /// clone of it, and entries can be long.
+    /// Compares the pointers of two batches first, and their contents only if the pointers differ.
+    /// Clones of a batch share one pointer, so most comparisons end there. This matters because
+    /// each save compares the log with a clone of the log, and entries can be long.
     fn eq(&self, other: &Self) -> bool {
         match (self, other) {
             (Entry::Noop, Entry::Noop) => true,
@@ -113,8 +114,9 @@ pub enum Operation<C: Value> {
     InSession {
         /// The name of the operation.
         id: OperationId,
-        /// Whether a node sends the operation in its own session. If a client names a node's
-        /// session, its operation is not applied.
+        /// True if a node sends the operation in the node's own session; false if it belongs to a
+        /// client's session. The operation is not applied if the session is of the other kind, so a
+        /// client cannot use a node's session.
         by_node: bool,
         /// The sender has received the results of this session's operations with lower sequence
         /// numbers than this, and will not ask for them again.
@@ -186,8 +188,9 @@ pub(super) fn fitting(sizes: impl Iterator<Item = usize>, bytes_max: usize) -> u
 pub enum Act<C: Value> {
     /// Opens a session for a client that names its operations itself.
     OpenSession,
-    /// Ends a client's session, so that no further operation in it is applied. Gives the same
-    /// result if the session does not exist. It cannot end a node's own session.
+    /// Ends a client's session, so that no further operation in it is applied. A node's own session
+    /// is left open. The result is always `Done::Expired`, even if the session is a node's or does
+    /// not exist.
     ExpireSession(SessionId),
     /// Ends every client's session that was last used before this slot.
     ExpireUnused(Slot),
@@ -200,16 +203,16 @@ pub enum Act<C: Value> {
     ChangeSettings(Vec<Change>),
     /// Names the members that rule from a later slot on; see [`super::members`].
     ChangeMembers {
-        /// The version of the settings that this change is based on: the slot at which they took
-        /// effect. If they have changed since, nothing happens.
+        /// Identifies the settings that this change is based on, by the slot at which those
+        /// settings took effect. If the settings have changed since, this change is refused.
         based_on: Slot,
         /// Every member with its role.
         members: Vec<(Id, Role)>,
     },
     /// Notes where a member is reached, and what becomes of it; see [`super::registration`].
     Register {
-        /// The version of the settings that this registration is based on: the slot at which they
-        /// took effect. If they have changed since, nothing happens.
+        /// Identifies the settings that this registration is based on, by the slot at which those
+        /// settings took effect. If the settings have changed since, the registration is refused.
         based_on: Slot,
         /// The member.
         node: Id,
@@ -219,8 +222,8 @@ pub enum Act<C: Value> {
 }
 
 impl<C: Value> Act<C> {
-    /// The feature level that introduced this act. A node must support that level to decode the
-    /// act, whether from a message or from its disk.
+    /// The feature level (protocol version) that introduced this variant of `Act`. A node must
+    /// support that level to decode the variant, whether from a message or from its disk.
     pub fn level(&self) -> u32 {
         match self {
             Act::OpenSession | Act::ExpireSession(_) | Act::ExpireUnused(_) | Act::Apply(_) => 0,

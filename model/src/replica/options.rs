@@ -10,23 +10,25 @@ use std::time::Duration;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Options {
     /// The range from which each election timeout is drawn. A replica that hears no leader for that
-    /// long tries to lead, and a leader that hears no quorum for that long steps down. The range
-    /// must begin at twice `resend` or later; several times `resend` is better.
+    /// long tries to lead, and a leader that hears no quorum for that long steps down. The shortest
+    /// timeout must be at least twice `resend`; several times `resend` is better.
     pub election: Range<Duration>,
     /// The time between two resend ticks. On each tick a leader sends heartbeats, and every replica
     /// sends unanswered messages again.
     pub resend: Duration,
     /// How many slots a leader may have proposed and undecided at a time; at least 1.
     pub window: u64,
-    /// A batch that is not full is proposed only while fewer than this many slots are undecided; at
-    /// least 1. More than 1 helps where the network is slower than the disk.
+    /// A leader proposes a batch of operations that is not yet full only while fewer than this many
+    /// of its proposals are undecided. Must be at least 1. A value above 1 helps where the network
+    /// is slower than the disk.
     pub pipeline: u64,
     /// An acceptor votes only in the first `horizon` slots from its first undecided slot on. A
     /// replica that is further behind must catch up before it votes, so a promise never reports
     /// more than `horizon` votes.
     ///
-    /// It must be at least `window`, and the same at every node. With a horizon of twice `window`,
-    /// a replica can vote on new slots before it hears that the previous window was decided.
+    /// `horizon` must be at least `window`, and the same at every node. If it is twice `window`, a
+    /// replica can vote on a full window of new slots before it hears that the `window` slots
+    /// before them were decided.
     pub horizon: u64,
     /// The most operations in one entry of the log; at least 1.
     pub batch_max: usize,
@@ -61,16 +63,16 @@ pub struct Options {
     pub tail: u64,
     /// The most bytes of operations in those entries.
     pub tail_bytes: usize,
-    /// Limits the bytes of log that are kept for a member that is receiving a snapshot. The member
-    /// will need the entries after the snapshot, so the sender does not truncate them. If they
-    /// exceed the limit, the sender abandons the transfer.
+    /// Limits the bytes of log that a replica keeps for a member to which it is sending a snapshot.
+    /// The member will need the entries after the snapshot, so the sender does not truncate them.
+    /// If those entries exceed the limit, the sender abandons the transfer.
     ///
     /// The limit starts at this value and grows by each snapshot byte that the member has received.
     /// This lets a large transfer finish while writes continue.
     pub kept_bytes: usize,
-    /// A transfer of a snapshot, or of the log after it, is abandoned when the receiver makes no
-    /// progress for more than this many resend ticks; at least 1. The sender then keeps nothing for
-    /// that member.
+    /// A replica abandons sending a snapshot, or the log after it, when the receiver makes no
+    /// progress for more than this many resend ticks; at least 1. The sender then no longer keeps
+    /// the snapshot or log entries for that receiver's sake.
     pub patience: u32,
     /// How many resend ticks a replica waits for the next chunk of an incoming snapshot before it
     /// accepts a different snapshot from any node instead; at least 1. A replica that needs a

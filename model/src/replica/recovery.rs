@@ -2,9 +2,9 @@
 //! cluster is permanently lost.
 //!
 //! The node becomes the only member. It keeps its decided entries and its votes. As a quorum by
-//! itself, it leads and proposes the entries that it voted for. These may or may not have been
-//! chosen in the old cluster: their clients were told either that the write is done or that its
-//! outcome is unknown.
+//! itself, it leads and proposes the undecided entries that it voted for. The old cluster may or
+//! may not have chosen these entries. Applying them contradicts no answer: their clients were told
+//! either that the write is done or that its outcome is unknown.
 //!
 //! Data that only the lost nodes held is gone. The old cluster's nodes and messages must never
 //! reach the new cluster.

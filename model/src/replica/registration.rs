@@ -1,5 +1,5 @@
-//! A member's registration in the log: its address, the identity of its store, and whether it is
-//! promoted once it has caught up.
+//! A member's registration in the log: its addresses, the identity of its store, and, for a
+//! learner, whether the leader makes it a voter once it has caught up.
 //!
 //! No rule of the protocol depends on registrations. They are replicated so that the runtime sees
 //! the same ones on all nodes.
@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
 use std::sync::Arc;
 
-/// The longest text in a registration, in bytes. An address consists of a host name, of at most 253
-/// bytes, and a port.
+/// The length limit for each string in a registration, in bytes. It leaves room for an address: a
+/// host name of at most 253 bytes, and a port.
 pub const TEXT_MAX: usize = 260;
 
 /// The data that one member has registered in the log.

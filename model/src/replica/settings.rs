@@ -6,9 +6,9 @@
 //!   operation raises the level and sets their initial values, and further operations change them.
 //!   So nodes with different files still have one state. The settings travel in snapshots.
 //!
-//! A level is never lowered. A leader proposes to raise it only once every member has said that it
-//! supports the next one ([`super::level`]). Until the level is raised, each node can be downgraded
-//! to the previous release.
+//! The cluster's level is never lowered. A leader proposes to raise it only once every member has
+//! said that it supports the next level ([`super::level`]). Until the level is raised, each node
+//! can be downgraded to the previous release.
 
 use super::ballot::Slot;
 use super::configuration::{Configuration, Configurations, Role};
@@ -50,8 +50,9 @@ pub struct Settings {
     pub registered: Vec<(Id, Registration)>,
     /// How many slots a leader may have proposed and undecided at a time.
     pub window: u64,
-    /// How far beyond its first undecided slot an acceptor votes. It never changes, since it
-    /// determines the slot at which a membership change takes effect.
+    /// The number of slots in which an acceptor may vote, counted from its first undecided slot.
+    /// This setting never changes, because it also fixes the delay of membership changes: a change
+    /// in slot s takes effect at slot s + `horizon` + 1.
     pub horizon: u64,
     /// The number of slots from one snapshot to the next; 0 means that none is taken.
     pub snapshot_every: u64,
@@ -218,9 +219,9 @@ impl<S: StateMachine> Executor<S> {
         self.settings.as_ref().map_or(file.snapshot_every, |settings| settings.snapshot_every)
     }
 
-    /// Raises the feature level to `settings.level`, and puts `settings` into effect from slot
-    /// `since` on. Returns false and changes nothing if the settings are invalid, or if their level
-    /// is not exactly one above the current level.
+    /// Raises the feature level to `settings.level`, puts `settings` into effect from slot `since`
+    /// on, and returns true. Returns false and changes nothing if the settings are invalid, or if
+    /// their level is not exactly one above the current level.
     pub(super) fn raise_level(&mut self, since: Slot, settings: &Settings) -> bool {
         let is_next = settings.level == self.level() + 1 && settings.are_valid();
         if is_next {
