@@ -1,8 +1,9 @@
-//! Lets the node say whether its protocol was checked.
+//! Lets the node report whether the protocol that it runs has passed the model checker.
 //!
-//! This script takes a digest of the model that is compiled into the node, and compares it with the
-//! one that the last successful check recorded. That guards against mistakes, not against
-//! tampering: anybody who can change the sources can also change the record.
+//! This script computes a digest of the model: the protocol's source code, which is compiled into
+//! the node. It compares that digest with the digest that the last successful check recorded. This
+//! guards against mistakes, not against tampering: anybody who can change the sources can also
+//! change the record.
 
 #[cfg(feature = "checked")]
 fn judged() -> paxos_digest::protocol::Judged {

@@ -11,9 +11,9 @@
 //! Starts three nodes with the default limits, and prints the sizes of their data directories,
 //! their memory use, the throughput and the latencies. Ends with status 1 in any of these cases:
 //!
-//! - After the last fifth of the writes, a directory or the memory of a node is more than twice as
-//!   large as after the first fifth, plus 16 MiB.
-//! - The node that was away does not serve again within 10 seconds.
+//! - After the last fifth of the writes, a node's directory size or memory use exceeds `2 * x` plus
+//!   16 MiB, where `x` is the same figure after the first fifth.
+//! - The node that was down does not serve again within 10 seconds of its restart.
 //! - The median latency of writes more than doubles while that node catches up.
 
 #![allow(clippy::disallowed_methods, reason = "times are what is measured")]

@@ -1,5 +1,5 @@
-//! The three APIs that are measured, and the same operations for each: ours over HTTP, etcd's JSON
-//! gateway, and etcd's gRPC.
+//! Implements the same operations for each of the three measured APIs: our HTTP API, etcd's JSON
+//! gateway, and etcd's gRPC API.
 
 use crate::cluster::System;
 use crate::credentials::credentials;
@@ -69,8 +69,8 @@ impl Api {
     }
 }
 
-/// A client of one API. Each has a connection of its own, except that several clients may share one
-/// over gRPC.
+/// A client of one API. An HTTP client has a connection of its own; several gRPC clients may share
+/// a connection.
 pub(crate) enum Caller {
     Ours(Connection),
     Gateway(Connection),
@@ -125,8 +125,8 @@ fn ok((status, body): (u16, &[u8])) -> Result<usize> {
     Ok(body.len())
 }
 
-/// The minimum size in bytes of a correct answer to `operation`, given `keys` keys whose values are
-/// `bytes` bytes long.
+/// The minimum size in bytes of a correct answer to `operation`, if the store holds `keys` keys and
+/// each value is `bytes` bytes long.
 pub(crate) fn least(operation: Operation, keys: u64, bytes: usize) -> usize {
     match operation {
         Operation::Put | Operation::Bulk => 0,

@@ -1,5 +1,5 @@
-//! Starts a cluster of three nodes of one system on this machine: three processes with fresh
-//! directories.
+//! Starts a three-node cluster, either ours or etcd's, on this machine. Each node is a process with
+//! a fresh directory.
 
 use crate::credentials::credentials;
 use crate::http::Connection;

@@ -113,8 +113,8 @@ impl Connection {
     }
 }
 
-/// Parses the head of an answer. Returns the status, the place where the body begins, and its
-/// length; or none if the head has not arrived completely.
+/// Parses the head of the response in `bytes`. Returns the status, the offset of the body in
+/// `bytes`, and the body's length. Returns `None` if the head has not arrived completely.
 fn head(bytes: &[u8]) -> Result<Option<(u16, usize, Length)>> {
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut response = httparse::Response::new(&mut headers);

@@ -1,5 +1,5 @@
-//! The load generator. Each client sends its next request when the one before is answered, or at a
-//! given rate. The generator is the same for each API.
+//! The load generator, which is the same for each API. Each client sends its next request once the
+//! previous one is answered. If a rate is given, the client also waits until the request is due.
 
 use crate::api::{Api, Caller, Operation, callers, least};
 use crate::cluster::Cluster;
@@ -26,8 +26,8 @@ pub(crate) struct Load {
     pub(crate) api: Api,
     pub(crate) operation: Operation,
     pub(crate) clients: usize,
-    /// Requests a second, of all clients together. Without a rate, each client sends as fast as it
-    /// is answered.
+    /// Requests per second, of all clients together. Without a rate, each client sends its next
+    /// request as soon as the previous one is answered.
     pub(crate) rate: Option<f64>,
     /// The number of threads of the generator.
     pub(crate) threads: usize,
@@ -50,8 +50,8 @@ pub(crate) struct Measured {
     pub(crate) latencies: Histogram<u64>,
     /// How long the load was measured.
     pub(crate) seconds: f64,
-    /// Processor time that was used meanwhile, in seconds: by the generator, the leader, the other
-    /// nodes, and everything else on the machine.
+    /// Processor time that was used during the measurement, in seconds: by the generator, the
+    /// leader, the other nodes together, and everything else on the machine.
     pub(crate) cpu: [f64; 4],
     /// Processor time of each of our nodes' [`THREADS`], in seconds: first of the leader, then of
     /// the other nodes together.
@@ -59,7 +59,7 @@ pub(crate) struct Measured {
 }
 
 impl Measured {
-    /// Requests a second.
+    /// Requests per second.
     pub(crate) fn rate(&self) -> f64 {
         self.latencies.len() as f64 / self.seconds
     }
@@ -226,8 +226,8 @@ fn since<const N: usize>(after: [Duration; N], before: [Duration; N]) -> [f64; N
     std::array::from_fn(|at| after[at].saturating_sub(before[at]).as_secs_f64())
 }
 
-/// Writes each of the keys from 0 to `keys` once, with `clients` clients. `operation` writes one
-/// key at a time, or [`BULK`](crate::api::BULK) keys.
+/// Writes `val` once to each key numbered below `keys`, using `clients` concurrent clients. A
+/// request writes [`BULK`](crate::api::BULK) keys if `operation` is `Bulk`, and one key otherwise.
 pub(crate) async fn fill(
     api: Api,
     address: &str,

@@ -54,8 +54,8 @@ impl Plan {
             let mut systems = self.systems.clone();
             systems.rotate_left(round % self.systems.len());
             for (at, bytes) in self.values.iter().enumerate() {
-                // The cost of a local read hardly depends on the value, so it is measured for one
-                // size only.
+                // The cost of a local read hardly depends on the size of the value, so local reads
+                // are measured for the first size only.
                 let local = Some(LOCAL).filter(|_| at == 0);
                 let kinds = [Some(PUTS), Some(READS), local].into_iter().flatten();
                 let kinds: Vec<LoadKind> = kinds.filter(|kind| self.benchmarks.contains(&kind.benchmark)).collect();
@@ -93,8 +93,9 @@ impl Plan {
         Ok(report)
     }
 
-    /// Fills a new cluster of `system`, and measures each of `kinds` on it through each API of the
-    /// system.
+    /// Starts a new cluster of `system`, and writes `keys` keys to it with the operation `filling`.
+    /// Then measures each kind of load in `kinds` through each API of the system, and adds the
+    /// results to `report`.
     #[allow(clippy::too_many_arguments, reason = "each is another dimension of the table")]
     async fn cells(
         &self,
@@ -115,8 +116,8 @@ impl Plan {
                     api,
                     operation: kind.operation,
                     clients,
-                    // A listing takes about a thousand times as long as any other request, so the
-                    // rate does not apply to it.
+                    // Listing the keys takes about a thousand times as long as any other request,
+                    // so the configured request rate does not apply to listings.
                     rate: self.rate.filter(|_| kind.benchmark != Benchmark::Keys),
                     threads: self.threads.min(clients),
                     channels: self.channels,
@@ -146,8 +147,9 @@ impl Plan {
         let (mut cluster, leader) = Cluster::start(system, &self.paths).await?;
         let (api, val) = (cheapest_api(system), value(SMALL)?);
         fill(api, cluster.address(leader), Operation::Put, 1, 100, &val).await?;
-        // The kill is not aligned with heartbeats, so the measured time varies with the age of the
-        // last heartbeat.
+        // The leader is killed after this pause, at an arbitrary point between two heartbeats. So
+        // the measured failover time varies with how long before the kill the last heartbeat was
+        // sent.
         sleep(Duration::from_millis(500)).await;
         let mut ready = Vec::new();
         for address in cluster.others(leader) {
@@ -204,8 +206,9 @@ fn written(cluster: &Cluster) -> Result<u64> {
     cluster.servers().iter().map(|server| server.written_bytes()).sum()
 }
 
-/// Sends writes to all `addresses` until one is acknowledged. Attempts overlap, so a hanging
-/// attempt does not add to the measured time.
+/// Sends writes until one is acknowledged: first through the already connected callers in `ready`,
+/// then repeatedly over new connections to all `addresses`. Attempts overlap, so a hanging attempt
+/// does not add to the measured failover time.
 async fn first_write(api: Api, addresses: &[String], ready: Vec<Caller>, val: &Arc<str>) {
     async fn attempt(mut caller: Caller, val: Arc<str>) -> bool {
         caller.call(Operation::Put, 0, &val).await.is_ok()

@@ -33,8 +33,8 @@ pub(crate) struct Plan {
     pub(crate) rounds: usize,
     pub(crate) clients: Vec<usize>,
     pub(crate) values: Vec<usize>,
-    /// Requests a second, of all clients together. Without a rate, each client sends as fast as it
-    /// is answered.
+    /// Requests per second, of all clients together. Without a rate, each client sends its next
+    /// request as soon as the previous one is answered.
     pub(crate) rate: Option<f64>,
     pub(crate) threads: usize,
     pub(crate) channels: usize,

@@ -56,8 +56,9 @@ impl Server {
         let mut cpu = [Duration::ZERO; THREADS.len()];
         for thread in fs::read_dir(&directory).with_context(|| directory.clone())? {
             let path = thread?.path();
-            // The read fails if the thread has ended in the meantime. It can be skipped, because
-            // none of [`THREADS`] ends before the process does.
+            // The read fails if the thread has ended since the directory was listed. Such a thread
+            // is not one of [`THREADS`], which run as long as the process does, so it can be
+            // skipped.
             let Ok(name) = fs::read_to_string(path.join("comm")) else { continue };
             if let Some(place) = THREADS.iter().position(|(thread, _)| *thread == name.trim_end()) {
                 cpu[place] += cpu_of(&path.join("stat").to_string_lossy())?;

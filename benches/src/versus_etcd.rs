@@ -45,15 +45,16 @@ struct Arguments {
     /// Sizes of values, in bytes.
     #[arg(long, value_delimiter = ',', default_values_t = [32, 4096])]
     values: Vec<usize>,
-    /// Requests a second, of all clients together, to compare latencies at equal load. Does not
-    /// apply to listings. [default: each client sends as fast as it is answered]
+    /// Requests per second, of all clients together, to compare latencies at equal load. Does not
+    /// apply to the benchmark that lists keys. [default: each client sends as fast as it is
+    /// answered]
     #[arg(long)]
     rate: Option<f64>,
     /// Run only these benchmarks.
     #[arg(long, value_delimiter = ',', value_enum)]
     only: Vec<Benchmark>,
-    /// Check quickly that everything works: one round, two seconds for each load, and a tenth of
-    /// the keys in listings and in memory.
+    /// Check quickly that everything works: one round, two seconds for each load, and a tenth as
+    /// many keys in the benchmarks that list keys and measure memory.
     #[arg(long)]
     quick: bool,
     /// Measure only our nodes, to see the effect of a change, or to run them under a profiler.

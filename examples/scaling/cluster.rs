@@ -66,8 +66,8 @@ impl Cluster {
         Ok(Cluster { nodes, links, dropped, written: 0, _directory: directory })
     }
 
-    /// Keeps `requests` writes of `value_bytes` bytes under way at the leader. Measures for `time`,
-    /// after `warm` has passed.
+    /// Keeps `requests` writes in flight at the leader, each with a value of `value_bytes` bytes.
+    /// Warms up for `warm`, then measures for `time`.
     pub(crate) fn load(
         &mut self,
         requests: usize,

@@ -2,8 +2,8 @@
 
 use crate::Failure;
 
-/// The processor time of this process. The system counts it in hundredths of a second, so a
-/// measurement should take about a second.
+/// The processor time that this process has used, in seconds. The system counts it in steps of 10
+/// ms, so a measurement should last about a second to keep the rounding error small.
 pub(crate) fn of_process() -> Result<f64, Failure> {
     const TICKS: f64 = 100.0;
     let stat = std::fs::read_to_string("/proc/self/stat")?;

@@ -9,9 +9,10 @@ pub(crate) struct Line {
 }
 
 impl Line {
-    /// Fits a line with non-negative coefficients by least squares. It minimises relative errors,
-    /// so that the small cost of a slot with one operation weighs as much as the large cost of a
-    /// full slot.
+    /// Fits a line with non-negative coefficients to `points` by least squares. Each point is a
+    /// number of operations in a slot, and that slot's cost. The fit minimises relative errors, so
+    /// that the small cost of a slot with one operation weighs as much as the large cost of a full
+    /// slot.
     pub(crate) fn through(points: &[(f64, f64)]) -> Line {
         let (mut s, mut sx, mut sxx, mut sy, mut sxy) = (0.0, 0.0, 0.0, 0.0, 0.0);
         for (x, y) in points {

@@ -29,8 +29,8 @@ pub(crate) struct Steps {
     pub(crate) own_vote: Line,
     /// A follower votes.
     pub(crate) vote: Line,
-    /// The leader counts the votes, decides, applies, answers the clients, and tells the followers.
-    /// Then it takes in their acknowledgements.
+    /// The leader counts the votes, decides and applies the slot, answers the clients, and tells
+    /// the followers the decision. Then it handles the followers' acknowledgements.
     pub(crate) decide: Line,
     /// A follower hears of the decision and applies it.
     pub(crate) learn: Line,

@@ -28,8 +28,8 @@ impl Failure {
     /// is unknown, pass the reason in `unknown`. With `None`, the failure is returned unchanged.
     ///
     /// If a reason is given, a refusal becomes `Unknown`, because the other attempt may still have
-    /// been carried out. A conflict stays a conflict, because the session gives every attempt of a
-    /// write the same result.
+    /// been carried out. A conflict stays a conflict, because the cluster gives every attempt of a
+    /// write within one session the same result.
     pub fn after_unknown(self, unknown: Option<&str>) -> Failure {
         let Some(unknown) = unknown else { return self };
         match self {
@@ -52,8 +52,9 @@ impl Failure {
 /// Characters of a foreign answer that a message shows.
 const SHOWN: usize = 200;
 
-/// Returns the body of an answer if a node carried out the request. `expected` says whether a body
-/// is one that a node sends with status 200.
+/// Returns `body` if the answer shows that a node carried out the request, and otherwise the kind
+/// of failure. `expected` tests whether a body has the form that a node sends for this request with
+/// status 200.
 pub fn judge(status: u16, body: Value, expected: fn(&Value) -> bool) -> Result<Value, Failure> {
     match status {
         200 if expected(&body) => return Ok(body),

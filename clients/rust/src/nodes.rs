@@ -257,8 +257,8 @@ impl Client {
             match (order.next(), &sender) {
                 (Some(index), Some(sender)) => {
                     let (endpoint, attempt, sender) = (self.endpoints[index].clone(), attempt.clone(), sender.clone());
-                    // The thread is detached, and ends by the request's timeout. If it cannot be
-                    // spawned, the endpoint is skipped.
+                    // The thread is detached; it ends at the latest when the request times out. If
+                    // the thread cannot be spawned, the endpoint is skipped.
                     let _ = thread::Builder::new().spawn(move || sender.send((index, attempt(&endpoint))));
                 }
                 // When the last attempt ends, so does the channel.
@@ -324,9 +324,9 @@ impl Client {
     }
 
     /// Sends an idempotent request to the nodes in turn, each at most once, until one carries it
-    /// out. The next node is asked only after the current one has failed. If two attempts
-    /// overlapped, the slower one could take effect late and undo a change that another client has
-    /// made since.
+    /// out. The next node is asked only after the current one has failed. Otherwise two attempts
+    /// could overlap: the faster one succeeds, another client changes the same data, and then the
+    /// slower one takes effect and undoes that change.
     pub fn repeat(&self, request: Request) -> Result<Value, Failure> {
         self.try_each(Effect::Writes, Duration::MAX, move |endpoint| endpoint.ask(&request))
     }

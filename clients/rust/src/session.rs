@@ -74,10 +74,10 @@ impl Session {
                 Some(name) => name.clone(),
                 None => {
                     let opened = client.open_session().map_err(|failure| after(&lost, failure.into()))?;
-                    // An earlier session may have been abandoned because a write's outcome was
-                    // unknown. Now that a node answers, try to end that session, so that the write
-                    // cannot be applied late. A failure is ignored: the write may then still be
-                    // applied, but only if its version is still higher than the key's.
+                    // `left` is an earlier session that was abandoned because a write's outcome was
+                    // unknown. Now that a node answers, try to end that session, so that its write
+                    // cannot be applied late. If ending it fails, carry on: that write may then
+                    // still be applied, but only if its version is still higher than the key's.
                     if let Some(left) = self.left.take() {
                         client.end_session(&left);
                     }

@@ -40,8 +40,8 @@ pub fn of_node(
     config(if roots.is_empty() { &of_system } else { roots }, Some((chain, key)))
 }
 
-/// Builds a TLS client configuration that trusts `roots`. `own` is an optional client certificate
-/// chain with its private key in PEM format.
+/// Builds a TLS client configuration that trusts `roots`. `own`, if given, holds the client's
+/// certificate chain and its private key. The key is PEM text.
 fn config(
     roots: &[CertificateDer<'static>],
     own: Option<(&[CertificateDer<'static>], &str)>,
