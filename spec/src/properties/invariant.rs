@@ -1,6 +1,6 @@
 //! `inductive-invariant`: every state of a scope satisfies the invariant that is proved for the
 //! abstract protocol. Each clause is checked on the part of the abstract state that can be
-//! reconstructed from the scope's state.
+//! reconstructed from the scope's state. That state includes the *record*: the history of the run.
 //!
 //! The clauses are those of [`crate::refinement::invariant`]. They speak of the *abstract state*:
 //! what acceptors have stored, and every message that was ever sent.
@@ -17,10 +17,9 @@
 //!
 //! # What is not judged here
 //!
-//! The record of a scope is the history that each of its states carries. In most scopes it forgets
-//! the proposals and votes for a value once that value is chosen. This rule then sees a vote only
-//! if an acceptor still stores or reports it. It sees a proposal only if a leader, a vote or a
-//! message still refers to it.
+//! In most scopes the record forgets the proposals and votes for a value once that value is chosen.
+//! This rule then sees a vote only if an acceptor still stores or reports it. It sees a proposal
+//! only if a leader, a vote or a message still refers to it.
 //!
 //! The rule `refines-spec` covers the forgotten votes and proposals. Whenever an acceptor votes,
 //! that rule checks that the value was proposed in that ballot.
@@ -118,8 +117,9 @@ fn first_broken(
     decided.extend(chosen.iter().map(|(slot, value)| (*slot, Some(*value))));
     known.decided = decided;
     // For a proposal in ballot `b`, `ProposalIsSafe` must hold for every ballot below `b`. It
-    // suffices to check the ballots in which some node voted, and `b.before()`. If the clause holds
-    // for `b.before()`, it also holds for each lower ballot in which no node voted.
+    // suffices to check the ballots in which some node voted, and `b.before()`, the ballot just
+    // below `b`. If the clause holds for `b.before()`, it also holds for each lower ballot in which
+    // no node voted.
     let voted = known.votes.iter().map(|(ballot, ..)| *ballot);
     let ballots: BTreeSet<Ballot> = known.proposals.iter().map(|(ballot, ..)| ballot.before()).chain(voted).collect();
     let quorums = match all.ruling.as_slice() {

@@ -343,8 +343,9 @@ impl<M: Specified> Judge<M> {
             Outcome::Done(Done::Opened(session)) => Some(RetOf::Session(*session)),
             Outcome::Done(Done::Expired | Done::Set { .. }) => None,
             Outcome::Answer { applied, answer } => {
-                // Track each node's latest read only if some client reads locally. In other scopes
-                // this would only add states.
+                // A node must not answer a read from an older state than it did before. Track this
+                // only if some client asks for local reads: in other scopes it would only add
+                // states.
                 if self.reads_locally {
                     let shown = record.shown.entry(seen.node).or_default();
                     if applied < shown {

@@ -6,9 +6,9 @@ use crate::display::Words;
 use paxos_model::kv::{self, Kv, Written};
 use paxos_model::machine::StateMachine;
 
-/// A state machine whose replicas can be checked against the rules. This trait measures keys and
-/// values independently, so that the rule `bounded` need not trust the sizes that the replica
-/// computes.
+/// A state machine whose replicas can be checked against the rules. This trait has its own
+/// functions for the sizes of keys and values, so that the rule `bounded` need not trust the sizes
+/// that the replica computes.
 pub trait Judged: StateMachine + Words {
     /// The bytes of the keys and values in a command.
     fn text(command: &Self::Command) -> usize;

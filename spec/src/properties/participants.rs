@@ -3,7 +3,7 @@
 //! A client works through a script, one operation at a time. Each operation lists the nodes to try,
 //! in order. The client retries at the next node after a timeout, a refusal or an unknown outcome.
 //! If no node is left, it stops. The cluster recognises a retried command as a duplicate only if
-//! the client has its own session.
+//! the client has opened a session.
 
 use super::audit::{Audit, AuditOf, Tagged};
 use super::specified::Specified;

@@ -83,7 +83,7 @@ impl<M: Specified> RecordOf<M> {
     }
 
     /// Records a vote. Returns false if the record has a vote for another value in the same slot
-    /// and ballot.
+    /// and ballot, and true otherwise.
     ///
     /// With `collapse`, the votes for a value are forgotten once it is chosen. This keeps the
     /// number of states small and hides no violation of `agreement`: that rule asks whether
@@ -134,8 +134,8 @@ impl<M: Specified> RecordOf<M> {
         self.chosen.get(&slot)?.first()
     }
 
-    /// The lowest ballot in which a quorum voted for a value. `None` if there is none, or if the
-    /// record has forgotten these votes.
+    /// The lowest ballot in which a quorum voted for `entry` in `slot`. `None` if there is none, or
+    /// if the record has forgotten these votes.
     pub fn chosen_at(&self, slot: Slot, entry: &EntryOf<M>, configuration: &Configuration) -> Option<Ballot> {
         let mut votes = self.votes.range((slot, Ballot::default())..).take_while(|((other, _), _)| *other == slot);
         let chosen = votes.find(|(_, values)| values.get(entry).is_some_and(|voters| is_quorum(voters, configuration)));

@@ -45,9 +45,9 @@ pub struct ClauseFacts {
     /// for each `ClauseFacts` in which `alone` is true. Those in which it is false are the shared
     /// context: they are included in every evaluation on that topic.
     pub alone: bool,
-    /// For facts that replace dropped history, the hash of the slot and value that they concern;
-    /// otherwise `None`. The checker's history may drop the proposals and votes for a value once it
-    /// is chosen, so the checker also infers them from nodes and messages.
+    /// The checker's history may drop the proposals and votes for a value once it is chosen, so the
+    /// checker also infers them from nodes and messages. For such inferred facts, this field is the
+    /// hash of their slot and value. For other facts it is `None`.
     ///
     /// Facts with a hash are used only if the history has dropped that value's proposals and votes
     /// ([`forgotten`]), and if they can change the verdict (`Facts::bears`). Facts with `None` are
@@ -200,7 +200,8 @@ impl Facts {
     }
 
     /// Whether these facts about a chosen value can change the result of [`broken`](super::broken).
-    /// If not, the engine skips them, so that more states share a cached result. `record` holds the
+    /// If not, the engine skips them, so that more states share a cached result. `alone` says
+    /// whether they get a check of their own, or are context for other checks. `record` holds the
     /// facts on the same topic from the run's recorded history.
     pub fn bears(&self, topic: Topic, alone: bool, record: &Facts) -> bool {
         let proposed = &record.known.proposals;
@@ -237,9 +238,9 @@ impl Facts {
         known.accepted.extend(&own.accepted);
         known.log.extend(own.log.iter().map(|(node, log)| (*node, log.clone())));
         for (place, vote) in &own.reports {
-            // Two reports for the same promise and slot should be equal; `refines-spec` checks
-            // that. If they differ, keep the lower vote, because it is the more likely one to
-            // violate `ReportIsLatest`.
+            // A report is the vote that a promise lists for a slot. Two reports for the same
+            // promise and slot should be equal; `refines-spec` checks that. If they differ, keep
+            // the lower vote, because it is the more likely one to violate `ReportIsLatest`.
             known.reports.entry(*place).and_modify(|known| *known = (*known).min(*vote)).or_insert(*vote);
         }
         known.proposals.extend(&own.proposals);

@@ -18,11 +18,11 @@ pub struct Links {
 }
 
 impl Links {
-    /// Every link among `nodes`.
+    /// Links in both directions between every two of `nodes`.
     ///
     /// # Panics
     ///
-    /// If a node's number is 8 or more. The other constructors panic as well.
+    /// If a node's number is 8 or more. The other constructors have the same limit.
     pub fn among(nodes: &[usize]) -> Self {
         let pairs = nodes.iter().flat_map(|a| nodes.iter().map(move |b| (*a, *b)));
         let mut links = Links::directed(pairs.filter(|(a, b)| a != b));

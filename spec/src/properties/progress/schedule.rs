@@ -89,9 +89,10 @@ impl Timeouts {
     /// The ways in which they may differ if node `first` of `nodes` has the shortest one.
     pub(super) fn with_first(first: usize, nodes: usize) -> impl Iterator<Item = Timeouts> {
         let of = move |others_are_equal| Timeouts { first, others_are_equal };
-        // Always try the case in which all nodes except `first` have the same timeout. With three
-        // or more nodes, also try giving each a different one, but only if `first` is node 0: doing
-        // so for every `first` would make the check a third longer.
+        // Node `first` has the shortest election timeout. Always try the case in which all other
+        // nodes have the same timeout. With three or more nodes, also try giving each a different
+        // one, but only if `first` is node 0: doing so for every `first` would make the check a
+        // third longer.
         [true, false].into_iter().filter(move |equal| *equal || first == 0 && nodes > 2).map(of)
     }
 
@@ -102,8 +103,9 @@ impl Timeouts {
     }
 
     /// The number of rounds within which a leader must have answered every request: three times the
-    /// longest election timeout. The factor is four if all nodes except `first` have the same
-    /// timeout, because they then start their elections together and may need one more attempt.
+    /// longest election timeout. The factor is four if all nodes except the one with the shortest
+    /// timeout have equal timeouts, because those nodes then start their elections together and may
+    /// need one more attempt.
     pub(super) fn rounds_to_answer(self, nodes: usize) -> u64 {
         let longest = self.rounds(Id::from(self.first + nodes - 1), nodes);
         longest * if self.others_are_equal { 4 } else { 3 }

@@ -240,7 +240,7 @@ impl<M: Specified> Schedule<'_, M> {
     }
 
     /// Whether some follower has promised a higher ballot than the leader's. That follower will
-    /// depose the leader once, which does not count as a failure.
+    /// depose this leader, so the `progress` rule does not require this leader to stay in office.
     fn promised_above(&self, leader: Id) -> bool {
         let waits = |node: &State<AuditOf<M>>| matches!(node.role, Role::Following);
         self.nodes().any(|(_, node)| waits(node) && node.durable.promised > self.ballot(leader))

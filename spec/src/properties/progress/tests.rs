@@ -1,5 +1,5 @@
-//! Tests of the schedule itself: it is fair, it succeeds where it must, and it fails where no
-//! request could be answered.
+//! Tests of the schedule under which the `progress` rule runs the replicas. The schedule must be
+//! fair. It must succeed if the cluster can recover, and fail if no request can be answered.
 
 use super::schedule::{ELECTION_ROUNDS, Schedule, Timeouts};
 use super::*;

@@ -48,11 +48,12 @@ pub(super) fn take_actions<S: Judged>(
             take(known, Action::Mark { ballot: led.ballot, slot, value })?;
         }
     }
-    // The order of the abstract actions matters here, because `Store` discards a slot's vote. A
-    // leader that learns of a membership change promises a new ballot at once, and may then learn
-    // that more slots are decided in the same step. Its promise must still report its votes in
-    // those slots. So apply `Store` to the slots below `promised_at`, then `Promise`, then `Store`
-    // to the rest.
+    // The order of the abstract actions matters here, because `Store`, which stores a slot's
+    // decision, discards the node's vote in that slot. A leader that learns of a membership change
+    // promises a new ballot at once, and may then learn that more slots are decided in the same
+    // step. Its promise must still report its votes in those slots. So first apply `Store` to the
+    // slots that were decided when it promised (those below `promised_at`), then `Promise`, then
+    // `Store` to the rest.
     let promised_at = stored.promised_at.min(stored.decided).max(stored_before.decided);
     for slot in stored_before.decided..promised_at {
         let value = decision::<S>(known, slot)?;

@@ -81,8 +81,8 @@ pub(super) fn is_member<S: StateMachine>(configuration: &Configuration, state: &
     )
 }
 
-/// The decision that is known for a slot, with its value if that is known. Fails if no decision is
-/// known.
+/// Returns the value decided in `slot` according to `known`, or `None` if the slot is decided but
+/// its value is unknown. Fails if `known` has no decision for the slot.
 pub(super) fn decision<S: StateMachine>(known: &Known<S>, slot: Slot) -> Result<Value<S>, String> {
     let found = known.decided.range((slot, None)..(slot + 1, None)).next_back();
     found

@@ -91,8 +91,9 @@ fn is_sent<S: Judged>(
             let is_begun = leaders.into_iter().any(|leader| leader.ballot == *ballot && *round <= leader.round);
             dst != node && leads_in(seen, *ballot) && known.marked(*ballot) >= *decided && is_begun
         }
-        // The leader uses this acknowledgement to confirm the reads of the round. Those reads are
-        // sure to see every chosen value only if this node has promised no higher ballot.
+        // The leader uses this acknowledgement to confirm the reads that wait for this round of
+        // heartbeats. Those reads are sure to see every chosen value only if this node has promised
+        // no higher ballot.
         Message::HeartbeatAck { ballot, round } => {
             let asked = matches!(seen.delivered(), Some((src, Message::Heartbeat { ballot: b, round: r, .. }))
                 if (src, b, r) == (dst, ballot, round));
@@ -164,9 +165,9 @@ pub(crate) fn remembers<S: Judged>(known: &Known<S>, state: &State<S>) -> Result
     }
 }
 
-/// Checks that the node could resend its promise without reporting anything that the abstract state
-/// `known` lacks. While a resend is possible, `known.reports` must have an entry for that promise
-/// in every slot that the node has not stored as decided.
+/// Checks that the node's promise, if sent again, would report nothing new to the abstract state
+/// `known`. While the node can still resend the promise, `known.reports` must say what the promise
+/// reported (a vote or none) for every slot that the node has not stored as decided.
 fn may_report<S: Judged>(domain: &Domain, known: &Known<S>, node: Id, stored: &Durable<S>) -> Result<(), String> {
     let mut slots = domain.slots.clone().filter(|slot| reports(stored) && *slot >= stored.decided);
     match slots.find(|slot| !known.reports.contains_key(&(node, stored.promised, *slot))) {

@@ -60,8 +60,8 @@ fn rests_on<S: Judged>(
     known
 }
 
-/// Whether a node would still report the same votes as when it promised: since then it has decided
-/// nothing and has not voted in the promised ballot.
+/// Whether a node would still report the same votes as when it promised: since then it has stored
+/// no further slot as decided, and has not voted in the promised ballot.
 pub(super) fn reports<S: Judged>(stored: &Durable<S>) -> bool {
     let promised = stored.promised;
     let voted = stored.accepted.values().any(|ballot| *ballot == promised);

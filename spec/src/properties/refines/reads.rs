@@ -44,15 +44,15 @@ pub(super) fn keeps<S: Judged>(
 ) -> Result<(), String> {
     let led = left(seen).and_then(leader);
     // Any node, even a removed one, may request a read or relay an answer. But an acknowledgement
-    // of a round counts only if it comes from a member.
+    // of the leader's heartbeat round counts only if it comes from a member.
     let delivered = seen.delivered();
     let by_member = delivered.filter(|(src, _)| is_member(configuration, seen.before, *src));
     let reads = Reads { domain, seen, led, delivered, acknowledged: acknowledged::<S>(led, by_member) };
     reads.numbers().and_then(|()| reads.rounds()).and_then(|()| reads.slots()).and_then(|()| reads.answers())
 }
 
-/// For each member, the latest round that it has acknowledged to the leader, including the message
-/// that arrives in this step.
+/// For each member, the latest heartbeat round that it has acknowledged to the leader. An
+/// acknowledgement that arrives in this step counts, too.
 fn acknowledged<S: Judged>(
     led: Option<&Leader<S::Command>>,
     delivered: Option<(Id, &MessageOf<S>)>,
@@ -149,8 +149,8 @@ impl<S: Judged> Reads<'_, S> {
         }
         // The read index of a new round must be at least `next`, the leader's first unused slot
         // before this step. A node that became leader in this step had no such slot, so use its
-        // `next` after the step. That lies above the slots in which it had to propose earlier
-        // values again.
+        // `next` after the step. That slot lies above those in which the new leader proposed values
+        // of earlier ballots again.
         let (before, next) = led.map_or((0, leads.next), |led| (led.round, led.next));
         let is_so = |round: u64, slot: Slot, reads: &[(Id, ReadId)]| match led.and_then(|led| led.rounds.get(&round)) {
             Some((begun_at, asked)) => slot == *begun_at && reads == asked.as_slice(),
