@@ -186,7 +186,7 @@ pub enum Output {
 }
 
 impl Output {
-    /// Opens what the user named: `-` is the standard output.
+    /// Opens `path` for writing. The path `-` means the standard output.
     ///
     /// Opening a FIFO blocks until it has a reader.
     pub fn open(path: &Path) -> io::Result<Output> {

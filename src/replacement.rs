@@ -1,7 +1,8 @@
 //! Admits a node that lost its disk and comes back with a new store.
 //!
 //! Such a node has forgotten its votes. Suppose that a write was chosen by its vote and that of one
-//! other node out of three. If it formed a majority with the third node, the write would be lost.
+//! other node out of three. If the node then formed a majority with the third node, the write would
+//! be lost.
 //!
 //! The operator runs `node replace` at each other node, to tell it to expect a new store from this
 //! peer, the *newcomer*. Each node still refuses the newcomer until one of these is certain:
@@ -107,10 +108,10 @@ async fn newcomer_is_ready(member: Option<Member>, store: StoreId, asker: Asker)
 /// Asks `/readyz` whether the node at `address` has applied everything that was chosen before this
 /// call. An error says why not.
 ///
-/// The error code `StoreRefused` counts as success: it means that the node is up to date, but that
-/// some peer still refuses its new store. That peer may be this node. Requiring status 200 could
-/// therefore deadlock: this node would admit the new store only once its owner is ready, and the
-/// owner would be ready only once admitted.
+/// The error code `StoreRefused` counts as success: it means that the asked node is up to date, but
+/// that some peer still refuses its new store. That peer may be the caller. Requiring status 200
+/// could therefore deadlock: the caller would wait for the asked node to be ready, and that node
+/// would wait to be admitted.
 fn is_up_to_date(address: &str, asker: &Asker) -> Result<(), String> {
     match get(address, READY, asker)? {
         (200, _) => Ok(()),
@@ -164,8 +165,8 @@ fn get_by(
 }
 
 /// Checks that it is safe to tell the stopped node `index` that `peer` has a new store. `stored` is
-/// the node's durable state, and `known` is the peer's old store. An error names the violated rule
-/// and the remedy.
+/// the node's durable state, and `known` is the ID of the peer's old store. An error names the
+/// violated rule and the remedy.
 pub fn check(
     config: &Config,
     index: usize,
@@ -188,10 +189,10 @@ pub fn check(
             format!("node {other} does not answer at {address} ({why}), and may be the only one that has some writes. Start it first")
         })?;
         let catch_up = format!("start node {index}, wait until /readyz answers 200 at node {other}, and stop it again");
-        // Check that `other` is up to date. Its `/readyz` needs a quorum, but this node is stopped
-        // and the peer has lost its store. So ask `/readyz` only if the remaining nodes form a
-        // majority. Otherwise, compare the number of slots that `other` has decided with this
-        // node's.
+        // Check that `other` is up to date. Its `/readyz` needs a quorum, but node `index` is
+        // stopped and `peer` has lost its store. So ask `/readyz` only if the remaining nodes form
+        // a majority. Otherwise, require that `other` is at most `config.window` decided slots
+        // behind node `index`.
         if others.len() > config.nodes.len() / 2 {
             is_up_to_date(address, asker).map_err(|why| format!("node {other} is not ready ({why}): {catch_up}"))?;
         } else if status["decided"].as_u64().unwrap_or(0).saturating_add(config.window) < decided {

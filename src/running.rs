@@ -61,8 +61,8 @@ pub(crate) fn cluster_of<M: Hosted>(config: &Config) -> String {
 }
 
 /// Opens the store of node `number`, and the file in which the node records its peers' store IDs.
-/// The options come from `config.nodes[index]`. With `joins`, membership comes from the log instead
-/// of the configuration.
+/// The options come from `config.nodes[index]`. `joins` is true for a node that joins an existing
+/// cluster: its membership comes from the log instead of the configuration.
 pub fn open_store<M: Hosted>(
     config: &Config,
     index: usize,
@@ -243,8 +243,8 @@ impl<M: Hosted> Running<M> {
         }
     }
 
-    /// Lets another node lead before this one stops, so that clients of the others need not wait
-    /// for an election timeout.
+    /// Hands the leadership over before this node stops, so that clients of the other nodes need
+    /// not wait for an election timeout.
     async fn hand_over(&self) {
         let mut status = self.node.status();
         let leads = |status: &Status| status.role == "leader";

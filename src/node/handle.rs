@@ -103,8 +103,8 @@ pub struct NodeHandle<M: Hosted = Machine> {
 }
 
 impl<M: Hosted> NodeHandle<M> {
-    /// Queues a message from node `src`. Returns false if the queue is full and the message was
-    /// dropped. `message` must be of a kind that nodes exchange.
+    /// Queues a message from node `src`. Returns true if it was queued, and false if it was
+    /// dropped, as happens when the queue is full. `message` must be of a kind that nodes exchange.
     pub fn deliver(&self, src: Id, message: MessageOf<M>) -> bool {
         let bytes = sizes::of_message::<M>(&message);
         let before = self.inbox_bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -128,8 +128,8 @@ impl<M: Hosted> NodeHandle<M> {
         Ok(answer)
     }
 
-    /// Queues a request without waking the loop. Call [`NodeHandle::ring`] after the last of
-    /// several.
+    /// Queues a request without waking the loop. To wake it once for several requests, queue them
+    /// all and then call [`NodeHandle::ring`].
     pub fn queue(
         &self,
         request: RequestOf<M>,
@@ -150,8 +150,8 @@ impl<M: Hosted> NodeHandle<M> {
         let _ = self.wake.try_send(());
     }
 
-    /// The applied state of this node. It shows a prefix of the decided log, and may lag behind
-    /// other nodes. The clone is cheap: it shares its data with the original.
+    /// Returns a clone of this node's applied state. It reflects a prefix of the decided log, and
+    /// may lag behind other nodes. The clone is cheap: it shares its data with the original.
     pub async fn applied(&self) -> Result<Executor<M>, Overloaded> {
         let (copy, applied) = oneshot::channel();
         self.state_requests.try_send(copy).map_err(|_| Overloaded)?;

@@ -1,9 +1,10 @@
 //! The node loop: it runs the replica of `paxos-model` with a clock, a disk and a network.
 //!
-//! The loop holds no rule of Paxos. It keeps one rule of its own: **no output of a step leaves
-//! before the save of that step, and of every earlier step, is synced to disk.** The loop bounds
-//! every queue, and never waits for a client or a peer. Storing is left to [`crate::storage`],
-//! sending to [`crate::transport`], and HTTP to [`crate::http`].
+//! The replica handles one input in each *step*, and may ask for a *save* of its durable state. The
+//! loop holds no rule of Paxos. It keeps one rule of its own: **no output of a step leaves before
+//! the save of that step, and of every earlier step, is synced to disk.** The loop bounds every
+//! queue, and never waits for a client or a peer. Storing is left to [`crate::storage`], sending to
+//! [`crate::transport`], and HTTP to [`crate::http`].
 //!
 //! # The way of a request
 //!
@@ -35,8 +36,8 @@
 //! | When does a timer run out? | `timers.rs` |
 //! | What does the log say about leaders and silent peers? | `leadership.rs`, `peer_contact.rs` |
 //!
-//! The driver and the disk's orders know neither threads nor a clock. So tests run the same loop
-//! with a simulated time, network and disk.
+//! Neither the driver nor the code that carries out its orders to the disk depends on threads or a
+//! clock. So tests run the same loop with a simulated time, network and disk.
 
 mod batch;
 mod disk;

@@ -12,8 +12,8 @@ use paxos_model::replica::message::Message;
 use stateright::actor::Id;
 use std::sync::Arc;
 
-/// The way to other nodes. Sending never blocks: a message that cannot be sent is dropped and
-/// counted.
+/// Sends messages to other nodes. Sending never blocks: a message that cannot be sent is dropped
+/// and counted.
 pub trait Peers<M: Hosted = Machine>: Send + Sync + 'static {
     /// Sends `message` to node `dst`. It may arrive late, or not at all.
     fn send(&self, dst: Id, message: MessageOf<M>);

@@ -129,8 +129,8 @@ impl<M: Hosted> PendingRequests<M> {
         self.insert(now + Duration::from_millis(timeout_ms.into()), sizes::of_request::<M>(request))
     }
 
-    /// Adds a request of `bytes` that must be answered by `deadline`. Returns the same as
-    /// [`PendingRequests::begin`].
+    /// Adds a request that takes `bytes` bytes and must be answered by `deadline`. Returns its
+    /// number and the receiver of its answer, like [`PendingRequests::begin`].
     fn insert(&self, deadline: Instant, bytes: usize) -> Result<(u64, oneshot::Receiver<ClientAnswer<M>>), Overloaded> {
         let mut table = self.table();
         if table.closed || (table.queued_bytes > 0 && table.queued_bytes + bytes > QUEUED_BYTES) {

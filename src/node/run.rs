@@ -36,8 +36,8 @@ use tokio::sync::watch;
 const DRAIN_MAX: usize = 1024;
 /// The most requests for the applied state that may wait.
 const STATE_REQUESTS_MAX: usize = 64;
-/// The loop checks deadlines at least this often. While the driver is stalled, new requests do not
-/// wake the loop, and yet must be answered in time.
+/// The loop checks deadlines at least this often. While too many messages wait for the disk, new
+/// requests do not wake the loop, but they must still be answered in time.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a node that stops waits for its last commits.
 const STOP_TIME: Duration = Duration::from_secs(5);
@@ -334,8 +334,8 @@ impl<M: Hosted> ActorThread<M> {
             // Requests that arrive meanwhile do not wake this thread, but have deadlines, too.
             let next = end.min(now() + CHECK_INTERVAL);
             match self.reports.recv_deadline(next) {
-                // The store had no room for the last batch, so its messages are never sent. The
-                // node is stopping, so there is no need to restart the replica.
+                // The store had no room for the last batch, so its messages are never sent. A
+                // running node would now restart its replica, but this node is stopping anyway.
                 Ok(Report::Full { .. }) => return Ok(()),
                 Ok(report) => self.driver.take_report(report, now())?,
                 Err(RecvTimeoutError::Disconnected) => return Err("the disk thread ended".into()),

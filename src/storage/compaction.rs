@@ -29,8 +29,8 @@ const GRADUAL_BYTES_MIN: u64 = 16 << 20;
 /// transaction, and the journal fills up more than `PARTS` times between two large snapshots. So
 /// each snapshot is fully written before the next.
 const PARTS: u64 = 8;
-/// Sets how large the operations in the log must be for a snapshot to be written in parts: at least
-/// 16 KiB on average. That threshold is [`GRADUAL_BYTES_MIN`] divided by this constant.
+/// A snapshot is written in parts only if the operations in the log average at least
+/// [`GRADUAL_BYTES_MIN`] divided by this constant, which is 16 KiB.
 ///
 /// Writing in parts applies every operation a second time, which would take too long for many small
 /// operations.
@@ -51,8 +51,8 @@ pub(super) enum Pace {
 pub(super) struct Compaction<M: Hosted> {
     /// The rules by which entries are applied.
     configurations: Configurations,
-    /// The last committed value, as the replica saved it. None until the replica has loaded or
-    /// committed a value.
+    /// The last committed durable state, as the replica saved it: without the store's own changes
+    /// to the snapshot and the log. `None` until the replica has loaded or committed a state.
     saved: Option<StoredOf<M>>,
     /// The snapshot of the replica that is being written in parts.
     gradual: Option<Gradual>,
@@ -117,8 +117,8 @@ impl<M: Hosted> Compaction<M> {
         Arc::new(next)
     }
 
-    /// Whether the snapshot of `value` is to be written in parts. This is decided once for each
-    /// snapshot.
+    /// Whether the snapshot in the durable state `value` is to be written in parts, over several
+    /// transactions. Once the answer is yes, later calls for that snapshot reuse it.
     fn is_gradual(&mut self, stored: &StoredOf<M>, value: &StoredOf<M>) -> bool {
         let (own, new) = (stored.snapshot.applied, value.snapshot.applied);
         if self.gradual.as_ref().is_some_and(|gradual| gradual.to == new) {
@@ -143,8 +143,9 @@ impl<M: Hosted> Compaction<M> {
         is_gradual
     }
 
-    /// Returns a copy of `value` with the next portion of the log applied to its snapshot, or
-    /// `None` if the snapshot need not advance. `value` is a result of [`Self::continued`].
+    /// Returns a copy of the durable state `value` with the next portion of the log applied to its
+    /// snapshot, or `None` if the snapshot need not advance. `value` is a result of
+    /// [`Self::continued`].
     pub(super) fn advanced(&self, value: &StoredOf<M>, pace: Pace) -> Option<StoredOf<M>> {
         match (pace, &self.gradual) {
             (Pace::Compacting(bytes), _) => self.compacted(value, bytes),
@@ -155,9 +156,9 @@ impl<M: Hosted> Compaction<M> {
         }
     }
 
-    /// Returns a compacted copy of `value`: applies about `bytes` bytes of decided entries to the
-    /// snapshot, then drops the entries that the snapshot covers. Returns `None` if the log has no
-    /// decided entry.
+    /// Returns a compacted copy of the durable state `value`: applies about `bytes` bytes of
+    /// decided entries to the snapshot, then drops the entries that the snapshot covers. Returns
+    /// `None` if the log has no decided entry.
     pub(super) fn compacted(&self, value: &StoredOf<M>, bytes: u64) -> Option<StoredOf<M>> {
         if value.first() == value.decided {
             return None;
@@ -168,8 +169,8 @@ impl<M: Hosted> Compaction<M> {
         Some(Arc::new(next))
     }
 
-    /// Returns a copy of `value` with log entries applied to its snapshot. Stops when the snapshot
-    /// reaches slot `to`, or after about `bytes` bytes of entries.
+    /// Returns a copy of the durable state `value` with log entries applied to its snapshot. Stops
+    /// when the snapshot reaches slot `to`, or after about `bytes` bytes of entries.
     fn apply(&self, value: &Durable<M>, to: Slot, bytes: u64) -> Durable<M> {
         let mut next = value.clone();
         let mut moved = 0;

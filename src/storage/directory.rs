@@ -24,7 +24,8 @@ pub(super) fn make_private(path: &Path) -> io::Result<()> {
     private_files::adopt(path, |name| FILES.contains(&name))
 }
 
-/// Creates the directory `path` with its missing parents, and makes their entries durable.
+/// Creates the directory `path` with its missing parents, and syncs the entry of each in the
+/// directory above it.
 ///
 /// The entry of `path` itself is synced even if the directory exists: the process that created it
 /// may have died before its own sync.

@@ -48,8 +48,8 @@ pub struct DiskStore<M: Hosted = Machine> {
     journal: Journal,
     /// The records that the journal held when it was opened. `None` after the first load or commit.
     unread_records: Option<Vec<Vec<u8>>>,
-    /// The committed value, from LMDB and the journal together. None before the first load or
-    /// commit.
+    /// The replica's last committed durable state, from LMDB and the journal together. `None`
+    /// before the first load or commit.
     committed: Option<StoredOf<M>>,
     /// How many bytes of LMDB the records of the journal will take, at most. This is an estimate.
     journal_usage: u64,
@@ -187,8 +187,8 @@ impl<M: Hosted> DiskStore<M> {
                 self.committed = Some(value.clone());
             }
             // If LMDB failed while writing its meta page, the commit may still have reached the
-            // disk. The journal's records would then be ignored at the next load, so it is unsafe
-            // to append more.
+            // disk. The next load would then ignore the journal's records, because they build on
+            // the previous LMDB transaction. So it is unsafe to append more.
             Err(CommitError::Full(_)) => self.is_unsettled = self.lmdb.is_unusable(),
             Err(CommitError::Failed(_)) => {}
         }
@@ -364,8 +364,9 @@ fn open_journal<M: Hosted>(
     Ok((journal, contents.records))
 }
 
-/// Reads the identity of the store in `path`, and the last committed value. Another process may
-/// have the store open. A commit during the call may be missing from the answer.
+/// Reads the identity of the store in `path`, and the replica's last committed durable state.
+/// Another process may have the store open. A commit during the call may be missing from the
+/// answer.
 pub fn peek(path: &Path) -> Result<(Identity, Option<Stored>), OpenError> {
     let (identity, stored, records) = lmdb_peek::peek(path, |identity, transaction, has_writer| {
         if identity.format < journal::SINCE_FORMAT {
