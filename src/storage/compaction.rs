@@ -30,7 +30,7 @@ const GRADUAL_BYTES_MIN: u64 = 16 << 20;
 /// each snapshot is fully written before the next.
 const PARTS: u64 = 8;
 /// A snapshot is written in parts only if the operations in the log average at least
-/// [`GRADUAL_BYTES_MIN`] divided by this constant, which is 16 KiB.
+/// 16 KiB each. That threshold is [`GRADUAL_BYTES_MIN`] divided by this constant.
 ///
 /// Writing in parts applies every operation a second time, which would take too long for many small
 /// operations.
