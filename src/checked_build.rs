@@ -8,7 +8,7 @@
 
 use paxos_model::OVERFLOW_CHECKS;
 
-/// Builds a string from the literals `$before`, followed by a line that says whether the protocol
+/// Concatenates the string literals `$before`, and appends a line that says whether the protocol
 /// was checked. It is a macro rather than a function because `concat!` takes only literals.
 macro_rules! told {
     ($($before:expr),*) => {
@@ -26,8 +26,8 @@ macro_rules! told {
     };
 }
 
-/// The digest of the protocol: of the model's sources, of the dependencies with their features and
-/// versions, and of the compiler. `unknown` if it could not be taken.
+/// The digest of the protocol. It covers the model's sources, the dependencies with their features
+/// and versions, and the compiler. It is `unknown` if the build could not compute it.
 pub const DIGEST: &str = env!("PAXOS_PROTOCOL_DIGEST");
 /// Whether this build has the same protocol code as the last successful model check. That requires
 /// two conditions: [`DIGEST`] equals the digest in `spec/record.json`, and integer overflow panics.

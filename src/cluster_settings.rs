@@ -58,8 +58,8 @@ impl DifferenceLog {
 }
 
 /// The lowest session limit that an operator may set. The limit must leave room for clients beside
-/// the sessions that nodes and idempotency keys use. Once it is reached, each new client evicts
-/// another's session.
+/// the sessions that nodes and idempotency keys use. Once the limit is reached, each new session
+/// evicts an existing one.
 const SESSIONS_MIN: u64 = 1024;
 
 /// Validates the settings that an operator asks for, and returns them as changes. An error names a

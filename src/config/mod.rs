@@ -1,8 +1,8 @@
 //! The configuration file. Each option is defined once, with its documentation, default and
 //! validation: cluster options in `options!`, node options in `node.rs`.
 //!
-//! The file is either an object with the options, or only the array of `nodes`, as the Go original
-//! has it. Every error begins with the option that is wrong.
+//! The file is either an object with the options, or only the array of `nodes`, as in the Go
+//! program that this one reimplements. Every error begins with the name of the invalid option.
 //!
 //! [`Config::default`] holds the defaults. Serialized as JSON, it lists every option; tests use
 //! that list to check the documentation.
@@ -154,16 +154,16 @@ options! {
     request_timeout_ms: u32 = 5000,
         check |config| between(1..=TIMEOUT_MS_MAX, config.request_timeout_ms);
 
-    /// How many connections of clients one node keeps open. A further one takes the place of an
-    /// unused one, or is refused.
+    /// The most client connections that a node keeps open. At this limit, a new connection evicts
+    /// an unused connection, or is refused if there is none.
     connections_max: usize = 1024,
         check |config| between(1..=1 << 16, config.connections_max);
 
     /// A client's session ends after this time without a write; 0 means never.
     session_timeout_ms: u64 = 3_600_000;
 
-    /// The leader raises the feature level once all nodes have supported the next one for this
-    /// long; 0 means that only an operator raises it.
+    /// The leader raises the cluster's feature level (its protocol version) once all nodes have
+    /// supported the next level for this long. With 0, the level is not raised automatically.
     raise_level_after_ms: u64 = 0;
 
     /// Encrypts connections. Without this, none are.
@@ -171,12 +171,13 @@ options! {
     tls: Option<TlsOptions> = None,
         check tls::check;
 
-    /// How many deleted keys are remembered with their versions. Beyond that number, those with the
-    /// lowest versions are forgotten, and every absent key shows the highest forgotten version.
+    /// How many deleted keys are remembered with their versions. Beyond that number, the deleted
+    /// keys with the lowest versions are forgotten. A read of a forgotten or never written key then
+    /// reports the highest forgotten version.
     tombstones_max: usize = 100_000;
 
-    /// How much a node's store may hold, in MiB. Once nine tenths are in use, the node refuses
-    /// values and accepts only deletes.
+    /// How much a node's store may hold, in MiB. Once nine tenths are in use, the node refuses to
+    /// write values but still accepts deletes.
     store_max_mib: usize = 64 << 10,
         check |config| between(1..=STORE_MIB_MAX, config.store_max_mib);
 }
@@ -324,8 +325,10 @@ impl Config {
             snapshot_every: self.snapshot_every,
             tail: self.tail,
             // Cap the log that is kept for lagging peers, because in a small store the default
-            // limits would leave no room for the keys. The cap is an eighth of the store. During a
-            // snapshot transfer it is a quarter, plus the bytes that the peer has received.
+            // limits would leave no room for the keys. `tail_bytes`, for entries before the
+            // snapshot, is at most an eighth of the store. `kept_bytes`, for entries that a peer
+            // needs after a snapshot transfer, is at most a quarter. The replica raises the latter
+            // limit by the snapshot bytes that the peer has received.
             tail_bytes: defaults.tail_bytes.min(self.store_max_mib << 20 >> 3),
             kept_bytes: defaults.kept_bytes.min(self.store_max_mib << 20 >> 2),
             requests_max: self.requests_max,

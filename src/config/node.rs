@@ -16,8 +16,8 @@ use std::path::{Path, PathBuf};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "NodeOptions")]
 pub struct NodeConfig {
-    /// The node's data directory. No two nodes of a host share one. The Go original calls it
-    /// `badger`.
+    /// The node's data directory. No two nodes of a host share one. The file may also call this
+    /// option `badger`, its name in the Go program that this one reimplements.
     pub data: PathBuf,
     /// The address at which other nodes reach it: `host:port`.
     pub rpc: String,

@@ -93,8 +93,9 @@ fn uncertain(reason: Uncertainty) -> &'static str {
 /// A session: the cluster applies each of its writes at most once, in order. The cluster keeps the
 /// reply to a write until the session's next write, so a retry gets the original reply.
 ///
-/// A write whose reply is lost is retried until it times out. After a long idle period, or a write
-/// with an unknown outcome, the next write first ends the session and opens a new one.
+/// A write whose reply is lost is retried until it times out. After a long idle period, or after a
+/// write with an unknown outcome, the next write first ends the session in the cluster and opens a
+/// new one. The caller keeps using the same `Session`.
 pub struct Session<M: Hosted> {
     node: NodeHandle<M>,
     id: SessionId,

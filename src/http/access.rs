@@ -181,8 +181,9 @@ impl Service {
         })
     }
 
-    /// Reads the entry that holds the users, and refreshes the cached rights from it. Unless
-    /// `local` is set, the read is linearizable, so it also confirms that this node is up to date.
+    /// Reads the key-value entry that holds the users and their rights, and refreshes the cached
+    /// rights from it. Unless `local` is set, the read is linearizable, so it also confirms that
+    /// this node is up to date. Returns the entry and the applied slot at which it was read.
     pub(super) async fn entry_of_users(&self, request: &HttpRequest, local: bool) -> Result<(Entry, Slot), HttpError> {
         let began = Instant::now();
         let (entry, applied) = self.entry(request, &USERS_KEY.into(), local).await?;
@@ -305,11 +306,11 @@ pub(crate) async fn warn_if_open(node: NodeHandle) {
 }
 
 /// Makes the user `name` an administrator, and sets that user's token hash to `hash`. Returns true
-/// once the change is known to be in the log.
+/// once the change is known to be in the log, and false if it failed or its outcome is unknown.
 ///
-/// `of` is the node at which the token was made, and `number` identifies this change. The entry
-/// that holds the users records the latest `number` of each node, so a retry does not apply the
-/// change again.
+/// `of` is the ID of the node at which the token was made. `number` distinguishes this token from
+/// that node's earlier tokens. The cluster stores each node's latest `number` together with the
+/// users. A retry finds its `number` there, and does not apply the change again.
 pub(crate) async fn set_first_token(node: &NodeHandle, number: &str, of: u64, name: &str, hash: &str) -> bool {
     let Some(entry) = entry_of_users(node).await else { return false };
     let Ok(mut users) = Users::parse(&entry.val) else { return false };

@@ -1,5 +1,5 @@
-//! `GET /backup` streams the whole store as it was at one moment. `POST /restore` writes a part of
-//! a backup into a cluster, all of it or nothing.
+//! `GET /backup` streams the whole store as it was at one moment. `POST /restore` writes one batch
+//! of a backup's entries into a cluster, atomically.
 
 use super::errors::{ErrorCode, HttpError};
 use super::request::HttpRequest;
@@ -17,8 +17,8 @@ use serde_json::json;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 
-/// The most bytes of entries that one `POST /restore` writes: the longest key with the longest
-/// value fits.
+/// The most bytes of entries that one `POST /restore` writes. This is enough for one entry with the
+/// longest key and the longest value.
 const RESTORE_BYTES_MAX: usize = VALUE_MAX + KEY_MAX + 512;
 
 /// The body of a `POST /restore`.
@@ -152,9 +152,9 @@ impl Service {
                 let present = puts.len().saturating_sub(restored);
                 return Ok(json_of(200, &json!({"restored": restored, "present": present})));
             }
-            // The write had a conflict. In a client's session, a retry would only get that cached
-            // conflict again, so retry outside the session. That is safe because versioned writes
-            // are idempotent.
+            // The write had a conflict. A client's session caches that result and would return it
+            // to a retry, so retry outside the session. That is safe because these writes name
+            // their versions, and so are idempotent.
             (session, confirmed) = (None, 0);
         }
     }

@@ -2,8 +2,9 @@
 //!
 //! This file has the command line. `serve.rs` runs nodes, `replace.rs` admits a peer with a new
 //! store, `recover.rs` makes a new cluster from what is left of one, `certs.rs` makes certificates,
-//! `token.rs` makes the first token, and `signals.rs` takes signals. `log.rs` says what is logged,
-//! `output.rs` writes it, and `service_manager.rs` tells systemd how the node is.
+//! `token.rs` makes the first token, and `signals.rs` handles signals. `log.rs` selects the
+//! messages to log, `output.rs` writes them, and `service_manager.rs` reports the node's status to
+//! systemd.
 
 mod certs;
 mod log;
@@ -30,8 +31,8 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// Runs a node of a replicated key-value store.
 ///
-/// Exit status: 0 asked to stop by SIGTERM or SIGINT, and stopped; 1 could not start or go on, or
-/// was ended by a second signal, with one line that says why; 2 wrong usage.
+/// Exit status: 0 if SIGTERM or SIGINT stopped the node; 1 if the node could not start or continue,
+/// or if a second signal ended it (one line of output says why); 2 for wrong usage.
 #[derive(Parser)]
 #[command(version = paxos::checked_build::VERSION, subcommand_negates_reqs = true)]
 struct Cli {
@@ -56,8 +57,8 @@ struct Cli {
 
 #[derive(Args)]
 struct LogFlags {
-    /// What is logged: a level, or directives as in RUST_LOG. If RUST_LOG is set, it counts
-    /// instead.
+    /// What is logged: a level, or directives as in RUST_LOG. If RUST_LOG is set, it overrides this
+    /// option.
     #[arg(long, global = true, default_value = "info")]
     log_level: String,
     /// Logs one JSON object a line.
@@ -78,9 +79,11 @@ struct TraceFlags {
 /// What is risky, and therefore not done unless somebody says so.
 #[derive(Args, Clone, Copy)]
 struct Allowed {
-    /// Serves other hosts without TLS, where whoever reaches the node reads and writes everything.
+    /// Allows serving other hosts without TLS. Then whoever reaches the node can read and write
+    /// everything.
     ///
-    /// A configuration file that the first release could read needs no such permission.
+    /// This flag is not needed for a node whose configuration file uses only options of this
+    /// program's first release.
     #[arg(long, global = true)]
     insecure: bool,
     /// Keeps data on a network file system, on which LMDB does not work reliably.
@@ -104,11 +107,11 @@ enum Task {
     },
     /// Makes an authority and a certificate for each node, for a cluster whose operators have none.
     Certs(certs::Certs),
-    /// Makes a token with which a user may administer the cluster: the first one, or one in place
-    /// of a lost one, which is void then.
+    /// Makes an administrator's token: the cluster's first token, or a replacement for a lost
+    /// token. The user's previous token is revoked.
     ///
-    /// From then on everybody needs a token or a certificate. The node takes it over while it runs,
-    /// or when it starts.
+    /// The node activates the new token while it runs, or when it next starts. From then on, every
+    /// client needs a token or a certificate.
     Token {
         /// The configuration file; or the data directory of a node that joined without one.
         from: PathBuf,
@@ -155,8 +158,8 @@ enum Task {
         /// The host at which the node listens, if not at these addresses.
         #[arg(long, value_name = "HOST")]
         listen: Option<String>,
-        /// Where another node is reached now, if all nodes changed their addresses at once: its
-        /// number and host:port. May be given for each.
+        /// Another node's number and its new host:port. Use this if all nodes changed their
+        /// addresses at once. Repeat the option for each other node.
         #[arg(long, value_name = "N=HOST:PORT", value_parser = peer)]
         peer: Vec<(u64, String)>,
         /// A configuration file with the other options. Its `nodes` and `cluster` do not count.
@@ -195,8 +198,8 @@ fn count_of_nodes(text: &str) -> Result<usize, String> {
 fn main() -> ExitCode {
     let cli = Cli::parse();
     if cli.command.is_some() && cli.config.is_some() {
-        // clap's `args_conflicts_with_subcommands` would make this check, but it would also forbid
-        // the logging flags before a subcommand.
+        // Reject a configuration file before a subcommand. clap's `args_conflicts_with_subcommands`
+        // would do that too, but it would also forbid the logging flags before a subcommand.
         Cli::command().error(ErrorKind::ArgumentConflict, "a configuration file goes after the command").exit();
     }
     if let Err(error) = output::start() {

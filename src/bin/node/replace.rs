@@ -24,8 +24,8 @@ pub(crate) fn replace(file: &Path, index: usize, peer: usize, accept_lost_writes
     if !data.is_dir() {
         return Err(format!("{}: there is no directory {}", config.field(index, "data"), data.display()));
     }
-    // A running node would not notice the change. Opening the store fails if the node is running,
-    // and keeps it from starting meanwhile.
+    // A running node would not notice that it should expect a new store. Opening the node's own
+    // store fails if the node is running, and keeps the node from starting during this command.
     let (mut store, pins) = open_store(&config, Seat::InFile(index), true)?;
     if let Some(known) = pins.known(peer as u64)
         && !accept_lost_writes

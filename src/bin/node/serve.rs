@@ -21,8 +21,8 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-/// The file descriptors that a node needs for its peers, its disk and its log. The rest are for
-/// connections of clients.
+/// The number of file descriptors reserved for peers, the disk and the log. The rest of the
+/// process's limit is for client connections.
 const OTHER_DESCRIPTORS: u64 = 128;
 /// How often the service manager is told who leads, if that has changed.
 const STATUS_INTERVAL: Duration = Duration::from_secs(2);
@@ -173,8 +173,9 @@ fn secure(config: &mut Config, root: &Path) -> Result<String, String> {
 
 /// Refuses to run a node that allows unencrypted connections from peers or clients. It is called
 /// only if other hosts can reach the node. It warns instead of failing in three cases: `--insecure`
-/// was given (`is_wanted`); the node is listed in a configuration file that the first release could
-/// read; or TLS is configured but not required everywhere, as during a migration.
+/// was given (`is_wanted`); the node is listed in a configuration file that uses only options of
+/// this program's first release; or TLS is configured but not required everywhere, as during a
+/// migration.
 fn refuse_insecure(config: &Config, seat: Seat, is_wanted: bool) -> Result<(), String> {
     let is_encrypted = |tls: &TlsOptions| tls.peers == TlsMode::Required && tls.clients == TlsMode::Required;
     if config.tls.as_ref().is_some_and(is_encrypted) {

@@ -16,8 +16,8 @@ use tokio::time::Instant;
 const SAME_SIGNAL: Duration = Duration::from_millis(100);
 
 /// Signals that log rotation tools send, and that by default would end the process. The node keeps
-/// running. On SIGHUP it reloads its certificates, if it has any. Otherwise it only logs the
-/// signal.
+/// running. On SIGHUP it reloads its certificates, if it has any. In all other cases it only logs
+/// the signal.
 const IGNORED: [(SignalKind, &str); 3] = [
     (SignalKind::hangup(), "SIGHUP"),
     (SignalKind::user_defined1(), "SIGUSR1"),
