@@ -53,8 +53,9 @@ fn no_read_is_answered_by_a_leader_that_is_none_any_more() {
     let example = example("read-without-round.json");
     let repeated = repeat(&example).unwrap();
     let (number, why) = repeated.differs.as_ref().expect("the last step is wrong");
-    // The counterexample begins with a scripted prefix that completes a write. The mutant later
-    // answers a read without that write. So the real nodes must differ only after the prefix.
+    // The first `beginning` steps of the counterexample are scripted, and complete a write. The
+    // mutant later answers a read with a state that lacks this write. So the real nodes must differ
+    // from the mutant only after the scripted steps.
     assert!(*number > example.replay.beginning && repeated.taken > 30, "{number}: {why}");
     assert!(why.contains("does not send") && why.contains("Answer"), "{why}");
 }

@@ -3,13 +3,13 @@
 //! - [`Cluster`] runs real nodes as child processes, and sends them requests.
 //! - [`fire`] runs real nodes under load and random faults of processes, links, disks and clocks.
 //! - [`simulation`] runs the nodes' loop with simulated time, network and disks.
-//! - [`replay`] repeats a counterexample of the check with that loop.
+//! - [`replay`] repeats a model checker's counterexample on that loop.
 //! - [`judge`] decides whether clients saw only what the store promises. Both [`fire`] and
 //!   [`simulation`] record histories for it.
 //!
-//! The programs in `src/bin` run the last four for longer than a test does. The scripts
-//! `tests/fire/soak`, `tests/fire/must_fail`, `tests/simulation/run` and
-//! `tests/simulation/roundtrip` build and start them.
+//! The programs in `src/bin` run `fire`, `simulation`, `replay` and `judge` for longer than a test
+//! does. The scripts `tests/fire/soak`, `tests/fire/must_fail`, `tests/simulation/run` and
+//! `tests/simulation/roundtrip` build and start these programs.
 
 #![allow(missing_docs, reason = "only tests use this crate; comments stand where a name does not say it all")]
 

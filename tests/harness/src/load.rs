@@ -30,8 +30,8 @@ struct Written {
     unknown: u64,
     /// The version that the last acknowledgement named.
     ver: u64,
-    /// The value of the last acknowledged write. Each write of a client has the next number as its
-    /// value.
+    /// The value of the last acknowledged write. A client numbers its writes from 1, and uses that
+    /// number as the value.
     number: u64,
 }
 
@@ -112,7 +112,8 @@ impl Load {
             assert!(ver >= written.ver, "{key}: an acknowledged write is lost: version {ver}, {written:?}");
             assert!((written.done..=most).contains(&ver), "{key}: applied {ver} times, {written:?}");
             // Check the value only if the key is at the last acknowledged version. A higher version
-            // comes from a write of unknown outcome, which may have been sent at any earlier time.
+            // comes from a write of unknown outcome, which the client may have sent at any earlier
+            // time, so the test cannot tell which value to expect.
             let val = read.body["val"].as_str().expect("a value");
             let last = if written.done == 0 { String::new() } else { written.number.to_string() };
             assert!(ver > written.ver || val == last, "{key}: another value: {val}, {written:?}");

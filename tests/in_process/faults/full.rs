@@ -112,9 +112,10 @@ fn a_node_that_is_stopped_when_its_full_store_is_due_for_a_look_ends() {
     node.control.set_full(Some(Full::Log));
     node.control.allow(node.control.begun_now());
     let lost = node.ask(put("k", "b"), 60_000);
-    // The commit with the new entry fails for lack of room. The next commit saves only metadata,
-    // such as the promise. The test blocks that commit until the node's next check for free space
-    // is overdue.
+    // Release commits one at a time, until the commit with the new entry fails for lack of room.
+    // The node's next commit saves only metadata, such as the promised ballot. The test blocks that
+    // commit until the node's periodic check for free space is overdue, and then stops the node.
+    // The node must still end without an error.
     until("no room", || {
         node.control.allow_one();
         is_full(&node).then_some(())
@@ -221,8 +222,9 @@ fn a_small_store_on_disk_among_larger_ones_reads_on_at_its_very_end_and_catches_
     for number in [0, 20, 39] {
         assert_eq!(nodes[2].read(&format!("k{number}")), (value.clone(), 1));
     }
-    // The first write may end with an unknown outcome instead of `Full`, if the node only then
-    // finds that its free space has shrunk. So retry until a write is refused.
+    // The full node must refuse writes with `Full`. But it may take the first write before it
+    // notices that its free space has shrunk, and that write then has an unknown outcome. So retry
+    // until a write is refused.
     until("a refusal", || (nodes[2].answer(put("refused", "v"), 1000) == ClientAnswer::Full).then_some(()));
     let mut nodes = nodes;
     nodes.pop().expect("there are three").stop().expect("the node ends without an error");
@@ -289,14 +291,14 @@ fn on_a_full_disk_a_node_reads_on_and_writes_again_when_there_is_room() {
     assert!(keys > 50, "{keys}");
     reads_all(&node, 0..keys);
     // The node keeps checking for free space, and finds only the small reserve that it keeps for
-    // itself. It must not use that reserve for values.
+    // itself. It must not use that reserve for values, so it must keep refusing these writes.
     let end = Instant::now() + Duration::from_secs(2);
     while Instant::now() < end {
         assert_eq!(node.answer(put("more", &value), 3000), ClientAnswer::Full, "refused, and not tried");
         assert_eq!(node.read("k0"), (value.clone(), 1));
     }
-    // `delete` retries after an unknown outcome, so it may be applied more than once. The version
-    // can therefore be higher than 2.
+    // `delete` retries after an unknown outcome, so it may be applied more than once. The key is at
+    // version 1, so its version after the delete may be 2 or higher.
     let deleted = delete(&node, "k0");
     assert!(deleted >= 2 && delete(&node, "k0") > deleted, "deletes are taken");
     assert!(disk.run("mount", &["-o", "remount,size=24m"]));

@@ -1,5 +1,5 @@
-//! A node dies at any of its commits: before it, during it, or after it. Then the node is started
-//! again on the same disk.
+//! Kills a node before, during or after one of its disk commits, and restarts it on the same disk.
+//! No acknowledged write may be lost or applied twice.
 
 use super::network::{Network, Node, get, quick, version, write};
 use super::store::{Death, GateStore};
@@ -12,7 +12,8 @@ use paxos_model::replica::message::{Act, Done, OperationId, SessionId, Uncertain
 const WRITES: u64 = 6;
 
 /// Sends the write numbered `sequence` in `session` to one node after the other, until a node
-/// acknowledges it. Calls `mend` before each attempt. Returns the version written.
+/// acknowledges it. Before each attempt it calls `mend`, which restarts a dead node. Returns the
+/// version written.
 fn write_once(
     nodes: &mut [Option<Node>],
     session: SessionId,

@@ -125,8 +125,9 @@ fn run_script(seed: u64) {
     judge(&seen, &steps, &saves).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
     let committed = node.control.committed();
     node.stop().expect("the node ends without an error");
-    // The replica may advance its decided slot without a save, but the loop commits only saved
-    // values. So the disk must hold exactly the last save.
+    // The replica may advance its decided slot in memory without asking for a save. The node's loop
+    // writes only the states that the replica asked to save. So the disk must hold exactly the last
+    // of those states.
     assert_eq!(committed.as_ref(), saves.last());
 }
 
@@ -135,8 +136,8 @@ fn in_no_order_of_commits_does_a_message_leave_before_what_it_needs() {
     (0..150).for_each(run_script);
 }
 
-/// Starts node 0 of three and blocks its first commit. Sends it accepts for slots 0 and 1, each
-/// followed by a heartbeat, and returns the node.
+/// Starts node 0 of a three-node cluster and blocks its first disk commit. Sends the node `Accept`
+/// messages for slots 0 and 1, each followed by a heartbeat, and returns the node.
 fn held_at_its_first_vote() -> Node {
     let store = GateStore::new(0);
     store.control.allow(0);
@@ -255,7 +256,8 @@ fn holds(committed: Option<&Stored>, key: &str) -> bool {
 
 /// Sends a write to a cluster of one node, and returns whether the write was durable when its
 /// answer arrived. The store blocks each commit, and the test releases them one at a time. With
-/// `early`, the store is faulty: it reports commits as done although none is ever released.
+/// `early`, the store is faulty: it reports commits as done at once, and the test releases none
+/// before the answer.
 fn answered_after_its_save(early: bool) -> bool {
     let store = GateStore::new(0);
     store.control.allow(0);

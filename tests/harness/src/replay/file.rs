@@ -60,8 +60,8 @@ pub struct Seen {
     applied: Slot,
     requests: usize,
     sessions: usize,
-    /// The timers that are set, without their durations. Files of earlier versions do not have
-    /// them; then timers are not compared.
+    /// The timers that are set, without their durations. Counterexample files from earlier versions
+    /// of `check` lack this field; the replay then does not compare timers.
     #[serde(default)]
     pub timers: Option<BTreeSet<Timer>>,
     store: Vec<(StoreKey, Versioned)>,

@@ -26,9 +26,11 @@ const NO_PANIC: &str = "no-panic";
 /// The property that a replica has set a timer for everything that it waits for.
 const TIMERS_SET: &str = "timers-set";
 /// The properties whose violation a replay on real nodes can confirm. They depend only on what the
-/// replay compares: messages, saved values, states, and which timers are set.
+/// replay compares: messages, saved durable state, each node's status and keys, and which timers
+/// are set.
 ///
-/// The other properties are not about steps of replicas at all, or depend on something more:
+/// The other properties either do not concern the steps of replicas, or depend on data that the
+/// replay does not compare:
 ///
 /// - later steps (`progress`, `dead-stays-dead`);
 /// - the duration of a timer (`timers-as-long`);
@@ -110,8 +112,9 @@ pub fn repeat_from(
     }
     let started = catch_unwind(AssertUnwindSafe(|| start(replay)));
     let mut nodes = match started {
-        // The model's replica panicked at its start, which is why the counterexample has no step of
-        // a node. The real node has panicked too, so the two agree.
+        // `at_once` means that no node takes a step in the counterexample, because the model's
+        // replica panicked while starting. A real node has now panicked while starting too, so the
+        // replay agrees with the model.
         Err(_) if at_once => return Ok(repeated),
         Err(_) => return Ok(Repeated { differs: Some((0, "a node panics at its first start".into())), ..repeated }),
         Ok(_) if at_once => {
@@ -161,8 +164,8 @@ fn shows_nothing(example: &Counterexample, out_of_turn: usize) -> Option<String>
     }
 }
 
-/// Describes how the outcome of a step differs from that of the checked replica. Returns `None` if
-/// both are equal.
+/// Describes how the real node's outcome, `out`, differs from the model's outcome in `step`.
+/// Returns `None` if they agree.
 fn difference(step: &Step, out: &Out) -> Option<String> {
     let expected: BTreeSet<_> = step.sends.iter().cloned().collect();
     let missing: Vec<_> = expected.difference(&out.sends).collect();

@@ -63,7 +63,7 @@ impl Node {
     }
 
     /// Carries out all commits that the node asks for, and releases the outputs that waited for
-    /// them. Returns the last value saved.
+    /// them. Returns the durable state that was saved last, or `None` if this call saved none.
     fn settle(&mut self, now: Instant) -> Result<Option<Saved>, String> {
         let mut saves = None;
         while let Some(order) = self.driver.next_order(now) {

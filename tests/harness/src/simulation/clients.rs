@@ -145,8 +145,9 @@ impl Client {
         if self.probes.is_some() { PROBE_MS } else { self.random.within(TIMEOUT_MS) as u32 }
     }
 
-    /// Chooses the next request. `seen` is what the most advanced node has applied. `shown` has,
-    /// for each node, the highest slot whose state its local reads have shown.
+    /// Chooses the next request. `seen` describes the applied state of the most advanced node.
+    /// `shown` has, for each node, the highest applied slot at which that node has answered a local
+    /// read.
     pub(crate) fn think(&mut self, now: Time, seen: &Seen, shown: &[Slot]) {
         let applied = seen.applied;
         let mut node = self.random.below(shown.len() as u64) as usize;
@@ -182,8 +183,9 @@ impl Client {
         };
         if let Some(probed) = self.probes {
             node = probed;
-            // A nearly full node refuses to write values, and notices that it has room again only
-            // at its next commit. So the client also sends a harmless command that causes a commit.
+            // This client must write at every node after the faults have ended. A node whose disk
+            // was nearly full refuses to write values, and notices that it has room again only at
+            // its next commit. So the client also sends a harmless command that causes a commit.
             let nothing = (Doing::Upkeep, Request::Write { session: None, act: Act::ExpireUnused(0) });
             (doing, request) = if self.random.percent(70) { self.write_probe() } else { nothing };
         }

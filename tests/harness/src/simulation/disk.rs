@@ -18,8 +18,8 @@ const BYTES_MAX: usize = 16 << 20;
 /// What the disk has no room for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Full {
-    /// No room for further log entries or a snapshot. Promises and the number of decided slots can
-    /// still be saved.
+    /// No room for further log entries or a snapshot. The promised ballot and the number of decided
+    /// slots can still be saved.
     Log,
     /// No room for anything.
     All,

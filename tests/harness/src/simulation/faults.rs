@@ -84,8 +84,9 @@ fn draw(plan: &Plan, random: &mut Random) -> Fault {
         6 => Fault::Pause(whom, random.within(20..800) * MS),
         7 => Fault::Slow(whom, random.within(3..100)),
         8 => Fault::Full(whom, *random.pick(&[Full::Log, Full::All])),
-        // A nearly full node notices free space only at its next commit, and a learner seldom
-        // commits. So this fault is used only in clusters without learners.
+        // After this fault ends, a node notices the free space only at its next disk commit. A
+        // learner seldom commits, so it could keep refusing writes. The fault is therefore used
+        // only in clusters without learners.
         9 if plan.configuration.members.len() == plan.configuration.voters().count() => Fault::NearlyFull(whom),
         10..12 => {
             let (out, inward) = *random.pick(&[(true, true), (true, false), (false, true)]);

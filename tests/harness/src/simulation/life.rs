@@ -1,5 +1,5 @@
-//! One simulated life of a cluster: its nodes, the messages between them, and a queue of events in
-//! the order of simulated time.
+//! One simulation run of a cluster, called a life: its nodes, the messages between them, and a
+//! queue of events in the order of simulated time.
 
 use super::ON_DISK;
 use super::Time;
@@ -25,8 +25,9 @@ use std::time::{Duration, Instant};
 
 /// How long clients begin new requests after all faults have ended.
 const CALM: Time = 300 * MS;
-/// The timeout, from the end of all faults, for every node to complete a write and apply the same
-/// log. It is long because a node checks a full disk for free space only every 5 s.
+/// Within this time after all faults end, every node must complete a write, and all nodes must have
+/// applied the same log. The time is long because a node checks a full disk for free space only
+/// every 5 s.
 const RECOVERY: Time = 30_000 * MS;
 /// How soon the loop of a node takes up new inputs.
 const TURN: std::ops::Range<Time> = 1..50;

@@ -70,8 +70,8 @@ impl Plan {
             configuration.members.insert(Id::from(voters), Role::Learner);
         }
         let nodes = voters + usize::from(learner);
-        // Each node opens its own session. With a limit below the number of nodes, these sessions
-        // would keep evicting each other.
+        // Each node opens its own session. Keep the limit above the number of nodes: with a limit
+        // below that number, these sessions would keep evicting each other.
         configuration.sessions_max = *random.pick(&[nodes + 1, nodes + 4, 4096]);
         configuration.replies_max = *random.pick(&[1, 3, 1024]);
         let faults = random.pick(&[(1, 10), (1, 10), (10, 50)]).range();

@@ -66,8 +66,8 @@ impl Watch {
         }
     }
 
-    /// Notes that a node ended. The next state that it shows is checked again, even if it is at the
-    /// same slot.
+    /// Notes that a node's process ended. After the restart, the node's applied state is checked
+    /// again, even if its applied slot is the same as before.
     pub(crate) fn ended(&mut self, node: usize) {
         self.applied[node] = None;
     }
