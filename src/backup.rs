@@ -1,8 +1,8 @@
 //! The format of a backup: one JSON object a line.
 //!
-//! The first line is the head. One line for each key follows; a deleted key has the empty value.
-//! The last line has the number of entries and a checksum, which show whether the file was
-//! truncated or altered.
+//! The first line is a header (see `Head`). One line for each key follows; a deleted key has the
+//! empty value. The last line has the number of entries and a checksum, which show whether the file
+//! was truncated or altered.
 //!
 //! ```text
 //! {"format":1,"cluster":"paxos","slot":17,"floor":0}

@@ -1,9 +1,9 @@
 //! Shows that the rule `agreement` can fail.
 //!
-//! No check of a mutant gets as far as breaking `agreement`. By the safety proof, two values can be
-//! chosen only after some step has broken `refines-spec`, and the search stops at that earlier
-//! violation. So these tests write conflicting votes directly into the record of history, on which
-//! `agreement` is evaluated.
+//! Checking a mutant (a replica with a deliberate bug) never gets as far as breaking `agreement`.
+//! By the safety proof, two values can be chosen only after some step has broken `refines-spec`,
+//! and the search stops at that earlier violation. So these tests write conflicting votes directly
+//! into the record of history, on which `agreement` is evaluated.
 
 use paxos_model::kv::{Command, Put};
 use paxos_model::replica::ballot::Ballot;

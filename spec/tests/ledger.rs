@@ -188,9 +188,9 @@ fn a_property_is_judged_where_its_row_says() {
         for name in quoted(row[1]) {
             let judging = scopes.iter().filter(|scope| Scopes.properties(&scope.name, true).iter().any(|p| p == name));
             let judging = set(judging.map(|scope| scope.name.as_str()));
-            // A rule on steps is checked in every scope of replicas. But its row in the README's
-            // table names only the scopes in which the rule has something to check. So for such a
-            // rule the row may list a subset of the scopes.
+            // A row must name exactly the scopes that check its property, unless every scope of
+            // replicas checks it, as with a rule on steps. The row of such a rule names only the
+            // scopes in which the rule has something to check, so a subset is accepted.
             let exact = !replicas.is_subset(&judging);
             let missing: Vec<_> = spoken_of.difference(&judging).collect();
             assert!(missing.is_empty(), "{name} is not judged in {missing:?}");
@@ -356,8 +356,8 @@ fn every_command_in_the_documentation_exists() {
     }
 }
 
-/// Panics unless `check` knows these arguments: subcommands, options and names. A word in capitals
-/// stands for any name.
+/// Panics unless the program `check` knows all `arguments`: its subcommands and options, and the
+/// names of scopes and mutants. A word in capitals is a placeholder for any name.
 fn check_takes(arguments: &[&str], names: &BTreeSet<String>, line: &str) {
     let subcommand = arguments.first().filter(|first| paxos_spec::cli::SUBCOMMANDS.contains(first));
     let output = Command::new(env!("CARGO_BIN_EXE_check")).args(subcommand).arg("--help").output().expect("check runs");
@@ -366,8 +366,8 @@ fn check_takes(arguments: &[&str], names: &BTreeSet<String>, line: &str) {
     let rest = &arguments[usize::from(subcommand.is_some())..];
     for (index, word) in rest.iter().enumerate() {
         let is_value = index > 0 && help.contains(&format!("{} <", rest[index - 1]));
-        // `replay` and `run` take names of files, and the other subcommands names of scopes and
-        // mutants.
+        // The subcommands `replay` and `run` take file names. The other subcommands take the names
+        // of scopes and mutants.
         let is_file = subcommand == Some(&"replay") || root().join(word).is_file();
         let any = is_file || word.chars().all(|c| c.is_uppercase() || c == '…');
         let known = if word.starts_with('-') { help.contains(*word) } else { is_value || any || names.contains(*word) };

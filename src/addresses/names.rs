@@ -32,8 +32,9 @@ impl Name {
         Name { look_up: Some(tokio::spawn(async { Ok(addresses) })), ..Name::new("test".into()) }
     }
 
-    /// Looks the name up again, for at most `patience`. If that fails, returns the addresses that
-    /// were found last.
+    /// Looks the name up again, and waits at most `patience` for the answer. If the look-up fails
+    /// or times out, returns the addresses that were found last, or an error if none were ever
+    /// found.
     pub(crate) async fn addresses(&mut self, patience: Duration) -> Result<&[SocketAddr], String> {
         if let Ok(address) = self.text.parse() {
             self.known = vec![address];

@@ -16,8 +16,8 @@ pub struct Sockets {
 }
 
 impl Sockets {
-    /// Listens at the addresses `rpc` and `store`. An error names the address that is not
-    /// available.
+    /// Listens for peers at `rpc` and for clients at `store`. An error names the address that is
+    /// not available.
     pub fn bind<'a>(rpc: &'a str, store: &'a str) -> BoxFuture<'a, Result<Sockets, String>> {
         Box::pin(async move {
             let tcp = TcpListener::bind(rpc)

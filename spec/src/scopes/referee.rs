@@ -131,8 +131,8 @@ impl<M: Specified> Referee<M> {
         reasons
     }
 
-    /// Describes the two values that are chosen in one slot after `steps`, which start where the
-    /// scripted beginning ends.
+    /// Describes the two values that are chosen in one slot, if there are two. It considers the
+    /// fixed steps that set up the scope's initial state, followed by `steps`.
     pub(super) fn disagreement(&self, steps: &[StepRecord<ParticipantOf<M>>]) -> Option<String> {
         let beginning = self.scope.begin(Some(BEGINNING)).ok()?;
         let played = beginning.steps.iter().filter_map(Played::effect);
@@ -154,8 +154,8 @@ impl<M: Specified> Referee<M> {
     /// is repeated for each set of working network links that the scope lists, and with each linked
     /// node as the first to time out.
     ///
-    /// The result depends only on the links and on the states of the linked replicas, so it is
-    /// cached under that key.
+    /// The result for one set of links depends only on that set and on the states of the linked
+    /// replicas, so these two form the key under which it is cached.
     fn makes_progress(&self, view: &View<'_, ParticipantOf<M>, Referee<M>>) -> bool {
         let frozen = OnceCell::new();
         self.scope.progress.iter().enumerate().all(|(index, links)| {

@@ -133,8 +133,8 @@ impl<M: Specified> ScopeOf<M> {
 
     /// Serves the scope to a browser until the process ends.
     fn serve(&self, address: SocketAddr) -> Result<(), String> {
-        // The Explorer URL of a counterexample may lead through states that violate other
-        // properties, so the walk must continue past violations.
+        // The Explorer URL of a counterexample encodes a path of steps. That path may lead through
+        // states that violate other properties, so the served system must not stop at a violation.
         let variation = Variation { sought: Some(BEGINNING), ..Variation::default() };
         let system = self.system(variation).map_err(|broken| broken.why())?.past_violations();
         explorer::serve(self, system.with_svg(story::svg), address)
@@ -199,8 +199,8 @@ impl<M: Specified> Catalogue for Own<M> {
     }
 }
 
-/// Lets a single scope without replicas act as a catalogue. Such a scope always visits all its
-/// states, and ignores the options of a run.
+/// Lets a single scope without replicas act as a catalogue that lists just this scope. A run of
+/// such a scope always visits all its states, and ignores the options that it is given.
 impl Catalogue for Alone {
     fn scopes(&self) -> Vec<ScopeInfo> {
         let (name, description) = (self.name.into(), self.description.into());

@@ -17,17 +17,17 @@ const ENDPOINT: &str = "http://localhost:4000";
 
 /// Reads and writes keys of a replicated store.
 ///
-/// Exit status: 0 done; 1 refused, certainly not done (a read: no answer);
-/// 2 wrong usage or a malformed request; 3 a version conflict;
+/// Exit status: 0 done; 1 refused and certainly not done, or a read got no
+/// answer; 2 wrong usage or a malformed request; 3 a version conflict;
 /// 4 the outcome is unknown.
 #[derive(Parser)]
 #[command(version = paxos::checked_build::VERSION, after_help = EXAMPLES, verbatim_doc_comment)]
 pub(crate) struct Cli {
     /// The address of a node: http://HOST:PORT or https://HOST:PORT
     ///
-    /// Give this option several times, and the next node is asked if one is
-    /// down or hangs. Without it, the nodes of the variable PAXOS_ENDPOINTS
-    /// are asked, which are separated by commas, or http://localhost:4000.
+    /// If you give this option several times, the next node is asked when one
+    /// is down or hangs. The default is the comma-separated list in the
+    /// variable PAXOS_ENDPOINTS, or else http://localhost:4000.
     #[arg(
         long = "endpoint",
         global = true,
@@ -55,8 +55,8 @@ pub(crate) struct Cli {
     token_file: Option<PathBuf>,
     /// The authorities that sign the certificates of nodes
     ///
-    /// Without it, the file in the variable PAXOS_CA is used, or the
-    /// authorities that this system believes.
+    /// Without this option, the file named in the variable PAXOS_CA is used,
+    /// or else the certificate authorities that this system trusts.
     #[arg(long, global = true, value_name = "FILE", verbatim_doc_comment)]
     ca: Option<PathBuf>,
     /// The certificate to show instead of a token
@@ -90,8 +90,8 @@ pub(crate) enum Task {
         /// Prints what the node has applied, which may be old.
         #[arg(long)]
         local: bool,
-        /// Prints the bytes of the value and nothing else, not even a line break. An absent key has
-        /// none.
+        /// Prints the bytes of the value and nothing else, not even a line break. Prints nothing
+        /// for an absent key.
         #[arg(long)]
         raw: bool,
     },
@@ -143,7 +143,7 @@ pub(crate) enum Task {
     },
     /// Prints the entry of a key now, and again whenever its version rises.
     ///
-    /// It goes on at another endpoint if a node stops, and waits if none answers.
+    /// If a node stops, the command continues at another endpoint. If no node answers, it waits.
     Watch {
         /// The key.
         #[arg(value_parser = NonEmptyStringValueParser::new())]
@@ -179,7 +179,7 @@ pub(crate) enum Task {
     /// Deleted keys and all versions are included.
     Backup {
         /// The file. It appears only when the backup is complete, and only its owner may read it.
-        /// `-` is the standard output. A pipe is written to.
+        /// `-` is the standard output. If the file is a pipe, the backup is streamed into it.
         file: PathBuf,
         /// Overwrites the file if it exists.
         #[arg(long)]
@@ -201,7 +201,8 @@ pub(crate) enum ConfigTask {
     Get,
     /// Changes settings: window=16 snapshot_every=512
     ///
-    /// All nodes change at the same moment. Their files need not.
+    /// The new settings take effect on all nodes from the same slot on. You need not edit the
+    /// nodes' configuration files.
     Set {
         /// What to change: NAME=VALUE.
         #[arg(required = true, value_name = "NAME=VALUE", value_parser = setting)]
@@ -215,7 +216,7 @@ pub(crate) enum UpgradeTask {
     Status,
     /// Raises the feature level, once every node runs the new version.
     ///
-    /// Afterwards no node can go back to the version before.
+    /// Afterwards no node can be downgraded to the previous version.
     Finish,
 }
 
@@ -231,8 +232,8 @@ pub(crate) enum MemberTask {
         address: String,
         /// The address at which clients will reach it: HOST:PORT
         ///
-        /// By default, this port is as far from the peer port as on the node that takes the
-        /// request.
+        /// The default is the host of the peer address, with the peer port plus an offset. The
+        /// offset is the client port minus the peer port of the node that takes the request.
         #[arg(long, value_name = "HOST:PORT")]
         http: Option<String>,
         /// It learns only, and does not vote.
@@ -282,7 +283,8 @@ pub(crate) enum MemberTask {
     },
     /// Changes the address of a node.
     ///
-    /// A node that starts with another address in its own configuration says so itself.
+    /// A node that starts with a new address in its own configuration file announces that address
+    /// to the cluster without this command.
     SetAddress {
         /// The node.
         #[arg(value_parser = number)]
@@ -335,8 +337,8 @@ pub(crate) struct How {
     /// Ends once the change is complete. A new node must be started for that.
     #[arg(long)]
     pub(crate) wait: bool,
-    /// Does it even if too few of the nodes that would vote are connected, or an address seems
-    /// wrong.
+    /// Makes the change even if too few of the nodes that would vote are connected, or an address
+    /// seems wrong.
     #[arg(long)]
     pub(crate) force: bool,
 }

@@ -1,4 +1,4 @@
-//! `kv member`: who the members are, and how they change.
+//! `kv member`: lists and changes the members of the cluster.
 //!
 //! Each command specifies a target state, so it is safe to repeat after an interruption.
 

@@ -98,8 +98,8 @@ pub(crate) fn print_raw(text: &str) -> Result<Printed, Failure> {
     printed(write(text.as_bytes()))
 }
 
-/// Prints the result of a write. If that fails the write is done nevertheless, so the command still
-/// succeeds.
+/// Prints the result of a write to the store. If printing fails, the store has still carried out
+/// the write, so the command succeeds.
 pub(crate) fn print_written(result: &Value) {
     if let Err(error) = line(&result.to_string()) {
         note(&format!("the write was done, but its result cannot be printed: {error}"));

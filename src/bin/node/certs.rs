@@ -25,9 +25,9 @@ pub(crate) struct Certs {
     /// How long the certificates are valid.
     #[arg(long, value_name = "DAYS", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=3650))]
     days: u32,
-    /// Replaces all certificates in the directory, and makes those that nodes in the file lack. A
-    /// revoked certificate is replaced only if it belongs to a node in the file, or if `--user` or
-    /// `--node` names its holder.
+    /// Replaces all certificates in the directory, and makes one for each node in the configuration
+    /// file that has none. A revoked certificate is replaced only if it belongs to a node in that
+    /// file, or if `--user` or `--node` names its holder.
     #[arg(long)]
     renew: bool,
     /// Makes another authority, which signs from now on. The present one is still believed.

@@ -29,8 +29,8 @@ pub(crate) fn start(level: &str, json: bool) -> Result<(), String> {
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(output::log)
-        // By default, a failure to write a line is reported with `eprintln!`, which blocks if
-        // nobody reads the standard error.
+        // By default, the subscriber reports a failure to write a log line with `eprintln!`. That
+        // would block if nobody reads the standard error, so the reports are turned off.
         .log_internal_errors(false)
         .with_ansi(io::stderr().is_terminal());
     if json {

@@ -40,8 +40,8 @@ struct Stage<'a, M: Specified> {
 ///
 /// # Errors
 ///
-/// A violation, if a step breaks a rule, a handler panics, or the script cannot be played. Then
-/// there is no state to explore from.
+/// Returns a violation if a step breaks a rule, a handler panics, or the script cannot be carried
+/// out. Then there is no state to explore from.
 pub fn play<M: Specified>(
     parties: &[ParticipantOf<M>],
     judge: &Judge<M>,
@@ -59,8 +59,9 @@ pub fn play<M: Specified>(
     Ok(stage.now)
 }
 
-/// Shortens a violation by removing steps, one at a time, as long as the remaining steps still
-/// violate the same property. A failure to play the script is returned unchanged.
+/// Shortens the steps that lead to a violation: removes one step at a time, as long as the
+/// remaining steps still violate the same property. If `broken` says that the script could not be
+/// carried out, it is returned unchanged.
 fn shortened<M: Specified>(parties: &[ParticipantOf<M>], judge: &Judge<M>, broken: Box<Broken<M>>) -> Box<Broken<M>> {
     let Some(property) = broken.properties.first().map(|(name, _)| *name).filter(|name| *name != BEGINNING) else {
         return broken;
@@ -194,8 +195,9 @@ impl<'a, M: Specified> Stage<'a, M> {
         self.late.extend::<Vec<_>>(late);
     }
 
-    /// Delivers all messages except requests, until none is left. Messages from and to cut-off
-    /// nodes are lost. The messages of a [`Client::Source`] stay in flight.
+    /// Delivers messages until none is left to deliver. Messages from and to cut-off nodes are
+    /// lost. Requests from clients and operators are not delivered and stay in flight, as do the
+    /// messages that a [`Client::Source`] put into the network at the start.
     fn settle(&mut self, play: &Play) -> Result<(), Box<Broken<M>>> {
         let mut queue: VecDeque<_> = std::mem::take(&mut self.now.network).into();
         let mut waiting = Vec::new();

@@ -55,8 +55,9 @@ fn told_with_votes_of(referee: &Referee, local: &Local<Participant>, other: &Loc
 }
 
 /// Checks the invariant one topic at a time, and returns the first clause that fails. A topic is a
-/// part of the abstract state that some clauses read. Each topic is checked with only the facts
-/// that are relevant to it.
+/// part of the abstract state that some clauses read. Each node, each message and the record of
+/// history give facts about that state, and each topic is checked with only the facts that are
+/// relevant to it.
 fn by_topics(referee: &Referee, told: &[&Told], record: &Record) -> Option<&'static str> {
     let mut topics: BTreeMap<Topic, [Vec<&Facts>; 2]> = BTreeMap::new();
     let (hinges, record) = (referee.hinges(record), referee.facts_of_record(record));
@@ -72,9 +73,9 @@ fn by_topics(referee: &Referee, told: &[&Told], record: &Record) -> Option<&'sta
     })
 }
 
-/// Checking the invariant topic by topic must give the same verdict as checking all facts together.
-/// Every reachable state satisfies the invariant, so the test mixes parts of two states to get
-/// facts that often break a clause.
+/// Checking the invariant topic by topic (see `by_topics`) must give the same verdict as checking
+/// the whole abstract state at once. Every reachable state satisfies the invariant, so the test
+/// mixes parts of two reachable states, which often breaks a clause.
 #[test]
 #[ignore = "slow without optimisation: see `.ci/run`"]
 fn topic_by_topic_the_invariant_says_what_it_says_of_all_together() {
