@@ -43,8 +43,9 @@ pub(crate) fn progress(load: &Load, nodes: &mut Nodes<'_>) -> Result<u64, String
     Ok(load.now() - begin)
 }
 
-/// Requires that backups of all nodes show the same state at the same slot. Must be called when no
-/// client writes any more. The backups are added to the history as the last reads.
+/// Takes a backup from each node, and fails unless all show the same state at the same slot. Must
+/// be called after all clients have stopped writing. The backups are added to the history as the
+/// last reads.
 pub(crate) fn agreement(load: &Load, nodes: &mut Nodes<'_>, history: &mut History) -> Result<(), String> {
     let sender = Sender::default();
     let count = nodes.count();

@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 const BACK: Duration = Duration::from_secs(20);
 /// How long a node may take to answer a request for its status, in milliseconds.
 const STATUS_MS: u64 = 300;
-/// The timeout for a killed or suspended node to fall far enough behind. The same timeout applies
-/// to a killed node's first answer after the restart.
+/// How long a fault waits for the other nodes to get far enough ahead of a node that it has killed
+/// or suspended. Also how long it waits for the killed node's first answer after the restart.
 const BEHIND: Duration = Duration::from_secs(8);
 /// After all nodes were killed, one of them is started this much later. The others elect a leader
 /// meanwhile.
@@ -30,8 +30,8 @@ const MISSED_SLOTS: u64 = 40;
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Done {
     pub(crate) times: u64,
-    /// The longest time in which no client was answered, from the start of a fault until an answer
-    /// after its end, in microseconds.
+    /// The longest time in which no client was answered, in microseconds. It is measured within the
+    /// period from the start of a fault to the first answer after the fault's end.
     pub(crate) gap: u64,
     /// The longest time from the end of a fault until every node served again, in microseconds.
     pub(crate) back: u64,
@@ -134,8 +134,8 @@ impl<'a> Inflictor<'a> {
         matches!(self.sender.send(self.load.stores[asked], ("PUT", &path, &body), &[], 1000), Attempt::Answer(200, _))
     }
 
-    /// Restarts nodes that stopped because their disk failed. A node may notice that only after the
-    /// disk works again.
+    /// Restarts nodes that stopped because their disk failed. A node may notice the failure, and
+    /// stop, only after the disk works again.
     fn tend(&mut self) -> Result<(), String> {
         let ended = self.nodes.look()?;
         self.stopped += ended;
@@ -243,9 +243,9 @@ impl<'a> Inflictor<'a> {
         }
     }
 
-    /// Waits briefly for the disk faults to take effect, then kills all nodes. All nodes are
-    /// suspended before the first is killed. Otherwise a node that is killed later could still save
-    /// the writes that the others lose.
+    /// Waits briefly for the disk faults to take effect, then kills all nodes, so that they lose
+    /// their unsynced writes. All nodes are suspended before the first is killed. Otherwise a node
+    /// that is killed later would have time to sync those writes, which would hide the loss.
     fn kill_all_soon(&mut self) -> Result<(), String> {
         std::thread::park_timeout(Duration::from_millis(400));
         self.stopped += self.nodes.look()?;
@@ -289,9 +289,10 @@ impl<'a> Inflictor<'a> {
         self.status(node)?["applied"].as_u64()
     }
 
-    /// Cuts the leader off and suspends it until the others have gone on without it. A leader that
-    /// is only cut off steps down about when its successor is elected, and so rarely misses a
-    /// write.
+    /// Cuts the leader off and suspends it until the others have decided writes without it. It then
+    /// wakes up with stale state and believes that it still leads. Without the suspension it would
+    /// step down about when its successor is elected, and so would rarely miss a write while it
+    /// leads.
     fn depose_unnoticed(&mut self, leader: usize) -> Result<(), String> {
         // Otherwise all clients would soon wait for the node that hangs, and nobody would write.
         self.load.serve(|nodes| nodes.retain(|node| *node != leader));
@@ -305,8 +306,9 @@ impl<'a> Inflictor<'a> {
         self.nodes.hang(leader, false).map_err(told)
     }
 
-    /// Waits until `node` has applied this many more slots, but no longer than [`BEHIND`].
-    /// Returns whether it has. If not, the fault is only weaker, so the run goes on.
+    /// Waits until `node` has applied `slots` more slots, but no longer than [`BEHIND`]. Returns
+    /// true if it has, and false on a timeout. A timeout is no error: it only makes the injected
+    /// fault milder.
     fn await_slots(&self, node: usize, slots: u64) -> bool {
         let end = Instant::now() + BEHIND;
         let begin = self.applied(node);

@@ -55,8 +55,8 @@ pub(crate) const TAIL: u64 = 32;
 const TOMBSTONES: u64 = 3;
 /// How many keys of 30 KB are written first, so that a snapshot takes several messages.
 const FILLING: u64 = 60;
-/// How much of its trace a node keeps: a fixed amount, and some more for each second of the run.
-/// That is enough for the whole trace.
+/// A node keeps this many MiB of its trace, plus `TRACE_MIB_A_SECOND` for each second of the run.
+/// The sum is enough for the whole trace.
 const TRACE_MIB: u64 = 48;
 const TRACE_MIB_A_SECOND: u64 = 3;
 /// How long the nodes may take until they serve for the first time.
@@ -89,8 +89,9 @@ pub struct Settings {
     pub tell: bool,
 }
 
-/// Runs nodes under fire and judges the outcome. Returns an error if the outcome cannot be judged.
-/// A broken promise is no error: the report lists it among its failures.
+/// Runs nodes under faults and judges the outcome. Returns an error if the outcome cannot be
+/// judged. If the store violates a guarantee, the result is `Ok`, and the report lists the
+/// violation among its failures.
 pub fn run(settings: &Settings) -> Result<Report, String> {
     in_directory(|directory| run_in(settings, directory), Report::failures)
 }

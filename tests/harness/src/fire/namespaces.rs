@@ -111,8 +111,8 @@ impl Namespaces {
         Ok(())
     }
 
-    /// Takes all nodes off the bridge, or joins them to it again. Without the bridge neither peers
-    /// nor clients reach a node.
+    /// Joins all nodes to the bridge if `works` is true, and takes them off it otherwise. Without
+    /// the bridge neither peers nor clients reach a node.
     pub fn switch(&self, works: bool) -> io::Result<()> {
         let bridge = self.bridge();
         for node in 0..self.count {

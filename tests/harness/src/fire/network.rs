@@ -13,8 +13,9 @@ const RPC_PORT: u16 = 7000;
 /// The port at which each node listens for clients.
 const STORE_PORT: u16 = 8000;
 
-/// A loopback address that belongs to this process alone. So a node that is restarted finds its
-/// ports free, whatever other tests run on this machine.
+/// A loopback address that belongs to this process alone: it is derived from the process ID, and
+/// its last byte is `last`. So a node that is restarted finds its ports free, whatever other tests
+/// run on this machine.
 pub(super) fn own_address(last: u8) -> Ipv4Addr {
     let process = std::process::id();
     Ipv4Addr::new(127, 64 + (process >> 8 & 0x7f) as u8, (process & 0xff) as u8, last)

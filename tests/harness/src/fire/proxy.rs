@@ -198,8 +198,8 @@ async fn datagrams(socket: UdpSocket, to: SocketAddr, link: Arc<Link>) {
     let mut buffer = vec![0; 1 << 16];
     loop {
         let Ok((length, _)) = socket.recv_from(&mut buffer).await else {
-            // When a datagram reaches nobody, the system reports that as an error of a later call
-            // on this socket.
+            // Ignore the error. If a datagram that was sent earlier reached nobody, the system
+            // reports that as an error of a later call on this socket.
             continue;
         };
         let weather = link.now();
@@ -264,8 +264,8 @@ async fn connections(listener: TcpListener, to: SocketAddr, link: Arc<Link>, bac
     }
 }
 
-/// Connects to the node itself, once the link is not stalled any more. Returns `None` if the link
-/// is cut.
+/// Waits while the link is stalled, and then connects to the node at `to`. Returns `None` if the
+/// link is cut or the connection fails.
 async fn reach(to: SocketAddr, link: &Link) -> Option<TcpStream> {
     let mut weather = link.weather.clone();
     let state = weather.wait_for(|weather| weather.state != State::Stalled).await.ok()?.state;

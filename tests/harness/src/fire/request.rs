@@ -27,8 +27,8 @@ pub fn longer(ms: u64) -> Duration {
     Duration::from_millis(ms) + LONGER
 }
 
-/// Sends requests, each on a connection of its own. With shared connections, the HTTP library would
-/// repeat some requests by itself.
+/// Sends requests, each on a connection of its own. If connections were reused, the HTTP library
+/// would resend some requests without the caller's knowledge.
 pub struct Sender(Agent);
 
 impl Default for Sender {

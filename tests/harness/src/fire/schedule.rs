@@ -55,8 +55,8 @@ pub(crate) enum Fault {
     FullDisk(Who),
     /// The wall clock of each node jumps by this number of milliseconds, forwards or backwards.
     Clocks(i64),
-    /// A node that is far behind receives a snapshot. The leader is killed this number of
-    /// milliseconds after that node answers again.
+    /// A node is kept down until it needs a snapshot, and is then restarted. The leader is killed
+    /// this number of milliseconds after that node first answers, to interrupt the transfer.
     KillInTransfer(u64),
     /// The leader is cut off and hangs until its successor has decided writes. It wakes up while it
     /// is still cut off, so it believes that it leads, and lacks those writes.
@@ -182,8 +182,8 @@ fn deck(random: &mut Random, nodes: usize) -> Vec<Fault> {
     deck
 }
 
-/// Draws a schedule that lasts `ms` milliseconds. It uses only faults that are `possible` and whose
-/// names contain `only`.
+/// Draws a random schedule that lasts `ms` milliseconds. The main fault of each step is one that
+/// `possible` allows and whose name contains the string `only`.
 pub(crate) fn schedule(seed: u64, nodes: usize, ms: u64, only: &str, possible: Possible) -> Vec<Step> {
     let mut random = Random::new(seed, 0);
     let (mut steps, mut deck_left, mut time) = (Vec::new(), Vec::new(), 0);

@@ -39,9 +39,9 @@ pub struct Entry {
 /// The request of a client, as it concerns one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Act {
-    /// Writes a value, or deletes the key if the value is 0. With a version, the write is applied
-    /// if that version is greater than the present one. Without a version, it is always applied and
-    /// gets the next version.
+    /// Writes `val`, or deletes the key if `val` is 0. If `ver` is given, the write is applied if
+    /// `ver` is greater than the key's current version. Otherwise the key is unchanged. A write
+    /// without `ver` is always applied and gets the key's next version.
     Write {
         val: Val,
         ver: Option<u64>,

@@ -191,8 +191,10 @@ fn in_time(states: &BTreeMap<u64, State>, ends: &[Time]) -> Result<(), String> {
 }
 
 fn fill_gaps(states: &BTreeMap<u64, State>, unknown: &Unknown, ends: &[Time], floor: bool) -> Result<(), String> {
-    // Writes without a version can fill any gap after their start. Writes and deletes with a
-    // version can only fill the gap at that version.
+    // A gap is a version that must have existed but that no client saw, so a write of unknown
+    // outcome must have made it. Such a write can fill any gap after its start if it names no
+    // version (`anywhere`). A write or delete that names a version can only fill the gap at that
+    // version (`fixed`).
     let mut anywhere: Vec<Time> =
         unknown.puts.values().filter(|(ver, _)| ver.is_none()).map(|(_, begin)| *begin).collect();
     anywhere.sort_unstable();

@@ -1,5 +1,6 @@
-//! Promises that concern more than one key. A node's local reads never go back to an earlier state.
-//! A listing or a backup shows the state of one moment. Both keys of a pair are written together.
+//! Checks the store's guarantees that concern more than one key. A node's local reads never go back
+//! to an earlier state. A listing or a backup shows the state of one moment. Two keys that clients
+//! always write in one command (a *pair*) change together.
 
 use super::history::{Act, Cut, Entry, History, Listing, Operation, Outcome, Time, Val};
 use std::collections::BTreeMap;
@@ -7,8 +8,8 @@ use std::collections::BTreeMap;
 /// The known states of one key.
 #[derive(Default)]
 pub(super) struct Known {
-    /// For each version that a client read or wrote: the start time of its write (0 if unknown),
-    /// and its value.
+    /// Maps each version that a client read or wrote to the start time of the write that made it (0
+    /// if unknown), and to the value written.
     made: BTreeMap<u64, (Time, Val)>,
     /// The end times of all operations except local reads, in ascending order. Each is paired with
     /// the highest version that any client had seen by then.
@@ -17,8 +18,9 @@ pub(super) struct Known {
     unknown: Vec<(Time, Val, Option<u64>)>,
 }
 
-/// `presence` examines at most this many versions of a key after the last one known to be applied.
-/// This assumes that no more writes than that are concurrent.
+/// `presence` starts from the highest version of a key that a client had been answered with, and
+/// examines at most this many later versions. This assumes that no more than this many writes to
+/// the key are concurrent.
 const AHEAD: usize = 64;
 
 impl Known {
@@ -73,8 +75,8 @@ impl Known {
         let least = self.answered_before(begin);
         let there = self.made.get(&least).map_or(0, |(_, val)| *val);
         let later = self.made.range(least + 1..).take(AHEAD).filter(|(_, (begun, _))| *begun <= end);
-        // A write of unknown outcome cannot take effect once the key has reached the write's
-        // version, or once the write's value has been seen.
+        // Skip the writes of unknown outcome that can no longer take effect at `begin`: the key has
+        // already reached the version that the write names, or has already had the write's value.
         let seen = |val: Val| val != 0 && self.made.range(..=least).any(|(_, (_, made))| *made == val);
         let open = |(_, val, ver): &&(Time, Val, Option<u64>)| ver.is_none_or(|ver| ver > least) && !seen(*val);
         let unknown = self.unknown.iter().take_while(|(begun, ..)| *begun <= end).filter(open).map(|(_, val, _)| *val);
@@ -133,8 +135,9 @@ pub(super) fn judge_local(history: &History, known: &Keys) -> Result<(), String>
     Ok(())
 }
 
-/// Checks that each listing shows exactly the keys that had a value, and either both keys of a pair
-/// or none.
+/// Checks each listing. A listed key must possibly have had a value at some moment during the
+/// request, and an omitted key with the prefix must possibly have been absent. Of two keys that are
+/// always written together (see `partner`), both or neither must be listed.
 pub(super) fn judge_listings(listings: &[Listing], known: &Keys) -> Result<(), String> {
     for listing in listings {
         if let Some(stranger) = listing.keys.iter().find(|key| !known.contains_key(*key)) {
