@@ -14,9 +14,9 @@
 //! - `life.rs` judges the border between actor and disk: no output may leave before the state that
 //!   it rests on is durable, and a node must start from what it has saved.
 //!
-//! Traces may be incomplete: a file may begin in the middle, or those of a member may be missing.
-//! Then some messages have no known sender, and some decisions have no known votes. The replay does
-//! not judge these, and says so.
+//! Traces may be incomplete: a file may begin in the middle of a node's run, or a member's files
+//! may be missing. Then some messages have no known sender, and some decisions have no known votes.
+//! The replay does not judge these, and says so.
 
 mod asked;
 mod explore;

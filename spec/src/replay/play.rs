@@ -41,7 +41,8 @@ enum Followed {
 }
 
 /// Replays the traces in the files and directories `paths`, and checks their steps against the
-/// rules. If a file cannot be read or is not a trace, the error names it.
+/// rules. Calls `progress` from time to time with the number of steps replayed. If a file cannot be
+/// read or is not a trace, the error names it.
 pub fn replay(paths: &[PathBuf], progress: &mut dyn FnMut(u64)) -> Result<Replayed, String> {
     replay_keeping(SHOWN, paths, progress)
 }

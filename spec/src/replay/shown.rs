@@ -123,8 +123,8 @@ pub(super) struct Shown {
     pub(super) place: (u64, u64),
     /// The time, in microseconds since the node began its trace.
     pub(super) us: u64,
-    /// When the node began its trace by its own clock, in microseconds since 1970. Nodes of the
-    /// first release do not record it.
+    /// The time at which the node began its trace, in microseconds since 1970 on the node's clock.
+    /// Nodes of the first release do not record it.
     pub(super) began: Option<u64>,
     /// The length of its line.
     pub(super) bytes: usize,
@@ -196,8 +196,8 @@ impl Shown {
     }
 }
 
-/// Whether `text`, in lower case, contains `wanted`, which must be in lower case already. A number
-/// does not match inside a longer number, or after the letter of a name such as `s2.0`.
+/// Whether `text` contains `wanted`, ignoring the case of `text`. `wanted` must be in lower case. A
+/// number does not match inside a longer number, or after the letter of a name such as `s2.0`.
 fn has_text(text: &str, wanted: &str) -> bool {
     let text = text.to_lowercase();
     let is_digit = |c: Option<char>| c.is_some_and(|c| c.is_ascii_digit());

@@ -31,10 +31,11 @@ impl Period {
         (is_time && start_ms < DAY_MS).then_some(Period { start_ms, length_ms })
     }
 
-    /// Returns for each of `times` whether it matches this daily period. A time matches if it lies
-    /// in the period, or if it is the first time after the period's start. So a search for a period
-    /// without steps finds the next step. The times are milliseconds since 1970. They may be out of
-    /// order, since the nodes' clocks differ.
+    /// Returns for each of `times`, the times of a trace's steps, whether it matches this period. A
+    /// time matches if its time of day lies in the period, or if it is the first time past the
+    /// period's start while an earlier step lies before that start. So if the period falls between
+    /// two steps, a search finds the later one. The times are milliseconds since 1970. They may be
+    /// out of order, since the nodes' clocks differ.
     pub(super) fn matches(&self, times: impl Iterator<Item = Option<u64>>) -> Vec<bool> {
         let mut latest = None;
         let mut is_match = |ms: u64| {

@@ -1,8 +1,8 @@
 //! The results of the check as plain data, and the texts, diagrams and files that are made of them.
 //!
-//! Table, story, diagram and JSON are all made of the same values, so they cannot disagree. This
-//! module judges nothing: [`crate::scopes::run`] gives each property its [`Verdict`], and
-//! [`crate::cli`] derives the exit status from the verdicts.
+//! The table of results, the text and diagram of a counterexample, and the JSON are all made of the
+//! same values, so they cannot disagree. This module judges nothing: [`crate::scopes::run`] gives
+//! each property its [`Verdict`], and [`crate::cli`] derives the exit status from the verdicts.
 
 pub mod files;
 pub mod progress;
@@ -168,8 +168,8 @@ pub struct Counterexample {
 
 /// How many of the replica's branches the run has covered.
 ///
-/// A mark is a coverage point. There is one on each branch of the replica that follows from a rule
-/// of the protocol.
+/// A *mark* is a coverage point. Each branch of the replica's code that implements a rule of the
+/// protocol has one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MarksReport {
     /// How many marks there are.
@@ -228,8 +228,9 @@ pub struct RunReport {
     pub marks: Option<MarksReport>,
     /// The counterexamples, one for each property that a scope violates.
     pub counterexamples: Vec<CounterexampleSummary>,
-    /// The result of comparing the sources and state counts with the record of the last successful
-    /// check. Present if the comparison was asked for, or if every default scope ran.
+    /// A text that says whether this run's source files and state counts match those that the last
+    /// successful `--record` run saved. Present if the comparison was asked for, or if every
+    /// default scope ran.
     pub record: Option<String>,
     /// The exit status of the process.
     pub exit_status: u8,

@@ -1,5 +1,5 @@
-//! The progress of a scope, on standard error: one line that is rewritten on a terminal, and a new
-//! line every 10 seconds elsewhere.
+//! Shows the progress of a scope on standard error. On a terminal, one line is rewritten in place.
+//! Otherwise a new line is printed every 10 seconds.
 
 use super::table::{duration, thousands};
 use indicatif::{ProgressBar, ProgressStyle};

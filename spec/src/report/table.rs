@@ -10,9 +10,9 @@ const PLAIN: &str = "\x1b[0m";
 
 /// Renders the table of results and the summary below it, with terminal colours if `coloured`.
 ///
-/// Normally every scope gets a row. If a violation was found, two kinds of row are left out. Scopes
-/// with a violation are omitted because they are reported separately. Scopes that passed are
-/// omitted because they would distract from that report.
+/// Normally every scope gets a row. If a violation was found, only the scopes that neither passed
+/// nor found a violation get one. Violations are reported separately, and the scopes that passed
+/// would distract from that report.
 pub fn table(run: &RunReport, coloured: bool) -> String {
     let any_violated = run.scopes.iter().any(is_violated);
     let shown = |scope: &&ScopeReport| !any_violated || !is_green(scope) && !is_violated(scope);
@@ -65,9 +65,9 @@ pub fn table(run: &RunReport, coloured: bool) -> String {
     text
 }
 
-/// Appends to `text` a note for each scope that left some rules unused. The note names the rules
-/// that applied to none of the scope's steps. If several scopes ran, skips each scope in which some
-/// property got the verdict "holds" or "violated".
+/// Appends to `text` notes that name the rules which applied to none of a scope's steps. A scope
+/// with such rules gets a note if it is the only scope that ran, or if it judged nothing: none of
+/// its properties has the verdict "holds" or "violated".
 fn not_asked(text: &mut String, scopes: &[ScopeReport]) {
     for scope in scopes {
         let rules = scope.properties.iter().filter(|p| p.verdict == Verdict::NotAsked);

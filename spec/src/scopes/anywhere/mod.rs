@@ -71,8 +71,9 @@ pub const SCOPE_AT_WORK: Alone = Alone {
     explore: || explore(&[Bounds::of(&OF_TWO)], &at_rest().map(|(options, _)| (options, true))),
 };
 
-/// The scope in which a replica may have voted in two slots. The two values are batches whose
-/// operations have the same ids, to catch code that compares only ids. Snapshots are taken.
+/// The scope in which a replica may have voted in two slots. A slot may hold either of two values.
+/// These are different batches whose operations have the same ids, to catch code that compares only
+/// ids. Snapshots are taken.
 pub const SCOPE_OF_TWO_SLOTS: Alone = Alone {
     name: "one-step-from-anywhere-two-slots",
     description: "As one-step-from-anywhere, with votes in two slots, values whose operations have the same names, and snapshots.",
@@ -86,9 +87,9 @@ pub const SCOPE_OF_TWO_SLOTS: Alone = Alone {
     },
 };
 
-/// The scope that varies the rounds and the owners of the three ballots. For example, all three are
-/// in one round, or one replica owns several. If two assignments differ only in how the replicas
-/// are numbered, just one of them is tried.
+/// The enumerated states use three ballots. This scope varies their rounds and their owners. For
+/// example, all three are in one round, or one replica owns several. If two assignments differ only
+/// in how the replicas are numbered, just one of them is tried.
 pub const SCOPE_OF_OWNERS: Alone = Alone {
     name: "one-step-from-anywhere-owners",
     description: "As one-step-from-anywhere, with all ballots in one round, or several ballots of one replica.",
@@ -161,8 +162,9 @@ fn allows(domain: &Domain, mut known: Known<Audit>, seen: &Seen<'_>) -> bool {
     {
         return false;
     }
-    // Keep only this node's votes: the other nodes' storage is unknown, so their votes cannot be
-    // checked against it. A vote that a promise reports implies a proposal, so add that proposal.
+    // Keep only this node's votes. The invariant compares a vote with the voter's storage, and the
+    // other nodes' storage is unknown. If a promise reports a vote, that value must have been
+    // proposed in the vote's ballot, so add the proposal.
     known.votes.retain(|(.., node)| *node == seen.node);
     let reported = known.reports.iter().filter_map(|((_, _, slot), vote)| Some((*slot, vote.clone()?)));
     known.proposals.extend(reported.map(|(slot, (ballot, value))| (ballot, slot, value)));
@@ -199,9 +201,10 @@ fn explore(all: &[Bounds], ways: &[Way]) -> Found {
     thread::scope(|scope| {
         (0..thread::available_parallelism().map_or(1, usize::from)).for_each(|_| drop(scope.spawn(work)));
     });
-    // Merge the results of the parts, which the workers explored in parallel. A state may occur in
-    // several parts, so the states go into a set. Stop at the first part with a violation: timing
-    // decides which later parts were explored, and the counts must be the same in each run.
+    // The worker threads explored the `parts` in parallel. Merge their results in order. A state
+    // may occur in several parts, so the states go into a set. Stop at the first part with a
+    // violation: timing decides which later parts were explored, and the counts must be the same in
+    // each run.
     let (mut found, mut states) = (Found { depth: 1, ..Found::default() }, BTreeSet::new());
     for (part, of_part) in done.into_inner().expect("no worker panics").into_values() {
         states.extend(of_part);
@@ -334,7 +337,7 @@ mod tests {
     use stateright::actor::{Actor, Out};
 
     /// Whether the invariant allows node 0 to have `stored` on disk and `memory` in memory. If
-    /// `leads` is given, the node leads with these proposals in slot 0.
+    /// `leads` is given, the node is a leader, and `leads` holds its proposal for slot 0, if any.
     fn allowed(stored: &Durable<Audit>, memory: &Durable<Audit>, leads: Option<&[Entry<Tagged>]>) -> bool {
         let (node, configuration) = (Id::from(0), Configuration::of_voters(NODES));
         let replica = Replica::<Audit>::new(configuration.clone(), Options { snapshot_every: 0, ..Options::default() });

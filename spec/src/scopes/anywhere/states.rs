@@ -66,8 +66,8 @@ impl Bounds {
 /// The state of one replica, and what the replica has stored.
 pub(super) type Local = (State<Audit>, Durable<Audit>);
 
-/// An operation with the number `sequence`. Its client has received the answers to all numbers
-/// below `acknowledged_below`.
+/// A write with the number `sequence` in its session. Its client has received the answers to all
+/// operations numbered below `acknowledged_below`.
 pub(super) fn operation(sequence: u64, acknowledged_below: u64) -> Operation<Tagged> {
     let puts = vec![Put { key: "k".into(), val: "v".into(), ver: None }];
     let act = Act::Apply(Tagged { tag: 1, command: Command::Write { puts, atomic: false } });
@@ -108,8 +108,8 @@ fn durables(bounds: &Bounds) -> Vec<(Durable<Audit>, Durable<Audit>)> {
         if vote.is_some() {
             continue;
         }
-        // Add the states in which the disk has the slot as decided. Either the log holds its value,
-        // or an installed snapshot covers the slot.
+        // Add the states in which slot `first` is decided on disk, too. Either the log holds its
+        // value, or an installed snapshot covers the slot.
         let cut = Durable { snapshot: bounds.truncated(first + 1).snapshot, decided: first + 1, ..stored.clone() };
         let with = |entry| Durable { decided: first + 1, log: OrdMap::unit(first, entry), ..stored.clone() };
         for decided in bounds.values.clone().map(with).into_iter().chain([cut]) {
@@ -194,8 +194,8 @@ pub(super) fn leaderships(bounds: &Bounds, node: Id, stored: &Durable<Audit>, de
         let known = operations.map(Operation::key).collect();
         Leader { next: decided + proposals.len() as Slot, proposals, known, ..empty.clone() }
     };
-    // A leader counts its own vote only if it has stored that vote for the proposed value. In these
-    // states it never has a vote of its own in the second slot.
+    // A leader counts its own vote for a proposal only if it has stored that vote. The enumerated
+    // leaders count their own vote only in the first undecided slot, not in the second.
     let is_own = |votes: &BTreeSet<Id>| votes.contains(&node);
     let has_stored = |entry: &Entry<Tagged>| {
         stored.accepted.get(&decided) == Some(&stored.promised) && stored.log.get(&decided) == Some(entry)
