@@ -24,11 +24,12 @@ pub(super) const SMALL_COMMIT_BYTES: usize = 256 << 10;
 /// nothing on such a volume. (Where `fallocate` is unsupported, the whole file is filled.)
 ///
 /// The filled part must make room for one small commit that also moves a full journal into LMDB.
-/// The journal's size is doubled because its records may take twice as many bytes in LMDB.
+/// The journal's records may take twice as many bytes in LMDB, hence the factor 2.
 const WRITTEN_BYTES: usize = 2 * journal::BYTES + SMALL_COMMIT_BYTES;
-/// Room to move two log entries of the largest size into the snapshot. One is not enough, because
-/// LMDB reuses the freed log pages only two commits later. Each entry takes 1 MiB in the snapshot,
-/// and another 1 MiB for its result, which the client's session caches.
+/// Room to move two log entries of the largest size into the snapshot. Moving an entry frees its
+/// pages in the log, but LMDB reuses them only two commits later. So the second move needs room of
+/// its own. Each entry takes 1 MiB in the snapshot, and another 1 MiB for its result, which the
+/// client's session caches.
 const ENTRIES_BYTES: usize = 4 << 20;
 pub(super) const BYTES: usize = WRITTEN_BYTES + ENTRIES_BYTES;
 

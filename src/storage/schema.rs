@@ -1,4 +1,5 @@
-//! The tables of a store in LMDB, and the durable value in them.
+//! The tables of a store in LMDB, and how they hold the *durable value*: the state that a replica
+//! keeps on disk.
 //!
 //! | table | key | value |
 //! |---|---|---|

@@ -65,9 +65,9 @@ pub(super) struct SpaceBudget {
 pub(super) enum Shortage {
     /// The store would have exceeded the limit for commits with values.
     Values,
-    /// Either a commit without client values would have exceeded the higher limit that applies to
-    /// such commits, or LMDB's memory map is full. The commit may be retried at any time, because
-    /// it may hold a snapshot that frees space.
+    /// Either a commit without client values would have exceeded its limit, which is higher than
+    /// the limit for commits with values, or LMDB's memory map is full. The commit may be retried
+    /// at any time, because it may hold a snapshot that frees space.
     Other,
     /// The disk was full.
     Disk {
@@ -98,10 +98,9 @@ impl SpaceBudget {
         self.limit
     }
 
-    /// Returns the used bytes and the limit. If the disk is too small for the configured limit, a
-    /// lower limit is reported. The node refuses new values at 90% of the limit. The lower limit is
-    /// chosen so that the store reaches this point when only the disk's safety margin is still
-    /// free.
+    /// Returns the used bytes and the limit. The node refuses new client values at 90% of this
+    /// limit. If the disk is too small for the configured limit, returns a lower one, chosen so
+    /// that the store reaches 90% of it when only the disk's safety margin is still free.
     pub(super) fn usage(&self) -> Usage {
         let without_margin = self.capacity - self.margin();
         Usage { used: self.used, limit: self.limit.min((without_margin / 9).saturating_mul(10)) }
@@ -197,8 +196,8 @@ impl SpaceBudget {
     pub(super) fn has_room(&mut self, free_in_file: u64) -> bool {
         let has_room = match &self.shortage {
             None | Some(Shortage::Other) => true,
-            // Report room as soon as a little is free. A commit with values may then fail again,
-            // but waiting for more would also hold back the commits that free space.
+            // Report room as soon as a little space is free. A commit with values may then fail
+            // again, but waiting for more would also hold back the commits that free space.
             Some(Shortage::Values) => {
                 let little = (SMALL_COMMIT_BYTES as u64).min(self.limit / 40);
                 self.used + little <= self.limit.min(self.capacity - self.margin() / REQUESTS_PART)

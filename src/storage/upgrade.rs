@@ -31,8 +31,9 @@ pub(super) fn upgrade<M: Hosted>(
     let damaged = |why| OpenError::Damaged(path.into(), why);
     let mut txn = env.write_txn().map_err(failed)?;
     if from >= journal::SINCE_FORMAT {
-        // After this transaction the journal's current records will be ignored, as they belong to
-        // the previous one. So write their changes into LMDB as part of the upgrade.
+        // The journal's records continue transaction `newest`, and will be ignored once the upgrade
+        // has committed a newer transaction. So write their changes into LMDB as part of the
+        // upgrade.
         let tables = Tables::open(env, &txn, from).map_err(damaged)?;
         let (stored, in_second) = tables.read::<M>(&txn).map_err(damaged)?.unzip();
         let before = stored.map(Arc::new);

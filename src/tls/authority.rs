@@ -269,7 +269,7 @@ impl Authority {
 
     /// Revokes the certificate in `file`, and the earlier certificates of the same subject that it
     /// replaced. Only certificates issued by the newest CA can be revoked. Other CAs' revocation
-    /// lists are unchanged.
+    /// lists are unchanged. Returns the path of the file that holds the lists.
     pub fn revoke(&self, file: &Path) -> Result<PathBuf, String> {
         let wrong = |why: String| format!("{}: {why}", file.display());
         let certificate = parsed(&pem::read_pem(file)?).map_err(wrong)?;

@@ -185,8 +185,8 @@ impl Tls {
         }
     }
 
-    /// Reloads the certificate files atomically if they have changed. If `tells` is set, logs the
-    /// result even if nothing changed.
+    /// Reloads the certificate files if they have changed: all of them, or none if one is unusable.
+    /// If `tells` is set, logs the result even if nothing changed.
     fn look(&self, tells: bool) {
         let texts = match Texts::read(&self.options) {
             Ok(texts) => {

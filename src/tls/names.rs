@@ -14,8 +14,8 @@ use x509_cert::ext::pkix::name::GeneralName;
 
 /// The end of each node's name. Nobody can have it on the internet.
 const DOMAIN: &str = ".paxos.internal";
-/// The longest cluster name that is used verbatim in nodes' DNS names. A DNS label has at most 63
-/// bytes.
+/// The longest cluster name, in bytes, that is used verbatim in nodes' DNS names. A longer name is
+/// replaced by its hash. This limit must stay within the 63 bytes of a DNS label.
 const PLAIN_MAX: usize = 48;
 /// Begins the part that stands for any other name of a cluster.
 const HASHED: &str = "x--";

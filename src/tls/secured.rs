@@ -193,8 +193,9 @@ impl ReadingHalf {
 }
 
 impl WritingHalf {
-    /// Writes without blocking. Returns the number of bytes accepted, and whether all were flushed
-    /// to the socket. If not, [`WritingHalf::write_all`] sends the rest.
+    /// Writes without blocking. Returns how many of `bytes` were accepted, and whether all accepted
+    /// bytes were flushed to the socket. To finish, call [`WritingHalf::write_all`] with the bytes
+    /// that were not accepted; it also flushes the accepted ones.
     pub(crate) fn try_write(&mut self, bytes: &[u8]) -> (usize, bool) {
         let stream = match self {
             WritingHalf::Plain(stream) => return (stream.try_write(bytes).unwrap_or(0), true),

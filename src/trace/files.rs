@@ -112,8 +112,8 @@ impl Files {
     }
 
     /// Sets the current file's size limit from `first`, the length of its first line in bytes. The
-    /// lines after it may take the largest of three sizes: `first`, the file's share of the budget,
-    /// and `FILE_BYTES_MIN`.
+    /// lines after it may take the largest of three sizes: `first`, one file's share of the whole
+    /// trace (`bytes_max / FILES`), and `FILE_BYTES_MIN`.
     pub(super) fn set_first_line(&mut self, first: u64) {
         self.full_at = first + first.max(self.bytes_max / FILES).max(FILE_BYTES_MIN);
     }

@@ -19,8 +19,9 @@ pub const PROTOCOL: u16 = 3;
 /// vote for an entry of maximum size in every slot in which an acceptor may vote.
 pub const MESSAGE_MAX: usize = 72 << 20;
 /// The most elements that all sequences in a message may have together. A valid message of
-/// [`MESSAGE_MAX`] bytes stays within this limit, because each write adds more than 16 bytes to the
-/// computed size of its log entry.
+/// [`MESSAGE_MAX`] bytes stays within this limit, because log entries are limited by their computed
+/// size, and each write in an entry (an element of a sequence) adds more than 16 bytes to that
+/// size.
 pub const ELEMENTS_MAX: usize = MESSAGE_MAX / 16;
 /// The most bytes of memory that one element of a sequence takes in a decoded message of the
 /// key-value store, not counting its heap data. Together with the limit on the number of elements,

@@ -59,7 +59,8 @@ impl StreamOwner {
     }
 
     /// Writes `messages` directly to the connection, if it is currently lent to the sending
-    /// threads. If they cannot all be written at once, gives the connection back to the queue task.
+    /// threads. If the messages cannot all be written at once, gives the connection back to the
+    /// queue task.
     pub(super) fn write(&mut self, messages: &[Arc<[u8]>]) -> Written {
         let (mut stream, seal) = match std::mem::take(self) {
             StreamOwner::Senders(stream, seal) => (stream, seal),

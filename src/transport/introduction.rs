@@ -38,11 +38,12 @@ pub enum Rejection {
     Sender(u64),
     /// The sender, which has this number, has another store than at first contact.
     Store(u64),
-    /// The two nodes share no protocol version. The flag is true if the sender is the older of the
-    /// two. The string is the version of the receiver's program.
+    /// The two nodes share no protocol version. The flag is true if the sender of the `Hello`
+    /// speaks the older versions. The string is the program version of the receiver, which rejects
+    /// the `Hello`.
     Versions(bool, String),
-    /// The sender does not support the cluster's feature level. Holds that level, and the version
-    /// of the receiver's program.
+    /// The sender of the `Hello` does not support the cluster's feature level. The number is that
+    /// level. The string is the program version of the receiver, which rejects the `Hello`.
     Level(u32, String),
     /// The sender, which has this number, was removed from the cluster.
     Removed(u64),
