@@ -44,8 +44,8 @@ pub struct Fingerprint {
     /// SHA-256 over the code, the dependencies, the features, the profiles and the compiler, in
     /// hexadecimal.
     pub digest: String,
-    /// The digest of the model alone. A node was built from the checked protocol if its digest
-    /// equals this one.
+    /// The digest of the model alone. A node was built from the checked protocol if the digest of
+    /// the model's sources in its build equals this one.
     pub protocol: String,
     /// The output of `rustc -Vv`, on one line.
     pub compiler: String,

@@ -28,8 +28,8 @@ pub enum Rule {
     /// those slots, this rule only checks that some value is chosen. The rule `prefix` checks that
     /// the resulting state is right.
     DecidedIsChosen,
-    /// `validity`: every decided operation was asked for by a client, or opens the session of a
-    /// member.
+    /// `validity`: every decided operation was asked for by a client, or is a member's request to
+    /// open its own session. A node uses that session for the commands of clients that have none.
     ///
     /// The rule compares the operation with the scripts of all clients. It does not see which of
     /// them asked.
@@ -74,8 +74,8 @@ pub enum Rule {
     /// `one-answer`: every request that a node receives is answered exactly once, unless the node
     /// crashes. See [`answers`](super::answers).
     OneAnswer,
-    /// `answers-fit`: every answer fits its request, and an outcome is called unknown only if the
-    /// node cannot know it. See [`answers`](super::answers).
+    /// `answers-fit`: every answer is a possible outcome of its request, and an outcome is called
+    /// unknown only if the node cannot know it. See [`answers`](super::answers).
     AnswersFit,
     /// `sessions`: the open sessions, and the operations done in each, are exactly those that the
     /// log implies. See [`sessions`](super::sessions).

@@ -56,8 +56,8 @@ impl<S: StateMachine> Seen<'_, S> {
 pub enum Extent {
     /// All of it. The states of a scope are small.
     Everywhere,
-    /// Only the parts that the step may have changed. A deployed node has too many log entries and
-    /// keys to examine them all after each step.
+    /// The rules examine only the parts of the state that the step may have changed. A deployed
+    /// node has too many log entries and keys to examine them all after each step.
     ///
     /// The rule `promises-kept` is unaffected: it still compares all stored decisions. The rule
     /// `snapshots` does less:

@@ -117,8 +117,9 @@ impl Twin {
         }
     }
 
-    /// Whether an operation must be applied: its session is open, and its number is within the
-    /// session's window and neither done nor acknowledged.
+    /// Whether an operation must be applied: its session is open, and its sequence number is in the
+    /// session's window and has not been applied yet. The window has `replies` numbers, and begins
+    /// at the first one whose reply the client has not acknowledged.
     fn is_new(&mut self, slot: Slot, id: OperationId, by_node: bool, acknowledged_below: u64, replies: u64) -> bool {
         let Some(session) = self.find(id.session).filter(|session| session.owner.is_some() == by_node) else {
             return false;

@@ -40,9 +40,9 @@ pub fn beyond_level<S: Judged>(supported: u32, seen: &Seen<'_, S>) -> Option<Str
     if level > supported {
         return Some(format!("has applied feature level {level}, which it does not support"));
     }
-    // These messages are allowed at level 0, because they are needed to raise the level. A leader
-    // sends `AskLevel` even to members that run the first release and could not decode it. That is
-    // harmless, because the transport does not pass it on to them.
+    // The three messages below are allowed at feature level 0, because they are needed to raise the
+    // level. A leader sends `AskLevel` even to members that run the first release and could not
+    // decode it. That is harmless, because the transport does not pass it on to them.
     let raises = |message: &Message<_, _, _, _, _, _>| {
         matches!(message, Message::AskLevel { .. } | Message::KnownLevel { .. } | Message::Forward { .. })
     };

@@ -142,7 +142,8 @@ fn cut_elsewhere<S: Judged>(
     let bytes = |slot| before.durable.log.get(&slot).or(durable.log.get(&slot)).map(entry_bytes::<S>);
     let left = |(node, served): (&Id, &OutgoingTransfer<S>)| {
         // If this node had no vote in a slot, it may receive the slot's entry and truncate it in
-        // the same step. The entry's size is then unknown, so this transfer is not checked.
+        // the same step. The entry is then in the log neither before nor after the step. Its size
+        // is unknown, so this transfer is not checked.
         let needs = (served.needs()..slot).map(bytes).sum::<Option<usize>>()?;
         let is_left = !after.serving.contains_key(node);
         (is_left != (needs > options.kept_bytes + served.given)).then(|| {
@@ -224,8 +225,9 @@ fn given_up<S: Judged>(options: &Options, seen: &Seen<'_, S>, before: &State<S>,
     let (was, is) = (before.durable.arriving.as_ref()?, after.durable.arriving.as_ref());
     let slot = was.executor.applied;
     let goes_on = is.map_or(after.durable.decided >= slot, |is| is.executor.applied == slot && is.after >= was.after);
-    // The sender may replace the snapshot with a later one. After a restart the replica no longer
-    // knows the sender, so it accepts a later snapshot from any node.
+    // The node that is sending the snapshot may replace it with a later one. A receiver that has
+    // restarted no longer knows which node that was, so it may accept a later snapshot from any
+    // node.
     let replaced = is.is_some_and(|is| is.executor.applied > slot)
         && matches!(seen.delivered(), Some((src, Message::Part { .. })) if before.source.is_none_or(|source| source == src));
     (!goes_on && !replaced && before.stalled < options.source_patience)
@@ -233,8 +235,8 @@ fn given_up<S: Judged>(options: &Options, seen: &Seen<'_, S>, before: &State<S>,
 }
 
 /// Checks that a sender drops an outgoing transfer after `patience` resend ticks without progress.
-/// Each tick must raise the transfer's counter `silent`. The counter may fall only when the
-/// receiver asks for later data.
+/// The transfer's field `silent` counts these ticks, so each tick must raise it. It may fall only
+/// when the receiver asks for later data.
 fn helped_on<S: Judged>(options: &Options, seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
     let resends = *seen.input == Input::Timeout(Timer::Resend);
     let asked = |node| matches!(seen.delivered(), Some((src, Message::Fetch { .. } | Message::Heartbeat { .. })) if src == node);
@@ -300,8 +302,9 @@ fn asks_no_more<S: Judged>(seen: &Seen<'_, S>, after: &State<S>) -> Option<Strin
 /// Checks which snapshot chunk (`Part`) a replica sends in answer to a `Fetch` of truncated slots.
 ///
 /// - The chunk must follow the last one that the requester has received of that snapshot.
-/// - It must come from the snapshot already being sent to the requester. If there is none, or the
-///   requester is already receiving the latest snapshot, it must come from the latest.
+/// - The chunk must come from the snapshot already being sent to the requester. It must come from
+///   the replica's latest snapshot instead if none is being sent, or if the requester is already
+///   receiving the latest.
 /// - A chunk that may still be in flight is sent again only after a pause.
 /// - The snapshot must cover more slots than the requester has decided.
 fn not_continued<S: Judged>(seen: &Seen<'_, S>, before: &State<S>) -> Option<String> {
@@ -384,8 +387,8 @@ fn unfounded<S: Judged>(seen: &Seen<'_, S>, message: &MessageOf<S>) -> Option<St
 }
 
 /// Checks that splitting the applied state into snapshot items and restoring it gives the same
-/// state, and describes any difference. Resuming the list at any item must give the same remaining
-/// items.
+/// state, and describes any difference. Also checks that the splitting can resume after any item,
+/// and then yields exactly the items that follow it.
 fn falls_apart<S: Judged>(executor: &Executor<S>) -> Option<String> {
     let pieces: Vec<_> = executor.pieces(None).collect();
     let mut whole = Executor { applied: executor.applied, ..Executor::default() };

@@ -15,8 +15,8 @@ use paxos_model::replica::Replica;
 use paxos_model::replica::configuration::Configuration;
 
 /// Checks the rule `promises-kept`. Describes the violation if the step goes back on a promise or
-/// vote, announces one that is not stored, or acts on an answer that is not for the replica's
-/// current ballot.
+/// vote, announces one that is not stored, or acts on a stale reply from a peer, such as a vote for
+/// a ballot other than the replica's current one.
 pub fn breaks_promises<S: Judged>(seen: &Seen<'_, S>) -> Option<String> {
     let (before, after) = (stored_or_empty(seen.stored_before), stored_or_empty(seen.stored_after));
     let step = ReplicaStep { node: seen.node, before: &before, after: &after, state: seen.after, sends: seen.sends };

@@ -36,9 +36,9 @@ pub fn amiss<S: Judged>(state: &State<S>, set: &[Timer]) -> Option<String> {
 }
 
 /// Describes a timer that the step sets to a wrong duration, if there is one. The rule runs the
-/// handler again to see the durations. It checks only starts, election and resend timeouts,
-/// heartbeats and requests. Other steps are skipped, because they set timers through the same code
-/// as these.
+/// handler again to see the durations. It checks only steps in which the replica starts, its
+/// election or resend timer fires, or it receives a heartbeat or a client request. Other steps are
+/// skipped, because they set timers through the same code as these.
 pub fn otherwise_long<S: Judged>(replica: &Replica<S>, seen: &Seen<'_, S>) -> Option<String> {
     let timeout_ms = match seen.input {
         Input::Start | Input::Timeout(Timer::Election | Timer::Resend) => None,

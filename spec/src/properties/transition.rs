@@ -155,7 +155,8 @@ pub(crate) fn storage_goes_back<S: Judged>(before: &Durable<S>, after: &Durable<
 }
 
 /// Reports a difference between the replica's durable state in memory and its storage. Memory may
-/// be ahead only by decisions, which need not be stored at once.
+/// be ahead of storage only in knowing that more slots are decided, because decisions need not be
+/// stored at once.
 fn not_stored<S: Judged>(step: &ReplicaStep<'_, S>) -> Option<String> {
     let (memory, stored) = (&step.state.durable, step.after);
     if memory.promised != stored.promised {

@@ -85,9 +85,9 @@ fn whatever_can_change_a_verdict_changes_the_digest_and_nothing_else_does() {
     change("model/Cargo.toml", "[dependencies]", "[features]\na = []\n[dependencies]", true);
     change("model/src/replica/acceptor.rs", "Votes", "Casts a vote", false);
     change("model/src/replica/acceptor.rs", "comment", "corrected", false);
-    // These changes must leave the digest unchanged, because they cannot affect the check. They
-    // concern a crate version that the check does not use, another package's dependency, and code
-    // that only prints results.
+    // The next four changes must leave the digest unchanged, because they cannot affect the check.
+    // They concern a crate version that the check does not use, another package's dependency, and
+    // code that only prints results.
     change("Cargo.lock", "checksum = \"bb\"", "checksum = \"ab\"", false);
     change("Cargo.lock", "checksum = \"dd\"", "checksum = \"ab\"", false);
     change("Cargo.toml", "tokio = '1'", "tokio = '2'", false);

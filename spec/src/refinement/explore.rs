@@ -100,7 +100,8 @@ impl Instance {
     }
 
     /// Computes the members of each slot from the decided values, like `MembersAt` in the TLA+
-    /// module. The entry for a slot holds one set of members, or is empty while they are unknown.
+    /// module. The result is indexed by slot. Each element is a set of memberships: it holds the
+    /// slot's one membership, or is empty while that membership is unknown.
     fn members_at(&self, decided: &BTreeSet<(Slot, u8)>) -> Vec<BTreeSet<&BTreeSet<Id>>> {
         let mut all = vec![BTreeSet::from([&self.first])];
         for slot in 1..self.slots {

@@ -1,5 +1,5 @@
-//! The inductive invariant of the abstract protocol, clause by clause. The clauses have the names
-//! that they have in `spec/tla/MultiPaxos.tla`, and `spec/proof/` proves them.
+//! The inductive invariant of the abstract protocol, clause by clause. Each clause has the same
+//! name as in `spec/tla/MultiPaxos.tla`. The proofs are in `spec/proof/`.
 
 use super::protocol::{Domain, Protocol};
 use stateright::actor::Id;

@@ -21,9 +21,10 @@ fn scope(name: &str) -> (Instance, usize) {
 #[test]
 #[ignore = "slow without optimisation: see `.ci/run`"]
 fn it_is_the_protocol_that_tlc_explores() {
-    // `exact-three-ballots` covers a candidate that learns of two earlier votes in a slot, and must
-    // adopt the value of one but not of the other. That takes three ballots and more than one
-    // quorum. The last two scopes cover membership changes.
+    // In each scope, the Rust protocol must reach as many states as TLC does, and keep its
+    // invariant. `exact-three-ballots` covers a candidate that learns of two earlier votes in a
+    // slot, and must adopt the value of one but not of the other. That takes three ballots and more
+    // than one quorum. The last two scopes cover membership changes.
     for name in ["exact-one-slot", "exact-two-slots", "exact-three-ballots", "exact-members", "exact-members-twice"] {
         let (bounds, states) = scope(name);
         assert_eq!(bounds.exhaust(), Found { states, broken: None }, "{name}");

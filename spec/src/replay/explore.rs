@@ -1,6 +1,6 @@
 //! Shows the latest steps of a replay in a browser, both in our Explorer and on stateright's own
-//! page. That page needs a stateright model, so the steps are wrapped as a model with a single
-//! path.
+//! page. Stateright's page needs a stateright model, so the steps are wrapped as a model with a
+//! single path.
 
 use super::SHOWN;
 use super::shown::Shown;

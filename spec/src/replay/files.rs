@@ -88,7 +88,8 @@ impl Lines {
     }
 
     /// The next line; `None` at the end. A last line without a line break was being written when
-    /// the node was killed. It is left out, because none of its outputs had left the node.
+    /// the node was killed. It is left out, because the node had not yet sent any output of the
+    /// step that the line records.
     pub(super) fn next(&mut self) -> Result<Option<Line<Kv>>, String> {
         self.text.clear();
         let read = self.reader.read_until(b'\n', &mut self.text);
@@ -205,7 +206,7 @@ fn votes_end(begin: &Begin<Kv>) -> Slot {
 
 /// Sorts the trace files of a node, and notes for each whether it continues where the previous one
 /// ends. If part of the trace is missing, returns a slot number: the node's votes in lower slots
-/// may be missing from the files.
+/// may be missing from the files. Returns `None` if the trace is complete.
 fn put_in_order(node: Id, parts: &mut [Part], empty: &BTreeSet<(Id, Number)>) -> Result<Option<Slot>, String> {
     parts.sort_by_key(|part| part.number);
     if let Some(pair) = parts.windows(2).find(|pair| pair[0].number == pair[1].number) {
@@ -229,10 +230,10 @@ fn put_in_order(node: Id, parts: &mut [Part], empty: &BTreeSet<(Id, Number)>) ->
     Ok(if before.is_some_and(|(_, cut)| cut) { Some(Slot::MAX) } else { unseen_below })
 }
 
-/// Checks that no steps are missing between two consecutive trace files. `before` is the earlier
-/// file, and `number` is the predecessor that the later file names in its header. Returns true if
-/// the two are equal. If `number` is later than `before`, it and all files between the two must be
-/// empty.
+/// Whether no steps are missing between two consecutive trace files. `before` is the number of the
+/// earlier file. `number` is the number that the later file's header gives for its predecessor. No
+/// steps are missing if the two numbers are equal, or if every file after `before`, up to and
+/// including `number`, is empty.
 ///
 /// A file is numbered by its life (the time from one start of the replica to the next) and its
 /// position in that life. An empty file has no header that names its predecessor, so the
