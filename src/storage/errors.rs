@@ -1,7 +1,7 @@
 //! Why a store could not be opened, and why a commit failed.
 //!
-//! Callers need to know one of a few causes, and what to do next. This module derives that cause
-//! from the errors of the operating system and of LMDB.
+//! This module sorts the errors of the operating system and of LMDB into a few causes, so that a
+//! caller can decide what to do next.
 
 use super::full_disk::is_disk_full;
 use super::identity;
@@ -69,8 +69,9 @@ impl OpenError {
     /// The meaning of an `error` that LMDB returned when it opened or read its file.
     pub(super) fn from_lmdb(path: &Path, error: heed::Error) -> OpenError {
         match error {
-            // LMDB locks one byte of its lock file, using the process's PID as the offset. That
-            // lock is taken if a process in another container has the same PID and uses the store.
+            // LMDB locks one byte of its lock file, using the process's PID as the offset. Locking
+            // fails with `WouldBlock` if a process in another container has the same PID and uses
+            // the store.
             heed::Error::Io(error) if error.kind() == io::ErrorKind::WouldBlock => OpenError::InUse(path.into()),
             heed::Error::Mdb(MdbError::ReadersFull) => OpenError::InUse(path.into()),
             heed::Error::Io(error) if error.kind() == io::ErrorKind::OutOfMemory => {

@@ -36,8 +36,8 @@ const NETWORK: [(u32, &str); 17] = [
     (0x786F_4256, "vboxsf"),
 ];
 const FUSE: u32 = 0x6573_5546;
-/// The types of FUSE file systems that only use files or disks of this host. Any other may be a
-/// network file system.
+/// The FUSE file system types that keep their data in files or disks of this host. Any other FUSE
+/// type may be a network file system.
 const LOCAL_FUSE: [&str; 6] =
     ["fuseblk", "fuse.fuse-overlayfs", "fuse.mergerfs", "fuse.bindfs", "fuse.gocryptfs", "fuse.encfs"];
 /// Btrfs and bcachefs.

@@ -16,8 +16,9 @@ pub(super) fn is_full(error: &io::Error) -> bool {
 
 /// Whether LMDB returned `error` because the disk of `path` is full.
 ///
-/// LMDB reports an input/output error when only some of a transaction's pages could be written. In
-/// that case this function writes a probe file to find out whether the disk is full.
+/// LMDB reports an input/output error when only some of a transaction's pages could be written.
+/// That error does not name the cause, so this function then writes a probe file to find out
+/// whether the disk is full.
 ///
 /// The store can continue after such an error: LMDB aborts a transaction whose pages were not all
 /// written and synced, and no committed data uses those pages. The exception is a failed write of a

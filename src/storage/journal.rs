@@ -1,9 +1,10 @@
 //! The journal: a file of fixed size that takes a commit with one write and one sync.
 //!
 //! The journal holds one record for each commit since the last LMDB transaction, in order. That
-//! transaction is the journal's *base*, and each record carries its number. A record is written
-//! only after the previous one is synced. When LMDB commits again, the new transaction becomes the
-//! base. Records of the old base are then ignored, and new records overwrite them.
+//! transaction is the journal's *base*, and each record carries the base's transaction number. A
+//! record is written only after the previous one is synced. When LMDB commits again, the new
+//! transaction becomes the base. Records of the old base are then ignored, and new records
+//! overwrite them.
 //!
 //! The file is divided into sectors of 512 bytes. A disk writes each sector whole or not at all. So
 //! after a crash, some sectors of the last record may be written while the others still have their
@@ -11,13 +12,13 @@
 //! returned.
 //!
 //! Anything else that is wrong is damage, and the store is refused: a wrong checksum in any sector,
-//! a record that is missing before another one, or a record whose base LMDB does not have. One
-//! fault cannot be found. If a disk reports records as synced and then loses the last ones, the
+//! a record that is missing before another one, or a record whose base LMDB does not have. One kind
+//! of fault goes undetected: if a disk reports records as synced and then loses the last ones, the
 //! journal looks as if they had never been written.
 //!
 //! | bytes of a sector | content |
 //! |---|---|
-//! | 0 to 4 | checksum of the store's number, the sector's place in the file, and its other bytes |
+//! | 0 to 4 | checksum of the store's ID, the sector's index in the file, and its other bytes |
 //! | 4 to 12 | number of the base |
 //! | 12 to 16 | number of the record, from 0 |
 //! | 16 to 20 | index of the sector in its record, from 0 |
@@ -58,15 +59,16 @@ pub(super) fn create(directory: &Path) -> io::Result<()> {
     let mut options = File::options();
     let file = private_files::open(options.create(true).write(true).truncate(true), &directory.join(FILE))?;
     // Write page by page. The kernel caches the file in units as large as these writes, and scans a
-    // whole unit whenever a later record touches it.
+    // whole unit whenever a later record touches it. Larger writes here would therefore slow down
+    // appends.
     for at in (0..BYTES).step_by(PAGE.len()) {
         file.write_all_at(&PAGE, at as u64)?;
     }
     file.sync_all()
 }
 
-/// Whether the journal in `directory` is missing or was never written to. A new one may then take
-/// its place.
+/// Whether the journal in `directory` is missing or was never written to. If so, it holds no
+/// commits, and a new journal may replace it.
 pub(super) fn is_unused(directory: &Path) -> io::Result<bool> {
     match read_bytes(directory) {
         Ok(bytes) => Ok(bytes.iter().all(|byte| *byte == 0)),
@@ -229,12 +231,13 @@ pub(super) struct Journal {
 }
 
 impl Journal {
-    /// Opens the journal in `directory`, whose content is `bytes`. `contents` holds its records of
-    /// the commits since LMDB transaction `base`.
+    /// Opens the journal in `directory` for appending. `bytes` is the whole file as the caller read
+    /// it. `contents` is parsed from `bytes`, and holds the records of the commits since LMDB
+    /// transaction `base`.
     ///
-    /// Erases a partly written last record, then rewrites the whole file and syncs it. This is
-    /// needed because the records may exist only in the page cache, if their writer died before its
-    /// sync or the sync failed.
+    /// Erases a partly written last record, then rewrites the whole file and syncs it. The rewrite
+    /// is needed because the records may exist only in the page cache, if their writer died before
+    /// its sync or the sync failed.
     ///
     /// If the disk is too full for the rewrite, the journal still opens provided that no record is
     /// at risk: there are none, or `synced` says that this process has already synced them. It then

@@ -65,7 +65,8 @@ impl From<heed::Error> for Failure {
 
 impl<M: Hosted> LmdbStore<M> {
     /// Opens the store of node `node` of `cluster` in the directory `path`. Creates it if there is
-    /// none, and upgrades it if it has an earlier format. `bytes_max` is its limit.
+    /// none, and upgrades it if it has an earlier format. `bytes_max` is the store's size limit in
+    /// bytes.
     pub(super) fn open(path: &Path, cluster: &str, node: u64, bytes_max: usize) -> Result<Self, OpenError> {
         let unusable = |error| OpenError::from_io(path, &error);
         directory::create(path).map_err(unusable)?;
@@ -167,12 +168,12 @@ impl<M: Hosted> LmdbStore<M> {
         self.budget.has_room(free_in_file)
     }
 
-    /// Makes all of `value` durable, or nothing of it.
+    /// Atomically commits `value`, the replica's whole durable state.
     ///
     /// `class` says what kind of data the commit adds. A nearly full store refuses some kinds, such
-    /// as new values, and still accepts others, such as deletes. The caller must derive the class
-    /// only from data that is new to the store. Entries that merely move from the journal (the
-    /// write-ahead log) to LMDB do not count.
+    /// as new client data, and still accepts others, such as deletes. The caller must derive the
+    /// class only from data that is new to the store. Entries that merely move from the journal
+    /// (the write-ahead log) to LMDB do not count.
     pub(super) fn commit_of_class(&mut self, class: SpaceClass, value: &StoredOf<M>) -> Result<(), CommitError> {
         self.measure_disk();
         let mut bytes = 0;
@@ -215,12 +216,12 @@ impl<M: Hosted> LmdbStore<M> {
     }
 
     /// Closes and reopens the environment to get new file descriptors. Does nothing if the
-    /// environment is unusable, which requires [`Self::reopen`].
+    /// environment is unusable: that case needs [`Self::reopen`].
     ///
     /// When a sync fails because the volume under the file system is full, the kernel reports the
     /// error once on every open descriptor of the file. LMDB has a second descriptor for meta
-    /// pages, on which the error is still pending. It would fail the next commit even if space were
-    /// free by then.
+    /// pages, on which the error is still pending. That pending error would fail the next commit
+    /// even if space were free by then.
     fn renew_descriptors(&mut self) {
         if !self.is_unusable() {
             self.environment = None;
@@ -288,8 +289,8 @@ impl<M: Hosted> LmdbStore<M> {
 }
 
 impl Environment {
-    /// Opens the tables of `env`. Returns the number of the last transaction as well, and how many
-    /// bytes are used.
+    /// Opens the tables of `env`. Returns the environment, the number of its last transaction, and
+    /// the bytes that its tables use.
     fn of(path: &Path, env: Env<WithoutTls>) -> Result<(Environment, u64, u64), OpenError> {
         let unreadable = |error| OpenError::from_lmdb(path, error);
         let txn = env.read_txn().map_err(unreadable)?;
@@ -338,7 +339,8 @@ fn verify_or_complete(path: &Path, cluster: &str, node: u64) -> Result<(Identity
     })
 }
 
-/// Checks that LMDB's next transaction follows `newest`, the last one in the data file.
+/// Checks that LMDB will number its next transaction `newest + 1`. `newest` is the number of the
+/// last transaction in the data file.
 ///
 /// LMDB keeps the number of the last transaction in its table of readers, which stays in memory
 /// while any process reads the store. This number is too low if a writer was killed during its

@@ -1,6 +1,6 @@
 //! The layout of LMDB's data file: its meta pages, its trees, and the pages of the trees.
 //!
-//! Each function here checks that the numbers which it reads are possible. The module
+//! Each function here checks that the fields which it reads have valid values. The module
 //! [`super::lmdb_verify`] checks that the pages agree with each other.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
@@ -31,8 +31,8 @@ pub(super) const PAGE_IS_LEAF: u16 = 2;
 pub(super) const PAGE_IS_OVERFLOW: u16 = 4;
 const PAGE_IS_META: u16 = 8;
 
-// Flags of nodes in leaf pages.
-/// The value lies on pages of its own.
+// Flags of LMDB's nodes, the key-value pairs in leaf pages.
+/// The node's value lies on separate overflow pages, not in the leaf page.
 pub(super) const NODE_ON_OVERFLOW: u16 = 1;
 /// The value describes a tree.
 pub(super) const NODE_IS_TREE: u16 = 2;

@@ -77,8 +77,9 @@ pub(super) fn map_beside_writer(path: &Path) -> Result<Env<WithoutTls>, OpenErro
     }
 }
 
-/// Clones the data file of the store in `path` into a temporary directory beside it. The clone
-/// holds the file as it is at one moment, and shares its blocks.
+/// Clones the data file of the store in `path` into a temporary subdirectory of `path`. The clone
+/// is a reflink: it holds the file as it is at one moment, and shares disk blocks with the
+/// original.
 fn clone(path: &Path) -> io::Result<tempfile::TempDir> {
     let directory = tempfile::Builder::new().prefix(".read-").tempdir_in(path)?;
     let clone = fs::File::create_new(directory.path().join(FILE))?;

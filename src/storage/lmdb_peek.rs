@@ -59,8 +59,8 @@ fn read_once<M: Hosted, T>(
     let damaged = |why| OpenError::Damaged(path.into(), why);
     let env = map_beside_writer(path)?;
     let txn = env.read_txn().map_err(|error| OpenError::from_lmdb(path, error))?;
-    // A node that starts meanwhile may have upgraded the store. So the identity is read from the
-    // same transaction as the value.
+    // A node may start during this read and upgrade the store's format. The identity names the
+    // format, so read it in the same transaction as the durable state.
     let identity = decode_identity(path, schema::identity_record(&env, &txn).map_err(damaged)?)?;
     refuse_newer(path, &identity)?;
     let has_writer = is_in_use(path);

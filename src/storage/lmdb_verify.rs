@@ -11,7 +11,7 @@
 //! - Every tree is sound from the newest meta page down: page numbers, flags, offsets, sizes,
 //!   depth, the order of keys, and all counts.
 //! - No page is in two trees, or both in a tree and in the list of free pages. Otherwise a commit
-//!   could write over a page in use. A page that is in neither is only lost room.
+//!   could write over a page in use. A page that is in neither merely wastes space.
 //! - Each commit holds a *stamp*, a record with its transaction number and a checksum.
 //!   [`super::open_check`] compares the stamps with the numbers in both meta pages. This works
 //!   after any crash, because LMDB never writes over the pages of the last two commits.
@@ -61,8 +61,8 @@ pub(super) fn verify(file: &File) -> Checked<[CommitSummary; 2]> {
 pub(super) struct UnnumberedCommit {
     /// This commit as it will be with its number, and the commit before it.
     pub(super) summaries: [CommitSummary; 2],
-    /// The file offset at which to write `bytes` to repair the meta page. `bytes` holds the number
-    /// of the last page, followed by the transaction number.
+    /// The file offset at which to write `bytes` to repair the meta page. `bytes` holds two fields
+    /// of that page: the number of the data file's last used page, then the transaction number.
     pub(super) at: u64,
     pub(super) bytes: [u8; 16],
 }
@@ -130,7 +130,7 @@ impl<'f> Walk<'f> {
     }
 
     /// Walks the trees of the commit in meta page `from`. Unless `whole` is set, it walks only the
-    /// list of tables and the `meta` table.
+    /// list of tables and the table named `meta`.
     fn summary(&mut self, from: &MetaPage, whole: bool) -> Checked<CommitSummary> {
         let mut trees = BTreeMap::new();
         self.tree("main", &from.tables, Ord::cmp, &mut |key, value| match value {

@@ -6,8 +6,8 @@ use crate::machine::Hosted;
 use crate::{Machine, StoredOf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Keeps the durable value in memory. All clones share the value, so a caller can keep a clone and
-/// restart a node from it, as from a disk.
+/// Keeps a replica's durable state in memory. All clones of the store share that state, so a caller
+/// can keep a clone and restart a node from it, as from a disk.
 #[derive(Clone, Debug)]
 pub struct MemoryStore<M: Hosted = Machine> {
     identity: Identity,

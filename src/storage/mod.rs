@@ -1,9 +1,9 @@
-//! Keeps the durable value of a replica: its votes, its log and its snapshot.
+//! Keeps the durable state of a replica: its votes, its log and its snapshot.
 //!
-//! The replica saves its whole durable value. A [`Store`] finds what changed since the last commit,
-//! and writes only that. Once [`Store::commit`] has returned `Ok`, the value survives a crash of
-//! the process and of the machine. A crash during a commit leaves the value before it or the value
-//! after it, whole.
+//! The replica saves its whole durable state as one *value*. A [`Store`] finds what changed since
+//! the last commit, and writes only that. Once [`Store::commit`] has returned `Ok`, the value
+//! survives a crash of the process and of the machine. A crash during a commit leaves either the
+//! old value or the new one, never a mix.
 //!
 //! A commit that runs out of space fails with [`CommitError::Full`]. The store then usually holds
 //! the old state, but after some failed syncs it holds the new one. [`Store::load`] tells which.
@@ -11,9 +11,10 @@
 //!
 //! A store that reaches its configured limit, or has nearly filled its disk, refuses log entries
 //! that write client data. It still accepts deletes and snapshots, because they free space. Where
-//! the disk has little room, the store moves the log into the snapshot step by step. If other
-//! programs fill the disk, the store deletes its *reserve*, a file that only occupies room there.
-//! This leaves room for small commits, such as promises and deletes.
+//! the disk has little room, the store shortens the log step by step, by applying decided entries
+//! to the stored snapshot. If other programs fill the disk, the store deletes its *reserve*, a file
+//! whose only purpose is to hold disk space. This frees room for small commits, such as promises
+//! and deletes.
 //!
 //! | question | files |
 //! |---|---|
@@ -82,12 +83,13 @@ pub trait Store<M: Hosted = Machine>: Send + 'static {
     /// The owner of the store, and the number of the store itself.
     fn identity(&self) -> Identity;
 
-    /// Reads the committed value; none if nothing was ever committed. The node calls this when it
-    /// starts, and after a commit that found no room.
+    /// Reads the durable state that was last committed. Returns `None` if nothing was ever
+    /// committed. The node calls this when it starts, and after a commit that found no room.
     fn load(&mut self) -> Result<Option<StoredOf<M>>, OpenError>;
 
-    /// Makes all of `value` durable, or nothing of it. A store that is too full for new client data
-    /// still accepts other commits, such as promises and deletes, if the disk has room for them.
+    /// Atomically commits `value`, the replica's whole durable state. A store that is too full for
+    /// new client data still accepts other commits, such as promises and deletes, if the disk has
+    /// room for them.
     fn commit(&mut self, value: &StoredOf<M>) -> Result<(), CommitError>;
 
     /// How full the store is.
@@ -100,7 +102,8 @@ pub trait Store<M: Hosted = Machine>: Send + 'static {
     /// snapshot.
     ///
     /// The snapshot and log that [`Store::load`] returns may then differ from the committed ones. A
-    /// replica reaches the same state from either pair, once it has applied the decided entries.
+    /// replica reaches the same state from the returned snapshot and log as from the committed
+    /// ones, once it has applied the decided entries.
     fn allow_compaction(&mut self, _configurations: Configurations) {}
 }
 
@@ -125,8 +128,8 @@ impl Usage {
         self.limit - self.limit / 20
     }
 
-    /// Whether nine tenths of the limit are used. The node then refuses client writes that add
-    /// data. The last tenth is kept for deletes, and for requests that are already in flight.
+    /// Whether at least 90% of `limit` is used. The node then refuses client writes that add data.
+    /// The remaining 10% is kept for deletes, and for requests that are already in flight.
     pub fn is_nearly_full(self) -> bool {
         self.used >= self.limit - self.limit / 10
     }
