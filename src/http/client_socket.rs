@@ -1,5 +1,5 @@
-//! The socket of a client's connection. It notices that the client is gone, and gives up on one
-//! that reads nothing.
+//! The socket of a client's connection. It notices when the client is gone, and times out if the
+//! client stops reading its response.
 
 use super::places::ConnectionActivity;
 use rustix::net::sockopt;

@@ -6,9 +6,10 @@
 //! # How a write is atomic with its condition
 //!
 //! The state machine knows one condition: a write with a version is applied only if the key's
-//! version is lower. So a conditional write reads the entry, checks the condition, and writes the
-//! version after the one that it read. Versions never decrease, so this write is applied only if
-//! the key still has the version that was read. Otherwise the condition is checked anew.
+//! version is lower. So a conditional write reads the entry, checks the request's condition, and
+//! writes with the entry's version plus one. Versions never decrease, so this write is applied only
+//! if the key still has the version that was read. If the version has changed, the node checks the
+//! condition again.
 //!
 //! A condition that the node does not support is refused with 400. Ignoring the condition would
 //! apply the write unconditionally, while the client believes that the condition held.

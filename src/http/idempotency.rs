@@ -240,8 +240,9 @@ mod tests {
         }
     }
 
-    /// Whether other nodes would accept the command. Its keys must have a valid length, and it must
-    /// be small enough that 64 such commands fit into the largest allowed promise message.
+    /// Whether other nodes would accept the command: its keys must have a valid length, and its
+    /// size must be below 1/64 of the message size limit (72 MiB), so that a promise message can
+    /// carry 64 such commands.
     fn is_let_in(command: &Command) -> bool {
         let Command::Write { puts, .. } = command else { return false };
         puts.iter().all(|put| (1..=KEY_MAX).contains(&put.key.len())) && Machine::size(command) < (72 << 20) / 64

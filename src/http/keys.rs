@@ -21,8 +21,8 @@ use warp::http::HeaderValue;
 pub(super) const KEYS_PER_TURN: u64 = 10_000;
 
 impl Service {
-    /// `GET /kvstore/`: the keys in order. The listing is made here from a copy of the applied
-    /// state, and not by the node loop, which has to send heartbeats in the meantime.
+    /// `GET /kvstore/`: lists the keys in order. This handler builds the listing from a copy of the
+    /// applied state. If the node loop built it, the loop's heartbeats would be delayed.
     pub(super) async fn list_keys(&self, request: &HttpRequest) -> Result<HttpResponse, HttpError> {
         request.allow_parameters(&["prefix", "start", "limit", "consistency"])?;
         let text = |name| Ok::<Arc<str>, HttpError>(request.parameter(name)?.unwrap_or("").into());
@@ -61,8 +61,8 @@ impl Service {
         Ok(response::json_body(body))
     }
 
-    /// `GET /kvstore/{key}`: the entry of a key. With `wait_ver_gt` the response waits until the
-    /// version is greater than that, or until the deadline, and then shows the present entry.
+    /// `GET /kvstore/{key}`: the entry of a key. With `wait_ver_gt=N`, the handler waits until the
+    /// key's version exceeds N or the deadline passes, and then returns the current entry.
     pub(super) async fn get(&self, request: &HttpRequest, rest: &str) -> Result<HttpResponse, HttpError> {
         let key = request.key(rest)?;
         request.allow_parameters(&["consistency", "wait_ver_gt"])?;

@@ -19,8 +19,8 @@
 //! and the session caches that result, where every node can read it.
 //!
 //! The first note identifies the ledger and has the hash of the idempotency key. A session caches
-//! only a limited number of results, so further notes copy the records of old pages whose results
-//! are about to be dropped.
+//! only a limited number of results. So further notes copy the records (hash, request checksum and
+//! version of a write) from old pages whose results are about to be dropped.
 //!
 //! # Which session is the ledger
 //!
@@ -223,8 +223,9 @@ impl Ledger {
         })
     }
 
-    /// Reads the pages written since the last call. Returns false if the ledger is no longer valid
-    /// for any node: its session has ended, or a client guessed the session's name and used it.
+    /// Reads the pages written since the last call, and returns whether the ledger is still valid.
+    /// It becomes invalid for all nodes if its session ends, or if a client guesses the session's
+    /// name and uses it.
     pub(super) fn read(&mut self, executor: &Executor<Machine>) -> bool {
         let Some(session) = executor.sessions.get(&self.session) else { return false };
         for (number, done) in session.done.range(self.next..) {
@@ -264,8 +265,9 @@ impl Ledger {
         self.records.get(&name).copied()
     }
 
-    /// Builds the next page for `put` and the idempotency key `name`. Returns the operation ID, the
-    /// sequence number below which cached results may be dropped, and the command.
+    /// Builds the next page for `put`. `name` is the hash of the idempotency key, and `request` is
+    /// a checksum of the request. Returns the operation ID, the sequence number below which cached
+    /// results may be dropped, and the command.
     pub(super) fn next_page(&self, name: u128, request: u32, put: Put) -> (OperationId, u64, Command) {
         let number = self.next;
         let mut below = self.below;

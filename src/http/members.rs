@@ -173,8 +173,9 @@ impl Service {
         self.grant(request, Wish::Add { rpc: new.rpc, http, is_told, promotion }).await
     }
 
-    /// Derives the default client address of a node from its peer address `rpc`. The client port is
-    /// as far from the peer port as it is on this node.
+    /// Derives the default client address of a node from its peer address `rpc`, whose port is
+    /// `port`. The client port is `port` plus the difference between this node's own client and
+    /// peer ports, or 4000 if that gives no usable port.
     fn usual_http(&self, rpc: &str, port: u16) -> String {
         let own = self.members.all().remove(&self.about.node);
         let port_of = |address: &str| split(address).map(|(_, port)| port);

@@ -10,7 +10,7 @@
 //! | `request.rs` | reads the request within limits |
 //! | `routes.rs` | finds the handler in [`ROUTES`] and counts the request |
 //! | `browsers.rs` | refuses writes of foreign web pages |
-//! | `access.rs`, `rights.rs` | finds out who asks, and whether that user may |
+//! | `access.rs`, `rights.rs` | identify the user, and check the user's rights |
 //! | `keys.rs`, `sessions.rs`, `backup.rs` | the handlers for data |
 //! | `operator.rs`, `cluster.rs`, `members.rs`, `users.rs` | the handlers for operators |
 //! | `conditions.rs` | `If-Match` and `If-None-Match` |
@@ -75,8 +75,9 @@ pub async fn serve(service: Service, listeners: impl Into<Listeners>, connection
     let (node, queued, stop) = (service.node.clone(), service.queued.clone(), service.stop.clone());
     let tls = service.tls.clone();
     let (watches, watched) = (service.watches.clone(), node.clone());
-    // The watches run in a task of their own: they compare the old state with the new one, which is
-    // slow after a snapshot is installed. The task is aborted when this function returns.
+    // The watches wake requests that wait for a key to change. They run in a task of their own,
+    // because they compare the old applied state with the new one, which is slow after a snapshot
+    // is installed. The task is aborted when this function returns.
     let mut tasks = JoinSet::new();
     tasks.spawn(async move { watches.run(watched).await });
     tokio::select! {

@@ -28,9 +28,9 @@ impl Service {
     /// `GET /readyz`: 200 if this node is in contact with a quorum and has applied everything that
     /// was decided when the request arrived. The handler tests both with a linearizable read.
     ///
-    /// Even if the read succeeds, the node is not ready while a peer refuses it for having a
-    /// different store than before. That peer ignores this node's votes, so the cluster may
-    /// tolerate fewer failures than it appears to.
+    /// Even if the read succeeds, this node is not ready while a peer refuses it because this
+    /// node's store is not the one that the peer knew before. That peer ignores this node's votes,
+    /// so the cluster may tolerate fewer failures than it appears to.
     pub(super) async fn readyz(&self, request: &HttpRequest) -> Result<HttpResponse, HttpError> {
         request.allow_parameters(&[])?;
         let confirmed = self.confirm(request, false).await;

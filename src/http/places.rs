@@ -5,7 +5,7 @@
 //!
 //! - It is idle: nothing arrives, and no request is being answered.
 //! - A read request is pending, and the client has half-closed the connection. Usually that client
-//!   has died. If it is still waiting, the eviction gives it an error.
+//!   has died. If the client is in fact still waiting for the response, it gets an error.
 //!
 //! No connection is evicted while a place is free.
 
@@ -127,8 +127,8 @@ pub(super) struct Places {
 struct Table {
     latest: u64,
     open: BTreeMap<u64, Arc<ConnectionActivity>>,
-    /// The idle connections found by the last search, with the longest idle last. Some may have
-    /// closed since.
+    /// The unused connections that the last search found, as keys of `open`. The one unused for the
+    /// longest time comes last. Some may have closed since.
     found: Vec<u64>,
     searched: Option<Instant>,
 }

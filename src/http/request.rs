@@ -99,8 +99,9 @@ pub(super) struct PutBody {
     key: Option<String>,
 }
 
-/// A warp filter that reads any request. The request may take `default_timeout_ms` unless it has
-/// the parameter `timeout_ms`. Its body takes memory from `free_bytes`.
+/// A warp filter that reads any request. The request's timeout is its parameter `timeout_ms`, or
+/// else `default_timeout_ms`. Its body counts against `free_bytes`, the memory budget shared by all
+/// request bodies.
 pub(super) fn read_request(
     default_timeout_ms: u32,
     free_bytes: Arc<Semaphore>,
@@ -263,9 +264,9 @@ fn parse_query(query: &str) -> Result<BTreeMap<String, String>, HttpError> {
 /// Decodes the percent-encoded key in a path.
 ///
 /// Many clients and proxies remove the segments `.` and `..` from a path. A key like `a/../b` is
-/// therefore refused: the same URL could write another key. The keys `.` and `..` on their own are
-/// accepted, for clients of the first release. They are harmless: with the segment removed, the
-/// path is the key listing or an unknown path, and nothing is written.
+/// therefore refused: sent through one of them, the same URL would write the key `b`. The keys `.`
+/// and `..` on their own are accepted, for clients of the first release. They are harmless: with
+/// the segment removed, the path is the key listing or an unknown path, and nothing is written.
 fn parse_key(encoded: &str) -> Result<Arc<str>, HttpError> {
     if encoded.contains('/') && encoded.split('/').any(is_dot_segment) {
         let message = "the path has a segment . or .., which many clients and proxies remove, so that another key is \

@@ -14,8 +14,8 @@ use warp::http::{HeaderValue, Response, StatusCode};
 /// Memory that all large bodies may take together, in bytes. A body keeps its memory until the
 /// client has read it.
 const BODIES_BYTES_MAX: usize = 256 << 20;
-/// Bodies of up to this many bytes do not count towards [`BODIES_BYTES_MAX`]: a connection sends
-/// one body at a time, and the number of connections is limited.
+/// Bodies of up to this many bytes do not count towards [`BODIES_BYTES_MAX`]. Their total is
+/// bounded anyway: a connection sends one body at a time, and the number of connections is limited.
 const SMALL_BODY_BYTES: usize = 64 << 10;
 
 /// The part of [`BODIES_BYTES_MAX`] that is free.

@@ -114,8 +114,9 @@ pub struct Member {
 }
 
 impl Service {
-    /// The HTTP interface of `node`. A request may take `timeout_ms` unless it names a time itself.
-    /// Once `stop` is true, requests that wait for a change are answered with an error.
+    /// Creates the HTTP interface of `node`. `timeout_ms` is the timeout of requests that do not
+    /// set their own. Once `stop` is true, requests that wait for a change are answered with an
+    /// error.
     pub fn new(
         node: NodeHandle,
         about: About,
@@ -184,9 +185,10 @@ impl Service {
         Service { guard: Some(Arc::default()), ..self }
     }
 
-    /// Returns the peers that currently refuse this node's store. From feature level 1 on, the log
-    /// records each member's store. A peer whose own store is not recorded there was never started
-    /// in this cluster, so its refusal is ignored.
+    /// Returns the peers that currently refuse this node because its store is not the one that they
+    /// expect. Once the cluster is at feature level 1 or higher, the log records each member's
+    /// store. A peer whose own store is not recorded there was never started in this cluster, so it
+    /// is left out.
     pub(super) fn refused_by(&self) -> Vec<u64> {
         let common = self.node.common();
         let settings = common.borrow().settings.clone();

@@ -53,9 +53,9 @@ async fn exchange(node: &FakeLoop, head: Builder, body: &str) -> (u16, Value) {
     (status, serde_json::from_slice(&bytes).expect("the body is JSON"))
 }
 
-/// Fakes the node loop for one read, on a thread. It reports all slots below `applied` as applied,
-/// and then supplies `executor` as the applied state. The thread returns the request that it
-/// received.
+/// Fakes the node loop for one read, on a thread. The thread answers the read, reporting all slots
+/// below `applied` as applied. When the handler then asks for the applied state, the thread
+/// supplies `executor`. The thread returns the read request that it received.
 fn play(node: &Arc<FakeLoop>, applied: u64, executor: Executor<Machine>) -> JoinHandle<Request> {
     let node = node.clone();
     thread::spawn(move || {
@@ -112,9 +112,11 @@ async fn a_read_never_shows_less_than_an_earlier_one() {
     }
 }
 
-/// During a restore, the cluster may collect tombstones between the node's search for missing
-/// entries and its write. The write then conflicts, and the session caches that conflict. The
-/// restore must still succeed, because the key is deleted both in the cluster and in the backup.
+/// To restore a backup, a node finds the entries that the cluster lacks, and then writes them.
+/// Between these steps the cluster may collect tombstones, which raises the version of all absent
+/// keys. The write of a key that the backup has as deleted then conflicts, and the session caches
+/// that conflict. The restore must still succeed, because the key is deleted both in the cluster
+/// and in the backup.
 #[tokio::test]
 async fn a_deleted_key_that_is_forgotten_meanwhile_does_not_stop_a_restore() {
     let node = Arc::new(FakeLoop::new());
