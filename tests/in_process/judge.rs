@@ -111,8 +111,9 @@ fn local_reads_may_be_old_but_nothing_else() {
     refuted(&history(&[("k", &back)]), "went back");
     let behind = [writes[0], writes[1], read((4, 5), 2, 2), local((6, 7), 1, 1)];
     refuted(&history(&[("k", &behind)]), "went back");
-    // The node has returned the write to `l`, which began after the write to `k` was answered. So
-    // its later local read of `k` must not miss the write to `k`.
+    // The write to `k` is answered, and then the write to `l` begins. A local read at the node sees
+    // the write to `l`. So the judge must reject a later local read there that misses the write to
+    // `k`.
     let (first, second) = ([writes[0], local((6, 7), 0, 0)], [put((2, 3), 2, Applied(1)), local((4, 5), 2, 1)]);
     refuted(&history(&[("k", &first), ("l", &second)]), "went back");
 }

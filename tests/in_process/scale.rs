@@ -1,6 +1,6 @@
-//! Tests that a follower's voting, its commits and its start take less than quadratic time in the
-//! length of the log or the number of keys. The tests compare the work for two sizes, and do not
-//! require a particular speed.
+//! Tests that the time a follower needs to vote, to commit and to start grows less than
+//! quadratically with the length of the log or the number of keys. The tests compare the work for
+//! two sizes, and do not require a particular speed.
 
 #![allow(clippy::disallowed_methods, reason = "the ratio of two durations is what is judged")]
 
@@ -47,8 +47,8 @@ fn open(path: &Path) -> DiskStore {
     DiskStore::open(path, "c", 0, ROOM).unwrap()
 }
 
-/// Has a follower vote for `count` entries, learn that they are decided, and commit what it saves.
-/// Returns the duration.
+/// Measures how long a follower takes to vote for `count` entries, learn that they are decided, and
+/// commit its durable state to the store at `path`.
 fn follow(count: u64, path: &Path) -> Duration {
     let (replica, leader) = (replica(), Id::from(1));
     let ballot = Ballot { round: 1, node: leader };

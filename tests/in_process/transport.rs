@@ -265,8 +265,8 @@ fn what_is_no_frame_ends_the_connection_and_nothing_else() {
         let length = (MESSAGE_MAX as u32 + 1).to_le_bytes();
         [&length[..], &seal.checksum(&length).to_le_bytes(), &[0; 40]].concat()
     };
-    // A wrong length must be noticed at once. Otherwise the node would wait for bytes that never
-    // come, and take later frames for a part of this one.
+    // The node must notice a damaged length in a frame's header at once. Otherwise it would wait
+    // for bytes that never come, or mistake later frames for a part of this one.
     let longer = |seal| {
         let mut bytes = framed(seal, &prepare(1, 1));
         bytes[2] ^= 0x80;

@@ -51,8 +51,9 @@ fn refused(cluster: &Cluster, arguments: &[&str], status: i32, why: &str) {
     assert!(found == status && out.is_empty() && err.contains(why), "{found} {out} {err}: not {why:?}");
 }
 
-/// Writes many keys and deletes some of them. The cluster then forgets the lowest deleted keys,
-/// which raises the floor: the version that all absent keys show.
+/// Writes many keys and deletes some of them. Then waits until the cluster has forgotten the
+/// deleted keys with the lowest versions. That raises the floor: the version that all absent keys
+/// show.
 fn fill(cluster: &Cluster) {
     let entry =
         |number: u64, val: String, ver: u64| json!({"key": format!("key \"{number}\""), "val": val, "ver": ver});
@@ -145,8 +146,10 @@ fn a_backup_shows_one_moment_while_others_write() {
     std::thread::scope(|scope| {
         scope.spawn(|| {
             for number in 1u64.. {
-                // `z` is always written before `a`, but a backup lists `a` first. The test compares
-                // the two keys to detect a backup that mixes states from different moments.
+                // Each round writes the same version to `z` and then to `a`. So at any moment, `z`
+                // has the version of `a` or the next one. A backup lists `a` first and `z` last;
+                // the test compares their versions to detect a backup that mixes states from
+                // different moments.
                 for key in ["z", "a"] {
                     let node = number as usize % 3;
                     until("a write", || {

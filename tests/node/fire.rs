@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 /// LMDB overwrites its meta pages in place. Even such a write can fail for lack of space, on some
 /// file systems or after a thin-provisioned volume has filled up. LMDB then refuses all further
-/// work until it is reopened.
+/// work until it is reopened. The node must recover from this without a restart.
 #[test]
 fn a_node_whose_meta_page_finds_no_room_goes_on_by_itself() {
     let directory = tempfile::tempdir().unwrap();
@@ -45,8 +45,8 @@ fn a_node_whose_meta_page_finds_no_room_goes_on_by_itself() {
     assert!(read["val"].as_str().expect("a value").starts_with('c'));
 }
 
-/// After a sync fails for lack of room, the content of the disk is unknown. The node commits
-/// nothing until it has synced the same files again.
+/// After a sync fails for lack of room, the content of the disk is unknown. The node must commit
+/// nothing until a sync of the same files succeeds, and must then resume without a restart.
 #[test]
 fn a_node_whose_journal_finds_no_room_while_it_is_synced_goes_on_by_itself() {
     const NO_SPACE: u32 = 28;

@@ -63,8 +63,8 @@ fn kv_tells_the_outcome_by_its_exit_status() {
     assert_eq!(kv(&all, &["status"]).0, 1, "one does not answer");
     assert_eq!(kv(&all[..1], &["get", "a key"]).0, 1);
     assert_eq!(kv(&all[..1], &["put", "a key", "y"]).0, 1);
-    // Without a quorum, not even a session can be opened. So `kv` must report a definite failure of
-    // the write, rather than an unknown outcome.
+    // Without a quorum, `kv` cannot open a session, so it never sends the write. It must therefore
+    // report a definite failure, rather than an unknown outcome.
     cluster.kill(1);
     let (status, _, err) = kv(&all[2..], &["--timeout-ms=400", "put", "a key", "z"]);
     assert!(status == 1 && !err.is_empty(), "{status}: {err}");
@@ -215,8 +215,8 @@ fn a_restore_whose_answers_are_lost_is_done_once() {
 }
 
 /// The cluster may forget deleted keys during a restore. That raises the floor, the version that
-/// all absent keys show. Entries with a value must be written before that, since their versions may
-/// lie below the new floor.
+/// all absent keys show, and an entry with a version below the floor can no longer be written. So
+/// `kv` must restore the entries that have a value before the deleted keys.
 #[test]
 fn a_restore_begins_with_what_has_a_value() {
     let from = Cluster::started(1, &[]);

@@ -43,8 +43,8 @@ struct State {
     dead: bool,
     buried: bool,
     full: Option<Full>,
-    /// Whether commits are reported as done before they are. Tests use this to show that they can
-    /// fail.
+    /// Whether the store reports a commit as done before it is durable. Tests inject this fault to
+    /// show that their checks would detect it.
     early: bool,
     committed: Option<Stored>,
     usage: Option<Usage>,

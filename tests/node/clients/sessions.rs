@@ -2,9 +2,10 @@
 
 use super::{finished, python};
 
-/// Tests the Python client against a fake node. While `lost` is set, the node answers the next
-/// write with `session_lost`. The value of `lost` says whether that write was applied (`done`),
-/// dropped (`not done`), or beaten by another write with the same version (`overtaken`).
+/// Tests the Python client against a fake node. When the script's variable `lost` is set, the node
+/// answers the next write with `session_lost`. The value of `lost` says whether that write was
+/// applied (`done`), dropped (`not done`), or beaten by another write with the same version
+/// (`overtaken`). The client must apply each increment once, or report an unknown outcome.
 const SCRIPT: &str = r#"
 import http.server, json, threading
 from paxos_kv import KVStoreDict, OutcomeUnknown

@@ -33,8 +33,8 @@ impl Attacked {
         Attacked { cluster, rpc, begun: Instant::now() }
     }
 
-    /// Starts three nodes, and waits until they have a leader and all know each other. Also returns
-    /// the leader.
+    /// Starts three nodes, and waits until they have a leader and each has received data from a
+    /// peer. Returns the cluster and the leader's node number.
     pub(crate) fn served(fields: &[(&str, Value)]) -> (Attacked, usize) {
         let attacked = Attacked::new(&[0, 1, 2], fields);
         attacked.serves("begin");

@@ -12,8 +12,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 const MIB_MAX: u64 = 64;
 
-/// Ends the flood when it is dropped, also if an assertion fails. Otherwise the scope would wait
-/// for the flooding thread for ever.
+/// A guard that stops the flooding thread when the guard is dropped, even after a failed assertion.
+/// Otherwise `std::thread::scope` would wait for that thread for ever.
 struct Ends<'a>(&'a AtomicBool);
 
 impl Drop for Ends<'_> {

@@ -158,8 +158,8 @@ impl Wild {
     }
 }
 
-/// Runs one node for a while and sends it random messages. The attacker can play both of its peers,
-/// because a node trusts the first store ID that it sees for each node number.
+/// Runs one node for a while and sends it random messages. The test can pose as both of the node's
+/// peers, because a node trusts the first store ID that it sees for each node number.
 fn life(wild: &mut Wild) {
     let mut attacked = Attacked::new(&[0], &[]);
     let socket = socket();

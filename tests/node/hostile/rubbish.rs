@@ -10,8 +10,8 @@ use paxos_harness::random::Random;
 use serde_json::json;
 use std::time::Duration;
 
-/// The most memory that a node may ever have used, in MiB. An idle node uses almost as much; the
-/// rest is for its queues.
+/// The limit on a node's peak memory use, in MiB. An idle node uses almost this much; the remainder
+/// allows for the node's queues.
 const MIB_MAX: u64 = 64;
 
 /// A message that changes nothing, since its ballot is the lowest.
@@ -68,8 +68,8 @@ fn datagrams_that_are_none_or_nearly_right() {
         };
         socket.send_to(&rubbish, attacked.rpc[leader]).expect("the datagram is sent");
         if case % 50 == 0 {
-            // If datagrams arrive faster than the node reads them, the system drops them, and the
-            // node cannot count them.
+            // Pause so that the node keeps up. The kernel drops datagrams that arrive faster than
+            // the node reads them, and these would be missing from the counts checked below.
             std::thread::park_timeout(Duration::from_millis(5));
         }
     }

@@ -161,9 +161,9 @@ fn answers_that_nobody_takes_are_bounded_together() {
     let lacks_room = |answer: &Answer| answer.body["error"].as_str().is_some_and(|why| why.contains("not read yet"));
     let refused = until("a refusal", || {
         let answer = large().filter(lacks_room);
-        // If this request was not refused, there may still be memory for one large answer, and
-        // reading the answer has freed it again. Send one more request and leave its answer unread,
-        // to occupy that memory.
+        // If this request was not refused, the node may still have memory for one large answer: the
+        // test has read this answer, which freed its memory. Send one more request and leave its
+        // answer unread, to occupy that memory.
         held.extend(answer.is_none().then(asks));
         answer
     });

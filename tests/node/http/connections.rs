@@ -53,8 +53,8 @@ fn a_client_that_is_gone_takes_no_place_from_others() {
     drop(reset);
     open(&cluster, 1);
     // These clients close their sending direction, which to the node looks like a killed client
-    // process. Their connections count towards `connections_max` until another client needs one.
-    // They are then answered with `too_many_connections`.
+    // process. Their connections count towards `connections_max` until a new client needs room. The
+    // node then evicts them and answers their requests with `too_many_connections`.
     let mut half_closed = [(); 3].map(|()| poll(&cluster));
     for stream in &half_closed {
         stream.shutdown(Shutdown::Write).expect("the connection is open");
