@@ -27,8 +27,9 @@ pub(crate) fn behind(versions: &PeerVersions, members: u64, this_node: u64) -> V
     (0..members).filter(|peer| *peer != this_node && !supports(peer)).collect()
 }
 
-/// Builds the initial cluster-wide settings from those in this node's configuration `file`. It caps
-/// `snapshot_every` to fit the smallest store among the members, and draws a random cluster ID.
+/// Builds the initial cluster-wide settings from `file`, the settings in this node's configuration
+/// file. Caps `snapshot_every` to fit the smallest store among the members, and draws a random
+/// cluster ID.
 pub(crate) fn first_settings(file: &Settings, versions: &PeerVersions) -> Arc<Settings> {
     let members = file.latest().members.keys().map(|node| usize::from(*node) as u64);
     let snapshot_every = file.snapshot_every.min(versions.snapshot_every_max(members));

@@ -21,8 +21,8 @@ impl Throttle {
         Throttle(BTreeMap::new())
     }
 
-    /// Returns none if `reason` must not be logged now. Otherwise returns how many times it was
-    /// left out since it was last logged.
+    /// Records a warning for `reason`. Returns `None` if the warning must be suppressed. Otherwise
+    /// returns how many warnings for `reason` were suppressed since the last one that was logged.
     fn note(&mut self, reason: &'static str, now: Instant) -> Option<u64> {
         match self.0.get_mut(reason) {
             Some((last, left_out)) if now < *last + QUIET => {

@@ -1,6 +1,6 @@
 //! Maintenance that no client asks for. The leader does three jobs:
 //!
-//! - It ends sessions of clients that have not been used for long.
+//! - It ends client sessions that have been unused for longer than the session timeout.
 //! - It makes the cluster forget deleted keys, the lowest versions first, when there are too many.
 //! - If its store is nearly full, it proposes empty operations until the next snapshot is due,
 //!   since the snapshot replaces the log.
@@ -40,9 +40,10 @@ const COLLECT_MAX: usize = 4096;
 /// How many slots must be decided after a snapshot's slot before every node has saved that
 /// snapshot. A node does not save a new snapshot at once, but together with its next votes.
 const SAVED_AFTER: Slot = 2;
-/// How long the leader of an idle cluster waits before it runs [`fill`] again to free space. A node
-/// keeps its log while a peer is receiving a snapshot from it, so an earlier retry might free
-/// nothing. The node releases that log once the transfer has stalled for this long.
+/// How long the leader of an idle cluster waits before it again forces a snapshot with [`fill`] to
+/// free space. A node keeps its log while a peer is receiving a snapshot from it, so an earlier
+/// retry might free nothing. The node releases that log once the transfer has stalled for this
+/// long.
 const FILL_AGAIN: Duration = Duration::from_secs(20);
 /// The time that one command may take, in milliseconds.
 const TIMEOUT_MS: u32 = 5000;
@@ -59,8 +60,8 @@ impl Samples {
         }
     }
 
-    /// The slot of the latest sample that is at least `time` old. `None` if this node has not run
-    /// for that long.
+    /// How far this node had applied the log `time` ago: the slot of the latest sample that is at
+    /// least that old. `None` if this node has not run for that long.
     fn ago(&mut self, now: Instant, time: Duration) -> Option<Slot> {
         let old = |sample: Option<&(Instant, Slot)>| sample.is_some_and(|(at, _)| now.duration_since(*at) >= time);
         while old(self.0.get(1)) {
@@ -132,8 +133,8 @@ async fn collect<M: Hosted>(node: &NodeHandle<M>, most: usize) {
         let mut machine = executor.machine;
         let there = machine.tombstones();
         let Some(command) = M::collect(there.saturating_sub(COLLECT_MAX).max(most) as u64) else { return };
-        // The command is first tried on a copy. Keys with very high versions cannot be forgotten,
-        // and a command that changes nothing is not worth a slot.
+        // Try the command on a copy of the machine first. It may change nothing, because deleted
+        // keys with very high versions cannot be forgotten. Such a command is not worth a slot.
         machine.apply(&command);
         let left = machine.tombstones();
         if left >= there || submit(node, Act::Apply(command)).await.is_none() {
@@ -145,8 +146,9 @@ async fn collect<M: Hosted>(node: &NodeHandle<M>, most: usize) {
 
 /// Frees space in a nearly full store by proposing no-ops until the next snapshot is saved.
 ///
-/// Only a snapshot lets the node truncate its log, and snapshots are taken at fixed slot intervals.
-/// A few very large entries can fill the store long before the log reaches the next snapshot slot.
+/// Only a snapshot lets the node truncate its log, and snapshots are taken at fixed slot intervals
+/// (`every`, unless the cluster's settings give the interval). A few very large entries can fill
+/// the store long before the log reaches the next snapshot slot.
 ///
 /// Returns the first unapplied slot, or `None` if a command failed.
 async fn fill<M: Hosted>(node: &NodeHandle<M>, every: Slot) -> Option<Slot> {

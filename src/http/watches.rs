@@ -68,8 +68,9 @@ impl Watch {
 impl Drop for Watch {
     fn drop(&mut self) {
         let mut table = self.watches.table();
-        // Drop the receiver while the table is locked. Otherwise two watches that end concurrently
-        // could each still count the other's receiver, and neither would remove the key.
+        // Drop this watch's receiver, by overwriting it with a dummy, while the table is locked.
+        // Otherwise two watches of one key that end concurrently could each still count the other's
+        // receiver, and neither would remove the key from the table.
         self.changes = watch::channel(None).1;
         if table.keys.get(&self.key).is_some_and(|sender| sender.receiver_count() == 0) {
             table.keys.remove(&self.key);

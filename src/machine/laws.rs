@@ -86,8 +86,8 @@ mod tests {
         assert_eq!(broken_law::<Kv>(&commands), None);
     }
 
-    /// A deliberately faulty machine with two numbers. With `SILENT` it reports no changes;
-    /// otherwise it stores both numbers under one key.
+    /// A deliberately faulty machine whose state is two numbers. It stores both under one key on
+    /// disk. If `SILENT` is true, it has a second fault: its `changes` method reports nothing.
     #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
     struct Pair<const SILENT: bool>(u64, u64);
 

@@ -114,8 +114,8 @@ pub trait Hosted: StateMachine {
         0
     }
 
-    /// The command that collects all but `keep` tombstones. `None` if the machine has no such
-    /// command.
+    /// The command that makes the machine forget all but `keep` of its tombstones, the records of
+    /// deleted items. `None` if the machine has no such command.
     fn collect(_keep: u64) -> Option<Self::Command> {
         None
     }

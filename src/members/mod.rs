@@ -7,7 +7,7 @@
 //! | How does the cluster learn where a node is reached, and which store it has? | `register.rs` |
 //! | What does a command of an operator lead to, step by step? | `wish.rs` |
 //! | When does a learner come to vote? | `promote.rs` |
-//! | What does a node do that was removed? | `removal.rs` |
+//! | What does a node do after it was removed? | `removal.rs` |
 //!
 //! At first, membership comes from the configuration file. It comes from the log once the cluster
 //! has raised its feature level, the replicated version number that enables newer features.

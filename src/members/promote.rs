@@ -1,4 +1,5 @@
-//! The leader promotes learners that have caught up and are registered for promotion.
+//! The leader promotes learners to voters once they have caught up, if their registration in the
+//! log asks for promotion.
 //!
 //! It first tries to promote all connected learners in one change. If a lagging learner stalls that
 //! change, it tries them one at a time.

@@ -13,8 +13,8 @@ use tokio::time::timeout;
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Compares `own`, the actual addresses and store of node `id`, with the registration that the log
-/// has for it. If they differ, returns the slot of the current settings and the registration to
-/// submit. Returns `None` if they agree, or if the node is not a member.
+/// has for it. If they differ, returns the slot since which the cluster's current settings apply,
+/// and the registration to submit. Returns `None` if they agree, or if the node is not a member.
 fn missing(common: &Common, id: Id, own: &Registration) -> Option<(u64, Registration)> {
     let settings = common.settings.as_ref().filter(|settings| settings.latest().members.contains_key(&id))?;
     let present = settings.registration(id).cloned().unwrap_or_default();

@@ -21,8 +21,8 @@ pub struct Batch<M: Hosted = Machine> {
     pub(super) before_save: Vec<(Id, MessageOf<M>)>,
     /// Messages that follow a save of this batch. They may leave once `save` is synced, too.
     pub(super) after_save: Vec<(Id, MessageOf<M>)>,
-    /// The value that was saved last. A replica saves its whole durable value each time, so this
-    /// one replaces those before it.
+    /// The durable state from the latest save in this batch. A replica saves its whole durable
+    /// state each time, so the latest save replaces the earlier ones.
     pub(super) save: Option<StoredOf<M>>,
 }
 

@@ -3,7 +3,7 @@
 //! The store can be in three conditions:
 //!
 //! 1. *There is room.* Everything is accepted.
-//! 2. *Nearly full:* nine tenths of the store's limit are in use. Clients' writes that bring values
+//! 2. *Nearly full:* nine tenths of the store's limit are in use. Clients' writes that store values
 //!    are refused with [`ClientAnswer::Full`](super::ClientAnswer::Full), which is status 503 over
 //!    HTTP. Reads and deletes go on.
 //! 3. *Full:* a commit failed because there was no room. The driver drops every step that was not
@@ -41,8 +41,9 @@ struct Full<M: Hosted> {
     until: Instant,
     /// The value that the store holds.
     stored: StoredOf<M>,
-    /// The lowest class among the saves that did not fit. Saves of a still lower class need less
-    /// room and may fit, since the store keeps a little room for them.
+    /// Saves are classed by how much room they need. This is the least demanding class of which a
+    /// save did not fit. Saves of an even less demanding class may still fit, since the store
+    /// reserves a little room for them.
     lacks: SpaceClass,
 }
 

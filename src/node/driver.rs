@@ -150,13 +150,14 @@ impl<M: Hosted> ReplicaDriver<M> {
         // even a read. It does so on its first request. Trigger that save now with a dummy read,
         // while nothing else has changed and the save is small. A later save would also include
         // everything learned since the restart. It might not fit in the full store, and the replica
-        // could then serve no reads. No client waits for request number 0.
+        // could then serve no reads. The dummy read has request number 0, for which no client
+        // waits.
         let request = Request::Read(M::probe());
         self.step(Step::Message(Id::from(CLIENT), Message::Request { number: 0, timeout_ms: 1, request }), now);
     }
 
-    /// Hands one input to the replica. If the store has no room for what the step would save,
-    /// undoes the step, drops the input and returns false.
+    /// Hands one input to the replica, and returns whether the step took effect. If the store has
+    /// no room for what the step would save, undoes the step, drops the input and returns false.
     fn step(&mut self, step: Step<M>, now: Instant) -> bool {
         let state = self.state.take().expect("the state is back after every step");
         let followed = state.following;
@@ -184,8 +185,8 @@ impl<M: Hosted> ReplicaDriver<M> {
         let asks_again = waits && state.following.is_some() && state.following != followed;
         self.state = Some(state);
         self.carry_out(out, now);
-        // The previous leader may have lost forwarded requests. Resend them to the new leader
-        // without waiting for the timer.
+        // The leader has changed, and the previous one may have lost the requests that this node
+        // forwarded to it. Resend them to the new leader without waiting for the timer.
         if asks_again && self.timers.cancel(&Timer::Resend) {
             self.timers.set(Timer::Resend, Duration::ZERO..Duration::ZERO, now);
         }
@@ -223,8 +224,8 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.router.clients().admits()
     }
 
-    /// Handles the next message of this node to itself. Returns false if there is none, or if the
-    /// driver is stalled.
+    /// Handles the next message that this node sent to itself, and returns true. Returns false if
+    /// there is none, or if the driver is stalled because too many messages wait for the disk.
     pub fn take_own(&mut self, now: Instant) -> bool {
         if self.is_stalled() {
             return false;
@@ -276,8 +277,9 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.step(Step::Message(Id::from(CLIENT), Message::HandOver { to }), now);
     }
 
-    /// Handles the timers that have run out by `now`, and answers the clients whose time is up.
-    /// Timers that are set meanwhile wait for the next call, even those without a delay.
+    /// Handles the timers that have run out by `now`, and answers the client requests that have
+    /// timed out. Timers that are set during this call wait for the next call, even those without a
+    /// delay.
     pub fn run_timers(&mut self, now: Instant) {
         for (at, timer) in self.timers.due(now) {
             if self.is_stalled() {
@@ -425,7 +427,8 @@ mod tests {
     }
 
     /// Small saves still fit into a full store. If commits had priority over the probe for free
-    /// space, a steady stream of them would keep the node from noticing that there is room.
+    /// space, a steady stream of small commits would keep the node from noticing that there is
+    /// room. So a probe that is due must go first.
     #[test]
     fn a_full_store_is_probed_in_time_even_if_there_is_something_to_commit() {
         let begin = Instant::now();
