@@ -25,8 +25,8 @@ fn put_in(cluster: &Cluster, session: &str, sequence: u64, key: &str) -> Answer 
 #[test]
 fn a_session_that_is_not_used_ends_and_one_in_use_stays() {
     let cluster = Cluster::started(3, &[("session_timeout_ms", json!(1500))]);
-    // Each node opens its own session at its first write. After that, only sessions of clients come
-    // and go.
+    // Write once through each node, because a node opens its own session at its first write. After
+    // that, only sessions of clients come and go.
     for node in 0..3 {
         until("a write", || cluster.put(node, "beside", "x", None).filter(|told| told.status == 200));
     }

@@ -40,8 +40,8 @@ fn answers(mut stream: impl Read) -> Vec<Answer> {
     answers
 }
 
-/// Sends `bytes` on a new connection and returns all answers. `ends` says whether the sending
-/// direction is then closed.
+/// Sends `bytes` on a new connection and returns all answers. If `ends` is true, closes the sending
+/// direction after the last byte.
 fn sent(cluster: &Cluster, bytes: &[u8], ends: bool) -> Vec<Answer> {
     let mut stream = connect(cluster);
     // If the node answers early, it may close the connection before all bytes are sent.
@@ -239,8 +239,8 @@ fn what_is_answered_before_stays_as_it_is() {
     refused(&told[keys.len()..], 400, &["header"]);
 }
 
-/// `nc -N` closes its sending direction after the request. It still needs the answer to know
-/// whether the request was carried out.
+/// A client such as `nc -N` closes its sending direction after the request. The node must still
+/// answer, so that the client knows whether the request was carried out.
 #[test]
 fn who_sends_no_more_after_its_request_is_answered() {
     let cluster = one();
@@ -271,7 +271,8 @@ fn who_sends_no_more_after_its_request_is_answered() {
     refused(&told[1..], 400, &["head", "broke off"]);
     refused(&sent(&cluster, get("no colon\r\n").as_bytes(), true), 400, &["header"]);
     // The node keeps the connection of a vanished client open until the request times out, or until
-    // it needs room for another connection.
+    // the node needs room for another connection. Here the request times out after 200 ms, and the
+    // node must then close the connection.
     let mut gone = connect(&cluster);
     gone.write_all(late).expect("the connection takes all bytes");
     drop(gone);

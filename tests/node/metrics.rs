@@ -43,7 +43,7 @@ fn every_metric_of_the_table_is_there_and_none_else() {
     cluster.get(node, "k").expect("an answer");
     cluster.ask(node, "GET", "/kvstore/?limit=x", None).expect("an answer");
     // Some metrics appear only after something other than a peer has connected to the peer port.
-    // Others appear only after the limit on client connections was exceeded.
+    // Others appear only after the limit on client connections was exceeded. So cause both events.
     let config: Value = serde_json::from_str(&std::fs::read_to_string(&cluster.config).expect("a file")).expect("JSON");
     let rpc = config["nodes"][node]["rpc"].as_str().expect("an address");
     assert_eq!(raw(rpc, b"GET / HTTP/1.1\r\n\r\n"), None);

@@ -302,8 +302,9 @@ fn every_command_of_a_page_is_one_that_the_programs_take() {
                     assert!(is_known, "{}: `{line}`: {name} has no {option}", page.file);
                 }
                 // Check the first positional argument, skipping any word that may be an option's
-                // value. It must be a subcommand, or look like a value: `node` can also be started
-                // with just a file and a number.
+                // value. It must be a subcommand, or, except for `kv`, look like a file name or a
+                // number: `node` can also be started without a subcommand, with just a file and a
+                // number.
                 let before = [""].into_iter().chain(arguments.iter().copied());
                 let mut pairs = arguments.iter().copied().zip(before);
                 let first = pairs.find(|(word, before)| !word.starts_with('-') && !before.starts_with('-'));

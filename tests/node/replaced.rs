@@ -76,8 +76,9 @@ fn a_node_is_not_replaced_while_another_one_is_missing_unless_the_loss_is_accept
     });
 }
 
-/// Node 2 loses its disk. Node 1 is told to accept its new store, but node 0 still refuses it. All
-/// three nodes then run, but the cluster would not survive the loss of node 1.
+/// Node 2 loses its disk. The operator tells node 1 to accept node 2's new store, but node 0 still
+/// refuses that store. All three nodes then run, but the cluster would not survive the loss of
+/// node 1. So `/readyz`, the status, the metrics and the log must report the refusal.
 #[test]
 fn a_node_that_refuses_a_new_store_is_named_wherever_an_operator_looks() {
     let mut cluster = Cluster::started(3, &[]);

@@ -100,8 +100,9 @@ fn a_node_with_little_address_space_or_small_files_has_a_smaller_store_or_says_w
     }
 }
 
-/// About 30 MiB of the 48 MiB store cannot be freed: the values of the 12 keys, 12 answers cached
-/// in the nodes' sessions, and the tail of the log.
+/// Twelve clients write more at once than fits. Some writes must be refused, and succeed when
+/// retried. Room is short because about 30 MiB of the 48 MiB store cannot be freed: the values of
+/// the 12 keys, 12 answers cached in the nodes' sessions, and the tail of the log.
 #[test]
 fn more_under_way_than_fits_is_refused_and_done_later() {
     goes_on(3, 12, 72, 48);

@@ -85,8 +85,9 @@ fn takes(cluster: &Cluster) -> [(u64, u64); 2] {
 }
 
 /// Waits until `node` has caught up, and asserts that it did so by a snapshot. `had` is the slot up
-/// to which the node knew the log before. Its snapshot and its first log entry must now both lie
-/// beyond that slot. Calls `hold_up` before each poll.
+/// to which the node knew the log before. The node's snapshot and its first log entry must now both
+/// lie beyond that slot. Calls `hold_up` before each poll of the node's status, so that a test can
+/// slow the node down.
 fn caught_up(cluster: &Cluster, node: usize, had: u64, hold_up: impl Fn()) {
     let decided = status(cluster, 0, "/decided");
     let begin = Instant::now();
@@ -266,7 +267,7 @@ fn a_node_that_had_begun_to_receive_what_nobody_keeps_any_more_is_brought_up_whe
 
 /// A node keeps log entries for a lagging peer only up to a quarter of its store's size, plus the
 /// snapshot bytes that the peer has received. Here the clients write that amount in a fraction of a
-/// second.
+/// second. The lagging peer must still catch up.
 #[test]
 #[ignore = "a load test: see CONTRIBUTING.md"]
 fn a_node_is_brought_up_while_others_write_without_a_pause_more_than_is_kept_for_it() {

@@ -115,8 +115,8 @@ fn what_nodes_did_replays_and_keeps_every_rule() {
     assert!(of_first > 1, "its life has several files: {:?}", files(recorded()));
 }
 
-/// Replays incomplete traces. The replay must find no violation, and say that it could not judge
-/// everything.
+/// Replays the incomplete traces in `directory`, and returns the replay's output. The replay must
+/// find no violation, and must report that it could not check everything.
 fn limited(directory: &Path) -> String {
     let (status, said) = replay(&[directory]);
     assert_eq!(status, 0, "{said}");
@@ -231,7 +231,8 @@ fn a_node_that_starts_from_something_else_than_it_saved_is_refuted() {
     };
     refuted();
     // Mark the trace from before the restart as cut off. Its missing end could explain a higher
-    // promise after the restart, but not a lower one. So the replay must still fail.
+    // promise after the restart, but not a lower one. So lower the promise with which the node
+    // restarts: the replay must still fail.
     let before = file_of(copy.path(), "node2-life000000-file0000.ndjson");
     fs::rename(&before, file_of(copy.path(), "node2-life000000-file0000-cut.ndjson")).unwrap();
     altered(&file_of(copy.path(), "node2-life000001-file0000.ndjson"), |line| {
@@ -280,8 +281,9 @@ fn a_trace_is_bounded_and_goes_on_after_a_start() {
     }
     let names = files(traces.path());
     assert!(names.iter().any(|path| path.to_string_lossy().contains("life000001")), "{names:?}");
-    // The bound is generous because each trace file begins with the node's whole state, and may
-    // then grow by as much again. Also, a node always keeps at least two files.
+    // The bound on the traces' total size is generous because each trace file begins with the
+    // node's whole state, and may then grow by as much again. Also, a node always keeps at least
+    // two files.
     let bytes: u64 = names.iter().map(|path| fs::metadata(path).unwrap().len()).sum();
     assert!(names.len() <= 3 && bytes < 40 << 20, "{bytes} bytes in {names:?}");
 }

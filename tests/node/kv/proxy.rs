@@ -31,8 +31,8 @@ pub(crate) enum Way {
     Answers(String),
 }
 
-/// Starts a proxy in front of `node`. For each request, `becomes` decides what the proxy does.
-/// Returns the address of the proxy.
+/// Starts a proxy in front of `node`. For each request, the proxy calls `becomes` with the
+/// request's bytes, and does as the returned `Way` says. Returns the address of the proxy.
 pub(crate) fn way(node: &str, becomes: impl Fn(&[u8]) -> Way + Send + Sync + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("an address").to_string();

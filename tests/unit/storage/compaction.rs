@@ -1,6 +1,6 @@
 //! When disk space is short, the store compacts itself: it applies decided log entries to the
-//! snapshot. A replica that starts from the result must reach the same state as one that starts
-//! from the committed value.
+//! snapshot. A replica that starts from the compacted store must reach the same state as one that
+//! starts from the durable state as it was committed.
 
 use super::snapshots::{Life, Step, one, step, stories};
 use crate::Machine;

@@ -64,7 +64,7 @@ pub(super) enum Step {
     /// field is the size of the vote's value in bytes. The bits of the second select the sectors.
     Torn(usize, u64),
     /// Like `Torn`. The store is then opened, and a second crash lets only some of the sectors
-    /// written during opening reach the disk.
+    /// written during opening reach the disk. The bits of the third field select those sectors.
     TornAgain(usize, u64, u64),
 }
 
@@ -282,9 +282,10 @@ fn a_commit_whose_meta_page_could_not_be_written_is_completed() {
     }
 }
 
-/// While another process has the store open, LMDB keeps its last transaction number in shared
-/// memory. Opening the store completes the interrupted commit. The shared number is then too low,
-/// and the next commit would overwrite the completed one. So the store must refuse to open.
+/// A commit was interrupted, and another process has the store open, so LMDB keeps the last
+/// transaction number in shared memory. Opening the store completes the interrupted commit in the
+/// file only. The shared number is then too low, and the next commit would overwrite the completed
+/// one. So the store must refuse to open.
 #[test]
 fn a_store_whose_last_commit_was_completed_is_refused_while_another_process_reads_it() {
     let (mut subject, _, [_, after]) = with_an_unnumbered_commit(10);
@@ -337,8 +338,9 @@ fn opening_a_store_writes_its_journal_again_and_loading_it_does_not() {
     subject.holds();
 }
 
-/// Here the meta page of LMDB's last commit still has the old transaction number. If a data page of
-/// that commit is missing too, the file counts as damaged, as it would after any other commit.
+/// The write of the meta page failed in LMDB's last commit, so that page still has the old
+/// transaction number. If a data page of that commit is missing too, the file counts as damaged, as
+/// it would after any other commit.
 #[test]
 fn a_commit_without_its_number_is_damage_if_a_page_is_missing() {
     let (subject, _, [before, after]) = with_an_unnumbered_commit(10);

@@ -1,5 +1,6 @@
-//! A store whose LMDB file was damaged loads exactly the committed value, or says clearly what is
-//! wrong. It never panics, never ends the process, and never brings back an earlier value.
+//! A store whose LMDB file was damaged loads exactly the durable state that was committed last, or
+//! says clearly what is wrong. It never panics, never ends the process, and never brings back an
+//! earlier state.
 
 #![allow(clippy::disallowed_types, reason = "files are what is damaged")]
 
@@ -91,8 +92,9 @@ impl Subject {
         }
     }
 
-    /// Changes some bytes, checks the store, and restores the bytes. Returns whether the store
-    /// still loaded the committed value.
+    /// Writes `bytes` at offset `at` of LMDB's file, checks the store, and restores the original
+    /// bytes. `what` names the damage in failure messages. Returns whether the store still loaded
+    /// the committed value.
     fn with(&self, at: usize, bytes: &[u8], what: &str) -> bool {
         let file = self.file();
         file.write_all_at(bytes, at as u64).unwrap();

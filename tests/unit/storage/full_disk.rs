@@ -219,7 +219,8 @@ fn a_full_disk_that_copies_on_write_ends_no_process() {
 
 /// When the journal is full, the next commit moves all its records to LMDB, even if that commit
 /// changes only metadata. The records take more room there, because each entry fills a page of its
-/// own.
+/// own. The commit must succeed even on a full disk, with the space that the store has reserved in
+/// advance.
 #[test]
 fn a_full_disk_has_room_for_all_records_of_a_full_journal() {
     let Some(disk) = Disk::new(24 << 10) else { return };

@@ -109,8 +109,8 @@ fn votes_go_to_the_journal_until_it_is_full() {
 }
 
 /// A store above its size limit must still accept promises and snapshots. Such a commit may move
-/// the journal's records to LMDB. They do not count as new data then, because they were within the
-/// limit when they were committed.
+/// the journal's records to LMDB. Those records must not be refused as new data, because they were
+/// within the limit when they were committed.
 #[test]
 fn a_store_above_its_limit_takes_marks_and_snapshots() {
     let mut subject = Subject::new();
@@ -161,8 +161,8 @@ fn entries_without_values_go_to_the_journal_while_lmdb_is_full() {
     subject.commit(value.clone());
     assert!(read(subject.path(), LMDB).len() > 1 << 20, "it is larger than the journal");
     subject.store = None;
-    // The store holds more than twice this limit, so LMDB accepts no log entries. It still accepts
-    // metadata, such as a promise.
+    // The store holds more than twice the size limit given here (400 KiB), so LMDB accepts no log
+    // entries. It still accepts metadata, such as a promise.
     let mut store = DiskStore::open(subject.path(), "c", 1, 400 << 10).unwrap();
     store.load().unwrap();
     let files = || [LMDB, journal::FILE].map(|file| read(subject.path(), file));
@@ -234,9 +234,9 @@ fn the_usage_of_a_store_counts_the_records_of_its_journal() {
     assert_eq!(open_lmdb(subject.path()).load(), Ok(Some(subject.committed)));
 }
 
-/// The journal's records may exist only in the page cache, so opening it must write them again. If
-/// a failure of that write were ignored, the replica would report votes that the disk does not
-/// have.
+/// The journal's records may exist only in the page cache, so opening the journal writes them
+/// again. If that write fails, opening must fail. Otherwise the replica would report votes that the
+/// disk does not have.
 #[test]
 fn a_journal_that_cannot_be_written_again_is_refused() {
     let subject = with_records();

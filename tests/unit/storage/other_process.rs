@@ -110,9 +110,9 @@ fn another_process() {
         "dies in a commit" => {
             let env = map(&path, Some(ROOM)).unwrap();
             let _txn = env.write_txn().unwrap();
-            // Simulate a commit that is interrupted at its very end. Copying the file `later` puts
-            // all its pages in place, but does not update the last transaction number that LMDB
-            // keeps in shared memory.
+            // Simulate a commit that is interrupted at its very end. The file `later` is LMDB's
+            // file as it is after the commit. Copying it puts all pages of the commit in place, but
+            // does not update the last transaction number that LMDB keeps in shared memory.
             fs::write(path.join("data.mdb"), fs::read(path.join("later")).unwrap()).unwrap();
             tell("here");
             wait();
@@ -164,8 +164,8 @@ fn a_reader_sees_the_last_commit_of_a_store_that_is_being_written() {
     });
 }
 
-/// Sets the flag when it is dropped, even if the test panics. Otherwise the writer would go on for
-/// ever.
+/// A guard that sets the writer thread's stop flag on drop, even if the test panics. Otherwise that
+/// thread would run for ever.
 struct Set<'a>(&'a AtomicBool);
 
 impl Drop for Set<'_> {
@@ -223,7 +223,8 @@ fn a_store_opens_with_its_last_commit_while_another_process_reads_it() {
 }
 
 /// LMDB tells readers apart by their process IDs. Two processes in different containers may have
-/// the same ID.
+/// the same ID. If another reader has this process's ID, opening the store must report it as in
+/// use, not as damaged.
 #[test]
 fn a_store_is_in_use_and_not_damaged_if_another_reader_has_the_same_process_number() {
     const HOLDS: &str = "

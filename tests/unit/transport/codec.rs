@@ -385,8 +385,8 @@ fn a_message_with_too_many_elements_is_not_accepted() {
         let bytes = codec::encode(&decided(count)).expect("it is small");
         assert_eq!(codec::decode(&bytes).is_some(), expected, "{count}");
     }
-    // Elements are counted in nested sequences, too: the operations of an entry, and the writes of
-    // each operation.
+    // The elements of nested sequences count towards the limit, too: the operations of an entry,
+    // and the writes of each operation.
     let put = Put { key: "k".into(), val: "".into(), ver: None };
     let operation = |count: usize| {
         let id = OperationId { session: SessionId { slot: 1, position: 0 }, sequence: 1 };
