@@ -108,9 +108,9 @@ impl Now {
     }
 
     /// Describes the violation, if there is one. A replica may stop only if its state differs from
-    /// a majority's. Such a replica must have stopped once all messages have arrived. A follower
-    /// need not stop if the leader has stopped, because a stopped leader notifies no other replica.
-    /// The next leader repeats the comparison.
+    /// a majority's. A replica whose state does differ must have stopped once all messages have
+    /// arrived. The exception is a follower whose leader has stopped, because a stopped leader
+    /// notifies no other replica. The next leader repeats the comparison.
     fn broken(&self, held: &[Held]) -> Option<String> {
         let count = |state| held.iter().filter(|other| **other == state).count();
         let agreed = [Held::One, Held::Another].into_iter().find(|state| 2 * count(*state) > held.len());

@@ -1,8 +1,8 @@
 //! Recovers the exact inputs and outputs of a counterexample, so that real nodes can repeat it.
 //!
-//! A [`Counterexample`] describes its steps only as text. But its Explorer URL identifies the
-//! action of each step, so [`Replay::of`] runs these actions again and records their inputs and
-//! outputs.
+//! A [`Counterexample`] describes its steps only as text. But it also has a URL for the Explorer,
+//! the checker's web interface. That URL identifies the action of each step, so [`Replay::of`] runs
+//! these actions again and records their inputs and outputs.
 
 use super::prefix::{self, Play, Played};
 use super::{ScopeOf, Variation, catalogue, display};
@@ -180,8 +180,8 @@ impl<M: Specified> Replay<M> {
 
 /// The steps of a scope's scripted beginning.
 fn scripted<M: Specified>(scope: &ScopeOf<M>, sought: Option<&str>) -> Vec<Step<M>> {
-    // `prefix::play` returns the steps only if the script fails. So it is made to fail, with a
-    // final request that no client has sent.
+    // `prefix::play` returns the steps only if the script fails. To make it fail, append an event
+    // that admits a request of a client that does not exist.
     let script: Vec<Play> = scope.prefix.iter().cloned().chain([Play::Admit(usize::MAX)]).collect();
     let broken = prefix::play(&scope.parties(), &scope.judge(), sought, &script);
     broken.map_or_else(|broken| broken.steps.into_iter().map(played).collect(), |_| Vec::new())

@@ -21,8 +21,8 @@ use paxos_model::replica::message::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-/// The abstract state has this many more slots than the scope. No node votes in them, so every
-/// promise must report them as empty.
+/// The abstract state has this many more slots than the scope. No node votes in the extra slots, so
+/// every promise must report them as empty.
 const BEYOND: Slot = 2;
 /// Random runs of each scope.
 const RUNS: Range<u64> = 0..3;
@@ -88,7 +88,8 @@ impl History {
         self.rule();
         refines::has_come_about(&self.configuration, &self.domain, &self.state, seen)?;
         // The invariant's clauses are also checked for the ballot just below each ballot with a
-        // proposal, even if no node has begun that lower ballot.
+        // proposal, even if no node has begun that lower ballot. The reason is that
+        // `ProposalIsSafe` makes a claim about every ballot below that of a proposal.
         let proposed = self.state.proposals.iter().flat_map(|(ballot, ..)| [*ballot, ballot.before()]);
         let ballots = self.state.promised.values().copied().chain(proposed);
         self.domain.ballots = ballots.collect::<BTreeSet<Ballot>>().into_iter().collect();
@@ -107,8 +108,8 @@ impl History {
     }
 }
 
-/// Plays the scripted beginning of a scope, and then random runs of the scope. Calls `each` for
-/// every step of a replica, with the history as it was before that step.
+/// Plays the script that sets up a scope (its `prefix`), and then random runs from the resulting
+/// state. Calls `each` for every step of a replica, with the history as it was before that step.
 fn on_steps(scope: &Scope, runs: Range<u64>, mut each: impl FnMut(&History, &Seen<'_>)) {
     let step = |history: &mut History, seen: &Seen<'_>, place: &str| {
         history.step(seen).unwrap_or_else(|why| panic!("{}, {place}: {why}", scope.name));

@@ -28,8 +28,9 @@ pub const SCOPE: Alone = Alone {
     explore,
 };
 
-/// The highest small version that is explored. Versions between it and the boundary values are
-/// skipped, because the machine treats them like the small ones.
+/// The highest small version that is explored. The higher explored versions lie around the limits
+/// `FLOOR_MAX` and `VERSION_MAX`. Those in between are skipped, because the machine treats them
+/// like the small ones.
 const VERSION_SMALL: u64 = 3;
 
 fn puts() -> Vec<Put> {
@@ -76,8 +77,8 @@ fn queries() -> Vec<Query> {
     ]
 }
 
-/// Carries out `command` on both the machine and the store. If their replies or their states
-/// differ, says how.
+/// Carries out `command` on both the state machine and the reference store. Returns a description
+/// of the difference if their replies or their states differ.
 fn carry_out(machine: &mut Kv, store: &mut Store, command: &Command) -> Option<String> {
     let (reply, wanted) = (Ret::Reply(machine.apply(command)), store.invoke(&Op::Command(command.clone())));
     if reply != wanted {

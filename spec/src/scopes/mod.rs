@@ -2,7 +2,7 @@
 //! Together they show every rule of the protocol at work.
 //!
 //! - [`Scope`] describes one system. The [`catalogue`] lists them all.
-//! - [`prefix`] plays the scripted beginning of a scope.
+//! - [`prefix`] plays the script that leads to the state where a scope's search starts.
 //! - [`referee`] connects the rules ([`crate::properties`]) with the engine, and [`run`] runs a
 //!   scope.
 //! - [`standalone`] has the scopes that are not systems of replicas.
@@ -91,8 +91,8 @@ pub struct ScopeOf<M: Specified> {
     pub differing: Vec<(usize, Options)>,
     /// The replicas that support no feature level above 0, as those of the first release.
     pub old: Vec<usize>,
-    /// The replicas that support feature levels during the scripted beginning, but only level 0
-    /// during the search, as if they had been downgraded to the first release.
+    /// The replicas that support feature levels during the setup script (`prefix`), but only level
+    /// 0 during the search, as if they had been downgraded to the first release.
     pub downgraded: Vec<usize>,
     /// The number of sessions that may be open, and of replies that each session keeps.
     pub sessions: (usize, u64),
@@ -104,8 +104,8 @@ pub struct ScopeOf<M: Specified> {
     pub restarting: Vec<usize>,
     /// The number of slots. A step that proposes in a later slot is not taken.
     pub slots: u64,
-    /// Whether a leader may queue more operations than there are slots for. If false, such steps
-    /// are not explored.
+    /// Whether a leader may queue more operations than fit into the scope's remaining `slots`. If
+    /// false, the search skips the steps that would make the queue that long.
     pub overfull: bool,
     /// The number of read rounds that a leader may begin. A repeated `ReadIndex` message would
     /// otherwise lead to ever more rounds.
@@ -136,7 +136,7 @@ pub struct Variation<'a> {
     /// Whether dead messages are removed (`dies_for_good`).
     pub reduce: bool,
     /// If set, the only property that the run checks. Violations of other properties in the scope's
-    /// scripted beginning are then ignored. `None` checks all properties.
+    /// setup script (`prefix`) are then ignored. `None` checks all properties.
     pub sought: Option<&'a str>,
 }
 

@@ -41,11 +41,11 @@ pub enum Play {
     FireWithLateFetch(usize, Timer, usize),
     /// The next request of a client arrives.
     Admit(usize),
-    /// The next request of a client arrives, while all messages from and to the nodes in the list
-    /// are lost.
+    /// The next request of the client in the first field arrives, while all messages from and to
+    /// the nodes in the list are lost.
     AdmitWithout(usize, Vec<usize>),
-    /// The next request of a client arrives. All messages that other nodes send to the nodes in the
-    /// list are held back until the exploration begins.
+    /// The next request of the client in the first field arrives. All messages that other nodes
+    /// send to the nodes in the list are held back until the exploration begins.
     AdmitUnheard(usize, Vec<usize>),
     /// A node crashes and starts again.
     Restart(usize),

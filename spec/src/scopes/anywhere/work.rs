@@ -1,5 +1,5 @@
-//! Varies the fields of a replica's state that its handlers read, but that the invariant does not
-//! mention.
+//! Varies the fields that track a replica's work in progress. Its handlers read these fields, but
+//! the inductive invariant does not mention them.
 
 use super::messages::{CLIENT, requests, round_of};
 use super::states::{Bounds, Local, NODES, with_queue};

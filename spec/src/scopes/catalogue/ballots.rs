@@ -23,8 +23,8 @@ pub(super) fn scopes() -> Vec<Scope> {
         ..votes(name, description)
     };
     // Node 0 leads in the first ballot, then node 1 in the second. Their `Accept` messages reach no
-    // other node, so each proposal has only its leader's vote. Node 0 has voted in both slots, and
-    // node 1 in the first slot only.
+    // other node, so each proposal has only its leader's vote. The scope has two slots: node 0 has
+    // voted in both, and node 1 in the first only.
     let half_voted = |name, description, elections: Vec<u8>| Scope {
         elections,
         prefix: vec![
@@ -101,8 +101,8 @@ pub(super) fn scopes() -> Vec<Scope> {
             witnesses: vec![Witness::Chosen, Witness::Recovered, Witness::HoleProposed, Witness::ThirdBallot],
             ..two_slots("two-slots-three-ballots", "Three nodes compete for two slots, and propose no-ops for holes.")
         },
-        // Node 0 leads when the exploration begins. Votes in its ballot may still arrive at any
-        // point.
+        // Node 0 is elected before the exploration begins. Votes in its ballot may still arrive at
+        // any point of the exploration, even after another node has been elected.
         Scope {
             elections: vec![0, 1, 1],
             restarts: Some(0),

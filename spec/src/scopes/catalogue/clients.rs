@@ -66,10 +66,11 @@ pub(super) fn scopes() -> Vec<Scope> {
             progress: vec![Links::among(&[0, 1])],
             ..base("two-replicas", "A client writes through the follower of two replicas, and reads at the leader.")
         },
-        // In the `two-clients` scopes, clients send operations through nodes 0 and 1. The scripted
-        // beginning carries out a first put. A delete, a conflicting put and a read follow. The
-        // first scope adds a restart, and the second a retry and a change of leader. The third has
-        // all three events, but omits the conflicting put.
+        // In the `two-clients` scopes, clients send operations through nodes 0 and 1. A first put
+        // is carried out before the search begins. The search explores a delete, a conflicting put
+        // and a read. The first scope adds a restart, and the second a retry and a change of
+        // leader. The third has the restart, the retry and the change of leader, but omits the
+        // conflicting put.
         Scope {
             restarts: Some(1),
             witnesses: vec![Witness::CommandDone, Witness::ReadAnswered, Witness::Conflict],

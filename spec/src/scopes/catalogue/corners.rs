@@ -1,5 +1,5 @@
 //! Small scopes for cases that the others leave out: a single node with pre-votes, operations that
-//! are larger than a message should be, sessions that end while a request waits, and five nodes.
+//! exceed the size limit of a message, sessions that end while a request waits, and five nodes.
 
 use super::{CORE, base, command, elect, for_leader, item, options, put, read};
 use crate::properties::participants::{Client, Want};

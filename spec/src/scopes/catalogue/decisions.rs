@@ -1,5 +1,5 @@
-//! Scopes about how nodes learn decisions: from a leader's heartbeats, by fetching, and at a leader
-//! that was deposed.
+//! Scopes about how nodes learn decisions, from a leader's heartbeats or by fetching them. The node
+//! that learns may be a deposed leader.
 
 use super::{base, for_leader, item, majorities, one_operation_each, options, read};
 use crate::properties::participants::Client;
@@ -51,8 +51,9 @@ pub(super) fn scopes() -> Vec<Scope> {
             ..base("hole", "A new leader finds a hole in the log, and the system makes progress.")
         },
         // Node 0 asks node 3 for decisions, and then leads with the promises of nodes 1 and 3.
-        // Nodes 2 to 4 elect another leader, and node 0 does not hear of it. Then the answer from
-        // node 3 tells node 0 a decision that differs from what nodes 0 and 1 voted for.
+        // Nodes 2 to 4 elect another leader, and node 0 does not hear of it. Only then does node 3
+        // answer the delayed request. It tells node 0 a decision that differs from the value that
+        // nodes 0 and 1 voted for.
         Scope {
             replicas: 5,
             restarting: vec![0, 1],

@@ -1,5 +1,6 @@
 //! Scopes in which a node restarts with a new, empty disk. The node is a learner, so it loses no
-//! votes. But before the disk was replaced, it had opened a session and requested reads.
+//! votes. But it forgets that it had opened a session and requested reads, and an answer to such a
+//! read may still arrive after the restart.
 
 use super::{CORE, base, command, elect, item, read};
 use crate::properties::participants::Client;

@@ -64,9 +64,10 @@ pub(super) fn scopes() -> Vec<Scope> {
         let registration = Registration { rpc: "a:1".into(), ..Registration::default() };
         Act::Register { based_on: 3, node: 1.into(), registration: registration.into() }
     };
-    // The client opens a session and then raises the feature level to 1. In the script `raising`,
-    // the leader first asks all members which level they support. The resend timer then submits the
-    // operation to the leader again.
+    // `raised` lists a client's requests: open a session, then raise the feature level to 1.
+    // `raising` is the script that carries them out. The leader drops the first attempt to raise
+    // the level, and asks the members which level they support. So the script fires the resend
+    // timer, which submits the operation to the leader again.
     let raised = |options: &Options| vec![session(), item(Want::RaiseLevel(settings(options)), &[0])];
     let raising = || vec![elect(), Play::Admit(CLIENT), Play::Admit(CLIENT), Play::Fire(0, Timer::Resend)];
     let hand_over = || Client::Source(vec![(0.into(), Message::HandOver { to: None })]);

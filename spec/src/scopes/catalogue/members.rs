@@ -110,8 +110,9 @@ pub(super) fn scopes() -> Vec<Scope> {
                 vec![acts(0, 2, vec![name(RAISED, &[1], &[])]), acts(0, 3, vec![write(1, "a")])],
             )
         },
-        // Node 0 still acts as leader, and node 3 still follows it. Node 0 then learns that its
-        // proposals were decided by the other nodes, which follow node 1.
+        // Node 0 is cut off from nodes 1 and 2, which elect node 1. Node 0 still acts as leader,
+        // and node 3 still follows it. Node 0 then learns from node 3 that its proposals were
+        // decided under the leadership of node 1.
         Scope {
             default: false,
             elections: vec![0, 2, 0, 0],
@@ -164,7 +165,8 @@ pub(super) fn scopes() -> Vec<Scope> {
             )
         },
         // Node 2 has begun two ballots that only node 1 heard of. Node 1 missed the change that
-        // made node 3 a voter, and so never contacts node 3.
+        // made node 3 a voter, and so never contacts node 3. A leader must still emerge when only
+        // nodes 1 and 3 can reach each other.
         Scope {
             slots: 13,
             elections: vec![0, 0, 0, 1],
@@ -202,9 +204,10 @@ pub(super) fn scopes() -> Vec<Scope> {
                 vec![acts(0, 3, vec![name(RAISED + 1, &[0, 1, 2], &[])])],
             )
         },
-        // Node 0 has proposed the membership change in slot 3, and node 1 has decided that slot and
-        // the next ones. Node 3 answers a heartbeat of node 0 with the decisions for slots 3 and 4.
-        // In a single step, node 0 learns slot 3, promises a new ballot, and learns slot 4.
+        // Node 0 has proposed a membership change in slot 3. Node 1 has since been elected without
+        // node 0 hearing of it, and has decided that slot and the next ones. Node 3 answers a
+        // heartbeat of node 0 with the decisions for slots 3 and 4. In a single step, node 0 learns
+        // slot 3, promises a new ballot, and learns slot 4.
         Scope {
             elections: vec![1, 0, 0, 0],
             timers: Timers { resend: true, ..CORE },

@@ -22,8 +22,10 @@ pub(super) fn scopes() -> Vec<Scope> {
             elections: vec![0, 1, 0],
             slots: 9,
             rounds: 2,
-            // Node 0 leads in two successive ballots. After read round 1 of the later ballot,
-            // acknowledgements for read round 2 of the earlier ballot are still in flight.
+            // Node 0 leads in two successive ballots. In each, it confirms its leadership for reads
+            // in rounds numbered from 1. When the script ends, round 1 of the later ballot is
+            // complete, but the acknowledgements for round 2 of the earlier ballot are still in
+            // flight.
             prefix: vec![
                 elect(),
                 Play::Admit(3),

@@ -1,5 +1,5 @@
-//! Scopes about applying the log: sessions, the numbers of operations in them, and every kind of
-//! command.
+//! Scopes about applying the log: sessions, the sequence numbers of their operations, and every
+//! kind of command.
 
 use super::{CORE, base, command, elect, item, options, put, read};
 use crate::properties::audit::Tagged;

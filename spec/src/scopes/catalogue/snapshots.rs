@@ -40,7 +40,8 @@ pub(super) fn scopes() -> Vec<Scope> {
     let session = |node: usize, tag: u8| Client::Script(vec![item(Want::Session, &[node]), command(tag, "a", &[node])]);
     let quiet = |name, description| Scope { restarts: Some(0), restarting: vec![], ..base(name, description) };
     // Node 2 was cut off while the others opened a session, carried out a command in it, and
-    // truncated both slots. When the exploration begins, their heartbeats reach node 2.
+    // truncated the two log slots that held these operations. When the exploration begins, their
+    // heartbeats reach node 2.
     let away = |name, description| Scope {
         elections: vec![0, 0, 0],
         slots: 3,
