@@ -90,8 +90,9 @@ fn another_compiler_is_named_as_the_reason() {
     assert!(!judged.checked && judged.verdict.starts_with("NOT checked with this compiler"), "{judged:?}");
 }
 
-/// A build that does not use this workspace's lock file takes the versions that
-/// `spec/digest/Cargo.toml` pins. So that manifest must pin every external dependency of the model.
+/// The model must be built with the dependency versions with which it was checked. In a build
+/// without this workspace's lock file, `spec/digest/Cargo.toml` enforces these versions. So that
+/// manifest must pin every external dependency of the model.
 #[test]
 fn the_version_of_every_package_in_the_model_is_demanded() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));

@@ -11,7 +11,7 @@
 //!    (`direct_writer.rs`), or else queues it. A message that is queued already is not queued twice
 //!    (`queued_messages.rs`).
 //! 3. `tcp.rs` and `udp.rs`: the peer's queue task takes the message out of the queue and sends it.
-//! 4. At the peer, a task in the same file receives the message; over TCP it is a frame
+//! 4. At the peer, a task of `tcp.rs` or `udp.rs` receives the message; over TCP it is a frame
 //!    (`tcp_frames.rs`). `codec.rs` decodes it within a bounded amount of memory
 //!    (`element_limit.rs`), and checks its keys and values (`client_limits.rs`).
 //! 5. The message is queued for the peer's node loop, by

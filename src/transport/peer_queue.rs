@@ -181,8 +181,8 @@ impl PeerQueueEnd {
     }
 
     /// Ends direct writes by other threads, and gives the connection back to the queue task.
-    /// Returns it with any bytes that those threads left unwritten, which must be sent first.
-    /// Returns `None` if the connection was not lent to them.
+    /// Returns the connection with any bytes that those threads left unwritten, which must be sent
+    /// first. Returns `None` if the connection was not lent to them.
     pub(crate) fn take_back(&self) -> Option<(WritingHalf, Vec<u8>)> {
         self.writer.lock().take_back()
     }

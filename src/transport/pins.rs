@@ -108,8 +108,9 @@ impl Pins {
         Pins::read(directory, nodes, used, false)
     }
 
-    /// Like [`Pins::open`], for a node whose membership is in the log. Ignores the node count in
-    /// the file.
+    /// Like [`Pins::open`], for a node that takes the cluster's members from the replicated log
+    /// instead of its configuration file. Does not check the number of nodes recorded in the pins
+    /// file.
     pub fn open_in_log(directory: &Path, used: bool) -> Result<Pins, String> {
         Pins::read(Some(directory), 0, used, true)
     }
@@ -243,8 +244,8 @@ impl Pins {
     /// Makes this node expect a new store of the peer `node`. The peer is refused until
     /// [`Pins::clear`] pins its new store.
     ///
-    /// Returns false if this node had no pin for the peer. The peer is refused even then: it may
-    /// have sent votes to other nodes, and lost those votes with its old store.
+    /// Returns whether this node had a pin for the peer. The peer is refused even if there was
+    /// none: it may have sent votes to other nodes, and lost those votes with its old store.
     pub fn expect_new(&self, node: u64) -> io::Result<bool> {
         let mut known = self.lock();
         let was = known.stores.insert(node, EXPECTED).is_some();

@@ -11,8 +11,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// At most this many bytes wait for one peer: the largest message and several small ones.
 pub(super) const QUEUED_BYTES: usize = MESSAGE_MAX + (8 << 20);
 
-/// The messages that are queued for one peer. Clones share the same set of messages, and a gauge
-/// reports its size in bytes.
+/// The messages that are queued for one peer. Clones share the same set of messages. A gauge
+/// reports the total size of these messages in bytes.
 #[derive(Clone)]
 pub(super) struct QueuedMessages {
     account: Arc<Mutex<Account>>,
@@ -22,8 +22,8 @@ pub(super) struct QueuedMessages {
 #[derive(Default)]
 struct Account {
     bytes: usize,
-    /// A set of whole messages. Comparing them is cheap: two different messages mostly differ
-    /// within their first bytes, in the ballot or the slot.
+    /// The full bytes of each queued message, to detect duplicates. Comparing them is cheap: two
+    /// different messages mostly differ within their first bytes, in the ballot or the slot.
     messages: BTreeSet<Arc<[u8]>>,
 }
 

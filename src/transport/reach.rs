@@ -17,9 +17,9 @@ use tokio::time::timeout;
 
 /// The connect timeout for each of several addresses. It allows for one lost SYN.
 const CONNECT_TIME: Duration = Duration::from_millis(1500);
-/// A connection is given up if the peer acknowledges nothing, or accepts nothing, for this long.
-/// TCP by itself would go on for a quarter of an hour, with longer and longer pauses, and so notice
-/// the end of an outage much too late.
+/// A connection is given up if sent data stays unacknowledged, or the peer's receive window stays
+/// full, for this many milliseconds. TCP by itself would retry for a quarter of an hour, with
+/// longer and longer pauses, and so notice the end of an outage much too late.
 #[cfg(target_os = "linux")]
 const UNACKNOWLEDGED_MS: u32 = 3000;
 

@@ -15,8 +15,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// A refusal is forgotten if it was not repeated for this long. On a slow network, two attempts are
-/// up to six seconds apart.
+/// A refusal is forgotten if it was not repeated for this long. On a slow network, a refused node's
+/// attempts to connect are up to six seconds apart.
 const REPEATED_WITHIN: Duration = Duration::from_secs(10);
 
 /// Why this node refuses the store of a peer.

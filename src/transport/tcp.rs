@@ -288,8 +288,9 @@ pub async fn listen<M: Hosted>(
 /// Why a connection was given up: a label for metrics, and a sentence for the log.
 type Fault = (&'static str, String);
 
-/// Receives the messages of one connection until it ends. Returns a fault if this node had to close
-/// the connection.
+/// Receives the messages of one connection until it ends. Returns the reason if the handshake
+/// fails, or if this node rejects the peer or one of its frames. Returns `None` if the connection
+/// ends otherwise, for example because the peer closes it.
 async fn receive<M: Hosted>(
     stream: TcpStream,
     from: SocketAddr,

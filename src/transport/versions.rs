@@ -50,8 +50,8 @@ impl Versions {
     pub const RELEASED: Versions = Versions { oldest: PROTOCOL, newest: PROTOCOL, level: 0 };
 
     /// Parses the bytes that follow a peer's `Hello`. Returns the versions that the peer supports,
-    /// and its address and other details ([`Told`]). Trailing bytes are ignored, so that later
-    /// versions can add fields.
+    /// and the peer's address and other details ([`Told`]). Returns `None` if the versions are
+    /// malformed. Trailing bytes are ignored, so that later versions can add fields.
     pub(super) fn read(rest: &[u8]) -> Option<(Versions, Told)> {
         if rest.is_empty() {
             return Some((Versions::RELEASED, Told::default()));
@@ -143,8 +143,8 @@ impl PeerVersions {
         self.snapshot_every_max.lock().unwrap_or_else(PoisonError::into_inner).insert(node, slots);
     }
 
-    /// The largest snapshot interval, in slots, that fits the stores of all `nodes`. Nodes that
-    /// have reported no limit are ignored.
+    /// The most slots between two snapshots for which the stores of all `nodes` have room. Nodes
+    /// that have reported no limit are ignored.
     pub(crate) fn snapshot_every_max(&self, mut nodes: impl Iterator<Item = u64>) -> u64 {
         let told = self.snapshot_every_max.lock().unwrap_or_else(PoisonError::into_inner);
         nodes.by_ref().filter_map(|node| told.get(&node).copied()).min().unwrap_or(u64::MAX)

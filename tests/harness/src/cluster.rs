@@ -28,9 +28,9 @@ pub struct Cluster {
 /// Reserves a port of the loopback interface for as long as the returned socket lives.
 ///
 /// The socket is bound and does not listen. A node can listen at the port all the same, since both
-/// sockets have the option `SO_REUSEADDR`. So a node that was killed finds its port free, and no
-/// other test program takes it meanwhile. The port lies below those that the system gives to
-/// outgoing connections.
+/// sockets have the option `SO_REUSEADDR`. The socket stays bound while the node is down, so no
+/// other test program takes the port before the node restarts. The port lies below those that the
+/// system gives to outgoing connections.
 fn reserve_port() -> (TcpSocket, u16) {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     // Test programs that run side by side begin at different ports, which saves attempts.
@@ -185,8 +185,8 @@ impl Cluster {
         child.wait().expect("a child can be awaited");
     }
 
-    /// Kills the process of a node while other threads use the cluster. Call [`Cluster::reap`]
-    /// afterwards.
+    /// Sends `SIGKILL` to a node. This takes `&self`, so other threads can use the cluster
+    /// meanwhile. Call [`Cluster::reap`] afterwards to wait for the process to end.
     pub fn kill_by_signal(&self, node: usize) {
         self.signal(node, "KILL");
     }

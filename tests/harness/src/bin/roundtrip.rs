@@ -12,8 +12,8 @@
 //!
 //! - 0: the nodes take the same steps to the end, so they break the property too.
 //! - 1: the nodes act differently in some step.
-//! - 2: the file cannot be repeated; or the nodes take the same steps, and that proves nothing,
-//!   because the property speaks of something that is not compared.
+//! - 2: the file cannot be replayed. Or the nodes take the same steps, but that proves nothing,
+//!   because the property depends on something that the replay does not compare.
 
 use clap::Parser;
 use paxos_harness::replay::{self, Verdict};

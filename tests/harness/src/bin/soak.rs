@@ -7,7 +7,7 @@
 //!
 //! Prints each step as it begins. In the end it prints the operations, the faults of each kind, the
 //! number of failovers, the longest time without an answer, and the verdicts. The exit status is 0
-//! if all promises were kept, 1 if one was broken or the run could not be judged, and 2 for wrong
+//! if all guarantees held, 1 if one was violated or the run could not be judged, and 2 for wrong
 //! usage.
 //!
 //! If `PAXOS_FIRE_KEEP` is set, the directory of a failed run is kept, with the data and logs of
@@ -42,15 +42,15 @@ struct Cli {
     /// privileged user can do this.
     #[arg(long)]
     namespaces: bool,
-    /// Let nodes stop voting for a while, and vote again. Without --namespaces no fault then
-    /// disturbs the links.
+    /// Turn voters into learners for a while, and back into voters. Nodes then bypass the proxy, so
+    /// faults of the network links are injected only with --namespaces.
     #[arg(long)]
     members: bool,
     /// Only cause faults whose names contain this text. The report lists the names.
     #[arg(long, default_value = "")]
     only: String,
-    /// Do not record and replay the steps of the nodes. Such traces take some MiB a second in the
-    /// directory for temporary files.
+    /// Do not record and replay the steps of the nodes. The recordings take a few MiB per second in
+    /// the directory for temporary files.
     #[arg(long)]
     untraced: bool,
     /// Do not print the steps.

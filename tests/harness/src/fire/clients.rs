@@ -1,5 +1,5 @@
-//! The clients of a run under fire. Each client sends one request after the other, to any node, and
-//! records what it is answered.
+//! The clients of a run with injected faults. Each client sends one request after the other, to any
+//! node, and records the answers.
 
 use super::request::{Attempt, Sender, longer};
 use crate::judge::history::{Act, Cut, Entry, History, Listing, NEVER, Operation, Outcome, Time, Val, text_of, val_of};
@@ -25,8 +25,8 @@ const LISTED: [&str; 3] = ["counted-", "versioned-", "pair-"];
 pub(crate) const FILLING: &str = "filling-";
 /// How long a client repeats a write in its session before it gives up.
 const AGAIN: Duration = Duration::from_secs(4);
-/// The maximum number of local reads that a client directs at a node after finding it down. They
-/// let the judge see the node's first answers after its restart.
+/// The maximum number of local reads that a client directs at a node after finding it down. These
+/// reads put the node's first answers after its restart into the history that is checked.
 const EAGER: u32 = 60;
 /// The longest pause of a client between two requests, in microseconds.
 const PAUSE_US: u64 = 8_000;
@@ -47,7 +47,8 @@ pub(crate) struct Load {
 }
 
 /// Measures how long no client was answered. Local reads do not count, since a node answers them
-/// without a quorum.
+/// without a quorum. The pair holds the time of the latest answer and the longest gap since the
+/// last call of `take`.
 #[derive(Default)]
 pub(crate) struct Gaps(Mutex<(Time, Time)>);
 
@@ -58,8 +59,8 @@ impl Gaps {
         gaps.0 = gaps.0.max(now);
     }
 
-    /// The longest gap between answers since the last call, in microseconds. A gap that still goes
-    /// on counts up to `now`.
+    /// Returns the longest gap between answers since the last call, in microseconds. The time from
+    /// the latest answer to `now` also counts as a gap.
     pub(crate) fn take(&self, now: Time) -> Time {
         let mut gaps = self.0.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
         let longest = gaps.1.max(now.saturating_sub(gaps.0));

@@ -29,8 +29,8 @@ fn by_moves(cli: &Cli, programs: &Path, mutant: &Mutant) -> Result<String, Strin
 }
 
 /// Runs nodes built from the mutant under load and injected faults, one seed after another, until a
-/// run fails with the mutant's expected verdict. If the `Run` header of the patch says `moves`,
-/// runs the stress test of membership changes instead.
+/// run fails with the message that is expected for this mutant (its `verdict`). If the `Run` header
+/// of the mutant's patch file says `moves`, runs the stress test of membership changes instead.
 pub(crate) fn by_fire(cli: &Cli, programs: &Path, mutant: &Mutant) -> Result<String, String> {
     if header(&mutant.patch, "Run").is_ok_and(|run| run == "moves") {
         return by_moves(cli, programs, mutant);

@@ -12,7 +12,8 @@
 //! A mutant is a patch. Those in `tests/fire/mutants/` name the check that must catch them. Some of
 //! `spec/mutants/` are used too. The workspace is copied below `target/fire/`, and a patch changes
 //! only the copy. Under fire, a mutant is run with several seeds, until one run detects it. The
-//! exit status is 1 if a mutant is not found, does not apply, or does not build.
+//! exit status is 1 if a mutant goes undetected, if its patch does not apply, or if it does not
+//! build.
 
 #![allow(clippy::disallowed_methods, reason = "how long it takes is printed")]
 

@@ -38,7 +38,7 @@ const LINEARIZABLE: &str = "each key is linearizable";
 const DURABLE: &str = "durable before visible";
 const AGREEMENT: &str = "agreement";
 /// The mutants whose counterexamples are replayed by default. Some of these counterexamples begin
-/// with empty nodes, some with scripted steps, and one restarts a node.
+/// with nodes that have no data, some begin with a setup script, and one restarts a node.
 const ROUND_TRIPS: [&str; 5] = [
     "accept-ignores-promise",
     "restart-forgets-promise",
