@@ -30,8 +30,8 @@ const MISSED_SLOTS: u64 = 40;
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Done {
     pub(crate) times: u64,
-    /// The longest time in which no client was answered, in microseconds. It is measured within the
-    /// period from the start of a fault to the first answer after the fault's end.
+    /// The longest time in which no client was answered, in microseconds. It is measured from the
+    /// last answer before a fault until an answer after the fault's end.
     pub(crate) gap: u64,
     /// The longest time from the end of a fault until every node served again, in microseconds.
     pub(crate) back: u64,
@@ -245,7 +245,7 @@ impl<'a> Inflictor<'a> {
 
     /// Waits briefly for the disk faults to take effect, then kills all nodes, so that they lose
     /// their unsynced writes. All nodes are suspended before the first is killed. Otherwise a node
-    /// that is killed later would have time to sync those writes, which would hide the loss.
+    /// that is killed later could still sync those writes, which would hide the loss.
     fn kill_all_soon(&mut self) -> Result<(), String> {
         std::thread::park_timeout(Duration::from_millis(400));
         self.stopped += self.nodes.look()?;
