@@ -162,8 +162,8 @@ options! {
     /// A client's session ends after this time without a write; 0 means never.
     session_timeout_ms: u64 = 3_600_000;
 
-    /// The leader raises the cluster's feature level (its protocol version) once all nodes have
-    /// supported the next level for this long. With 0, the level is not raised automatically.
+    /// The leader raises the feature level, which enables the features of newer releases, once all
+    /// nodes have supported the next level for this long. With 0, only an operator raises it.
     raise_level_after_ms: u64 = 0;
 
     /// Encrypts connections. Without this, none are.
