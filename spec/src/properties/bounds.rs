@@ -161,7 +161,7 @@ fn together<S: Judged>(options: &Options, message: &MessageOf<S>) -> Option<Stri
 
 /// Reports a replica that resends more than `bytes_max` bytes of operations to one node when its
 /// resend timer fires. Such a burst could overload a slow node. The limit does not apply if only
-/// one message is resent to that node.
+/// one `Accept` or `Forward` is resent to that node.
 fn too_much_again<S: Judged>(options: &Options, seen: &Seen<'_, S>) -> Option<String> {
     if *seen.input != Input::Timeout(Timer::Resend) {
         return None;
