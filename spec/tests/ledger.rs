@@ -366,8 +366,8 @@ fn check_takes(arguments: &[&str], names: &BTreeSet<String>, line: &str) {
     let rest = &arguments[usize::from(subcommand.is_some())..];
     for (index, word) in rest.iter().enumerate() {
         let is_value = index > 0 && help.contains(&format!("{} <", rest[index - 1]));
-        // The subcommands `replay` and `run` take file names. The other subcommands take the names
-        // of scopes and mutants.
+        // `replay` takes the names of files that a reader has yet to make. Other commands may name
+        // files of this repository, scopes and mutants.
         let is_file = subcommand == Some(&"replay") || root().join(word).is_file();
         let any = is_file || word.chars().all(|c| c.is_uppercase() || c == '…');
         let known = if word.starts_with('-') { help.contains(*word) } else { is_value || any || names.contains(*word) };

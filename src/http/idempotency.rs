@@ -283,9 +283,9 @@ mod tests {
         assert_ne!(next.session, id.session);
     }
 
-    /// The ledger remembers thousands of idempotency keys, although its session caches far fewer
-    /// results, especially when values are large. A node that reads the ledger from scratch finds
-    /// the same keys as a node that followed every write.
+    /// The ledger of idempotency keys remembers thousands of keys, even with large values. It must
+    /// not depend on the results that its session caches, since those are far fewer. A node that
+    /// reads the ledger from scratch finds the same keys as a node that followed every write.
     #[test]
     fn a_key_is_remembered_for_thousands_of_pages_whatever_the_size_of_the_values() {
         let mut log = Log::default();

@@ -53,8 +53,8 @@ impl<M: Hosted> Order<M> {
         }
     }
 
-    /// Carries the order out on `store`. The messages of a batch leave through `router`, and only
-    /// after `store` has synced the batch's save.
+    /// Commits a batch to `store`, or probes `store` for free space. The messages that wait for the
+    /// commit leave through `router`, and only after `store` has synced it.
     pub fn carry_out<S: Store<M> + ?Sized>(self, store: &mut S, router: &OutputRouter<M>) -> Report<M> {
         let batch = match self {
             Order::Commit(batch) => batch,

@@ -143,9 +143,9 @@ impl<M: Hosted> Compaction<M> {
         is_gradual
     }
 
-    /// Returns a copy of the durable state `value` with the next portion of the log applied to its
-    /// snapshot, or `None` if the snapshot need not advance. `value` is a result of
-    /// [`Self::continued`].
+    /// Returns a copy of the durable state `value` with more of the log applied to its snapshot.
+    /// `pace` decides how much; the result is `None` if it calls for nothing more. The caller must
+    /// have passed `value` through [`Self::continued`].
     pub(super) fn advanced(&self, value: &StoredOf<M>, pace: Pace) -> Option<StoredOf<M>> {
         match (pace, &self.gradual) {
             (Pace::Compacting(bytes), _) => self.compacted(value, bytes),

@@ -65,9 +65,9 @@ pub(super) struct SpaceBudget {
 pub(super) enum Shortage {
     /// The store would have exceeded the limit for commits with values.
     Values,
-    /// Either a commit without client values would have exceeded its limit, which is higher than
-    /// the limit for commits with values, or LMDB's memory map is full. The commit may be retried
-    /// at any time, because it may hold a snapshot that frees space.
+    /// LMDB's memory map is full, or the store would have exceeded even the higher size limit that
+    /// applies to commits without new values. The next commit is tried in any case, because it may
+    /// hold a snapshot that frees space.
     Other,
     /// The disk was full.
     Disk {

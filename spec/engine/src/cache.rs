@@ -55,9 +55,10 @@ pub(crate) struct Cache {
     /// state. Each local state has a small table of its own, because a search looks up many inputs
     /// of the same local state in a row.
     steps: Vec<FxHashMap<InputNumber, CachedStep>>,
-    /// Caches `Ghost::observe`. The key packs two numbers into one integer: that of a recorded
-    /// history and that of a step's effect. The value holds the number of the history after the
-    /// step, and a bit mask of the rules that the step breaks.
+    /// Caches `Ghost::observe`, which judges a step and updates the record of the run. The key
+    /// packs two ids into one integer: of the record before the step, and of what the step did. The
+    /// value holds the id of the record after the step, and a bit mask of the rules that the step
+    /// breaks.
     pub(crate) observed: FxHashMap<u64, (u32, u32)>,
     /// For each local state, a bit for each single-node predicate that holds there.
     pub(crate) truths: FxHashMap<u32, u64>,

@@ -42,8 +42,9 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// Counts an answer to `prepare`, as the body of the loop in Go `Write` does. Because of the
-    /// `<=`, the later of two answers with the same ballot decides the value.
+    /// Counts an answer to `prepare`, like the function `Write` of the Go program. That program
+    /// compares ballots with `<=`, so of two answers with the same ballot, the later one decides
+    /// the value.
     pub fn count_prepare(&mut self, promise: Promise, ok: bool, repair: Repair) {
         self.returned += 1;
         self.ok_count += usize::from(ok);

@@ -1,5 +1,5 @@
-//! The commands `check explore`, which serves a scope to a browser, and `check simulate`, which
-//! follows random runs of it.
+//! The commands `check explore` and `check simulate`. The first lets a browser walk through the
+//! states of a scope (a small, bounded cluster). The second follows random runs of a scope.
 
 use super::catalogue::{Catalogue, SimulateOptions};
 use super::check::find;

@@ -55,10 +55,10 @@ pub(super) fn of_example<M: Specified>(scope: &ScopeOf<M>, example: &Counterexam
     Some(json!({"about": about, "moments": moments, "broken": violation(example), "script": true}))
 }
 
-/// Builds the status badges that the page shows for one state. Each rule gets a badge. `violated`
-/// gives the name and explanation of each failure. Two failures that are not rules get a badge only
-/// if listed there: a panic, and a scope's setup script that cannot be carried out. `asked` has a
-/// bit set for each rule that was relevant to some step so far.
+/// Builds the status badges that the page shows for one state: one for each rule. A panic, or a
+/// setup script that cannot be carried out, gets a badge only when it occurs. `violated` gives the
+/// name and explanation of each failure. `asked` has a bit for each rule that applied to some step
+/// so far, which the badge shows too.
 fn badges(asked: u32, violated: &[(&str, String)]) -> Vec<Value> {
     let why = |name: &str| violated.iter().find(|(other, _)| *other == name).map(|(_, why)| why);
     let rules = Rule::ALL.map(|rule| (rule.name(), asked & rule.bit() != 0));

@@ -1,8 +1,8 @@
-//! Judges each step of a scope, and keeps the record of its history.
+//! Judges each step that a node takes during a check, and keeps a record of the run so far.
 //!
 //! Most rules here compare a step with the record: with the votes, the decisions and the answers of
-//! all nodes so far. The rules that need no history are those of [`step`]. Each violation comes
-//! with a sentence that says which node did what.
+//! all nodes so far. The rules that need no history are in the module [`step`]. Each violation
+//! comes with a sentence that says which node did what.
 
 pub use super::rule::Rule;
 

@@ -143,9 +143,9 @@ impl Life {
         }
     }
 
-    /// Checks the state `stored` from which a later life starts, when the traces of the lives in
-    /// between are missing. That state must not be older than the state that this life made
-    /// durable.
+    /// Checks a gap in the traces. The node was restarted after this life, and the next trace
+    /// begins some restarts later, with the state `stored`. That state must not be older than the
+    /// state that this life made durable.
     pub(super) fn leads_to(&self, stored: &Option<Stored>, broken: &mut Broken) {
         let Some(durable) = &self.durable else { return };
         if let Some(why) = storage_goes_back(&stored_or_empty(durable), &stored_or_empty(stored)) {

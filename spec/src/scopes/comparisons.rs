@@ -107,10 +107,11 @@ impl Now {
         now
     }
 
-    /// Describes the violation, if there is one. A replica may stop only if its state differs from
-    /// a majority's. A replica whose state does differ must have stopped once all messages have
-    /// arrived. The exception is a follower whose leader has stopped, because a stopped leader
-    /// notifies no other replica. The next leader repeats the comparison.
+    /// Checks that the right replicas stop when the leader compares their states, and describes any
+    /// violation. A replica may stop only if its state differs from a majority's. A replica whose
+    /// state does differ must have stopped once all messages have arrived. The exception is a
+    /// follower whose leader has itself stopped, and so can no longer tell it to stop. The next
+    /// leader repeats the comparison.
     fn broken(&self, held: &[Held]) -> Option<String> {
         let count = |state| held.iter().filter(|other| **other == state).count();
         let agreed = [Held::One, Held::Another].into_iter().find(|state| 2 * count(*state) > held.len());

@@ -22,7 +22,9 @@ use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-/// The fields of a replica or client: its state and the timers that are set.
+/// Describes a replica as labelled rows: its durable and volatile state, and the timers that are
+/// set. The row "not saved yet" lists what has changed since the last save, and would be lost in a
+/// crash.
 pub fn local<'a, M: Specified>(
     state: &ParticipantStateOf<M>,
     stored: &Option<Stored<AuditOf<M>>>,

@@ -162,10 +162,10 @@ impl<M: Specified> Replay<M> {
                 steps.extend(scripted(scope, sought));
                 beginning = steps.len();
                 let walked = walked(&system, &actions(&system, &example.explore)?);
-                // Make sure that `walked` is really the run of the counterexample. The Explorer URL
-                // identifies each action by its index among the actions possible in a state.
-                // State-space reductions change these indexes, and `system` uses reductions. So the
-                // URL of a counterexample that was found without them may lead to another run.
+                // `walked` is the run that the counterexample's Explorer URL describes in `system`.
+                // It may be the wrong run: the URL identifies each action by its index among the
+                // possible actions, and state-space reductions change these indexes. `system` uses
+                // reductions, but the counterexample may come from a search without reductions.
                 if !tell_the_same(&system, &walked, &example.steps) {
                     return None;
                 }

@@ -14,9 +14,9 @@ use paxos_model::replica::message::{Message, MessageOf};
 use paxos_model::replica::{Role, State};
 use stateright::actor::Id;
 
-/// Builds the starting point for checking a step. Returns the slots and quorums that matter to the
-/// step, and the part of the abstract state that follows from the replica's storage, its memory and
-/// the delivered message.
+/// Returns what is needed to check that a replica's step is also a step of the abstract protocol:
+/// the slots and quorums to consider, and what is known of the abstract state before the step. That
+/// knowledge comes from the replica's storage, its memory and the delivered message.
 pub(crate) fn premises<S: Judged>(
     configuration: &Configuration,
     seen: &Seen<'_, S>,
