@@ -1,5 +1,5 @@
-//! Prints predictions for machines other than this one. Each node has a machine and a disk of its
-//! own.
+//! Prints the predicted performance of clusters in which each node has a machine and a disk of its
+//! own. The predictions rest on costs that were measured on one machine.
 
 use crate::predict::{Deployment, Setting, predict};
 use crate::stages::{Costs, NODES, VALUES};

@@ -40,9 +40,9 @@ pub struct Trace<M: Hosted = Machine>(Mutex<Writer<M>>);
 struct Writer<M: Hosted> {
     files: Files,
     cluster: String,
-    /// The header line of the current trace file, kept here without the replica's state. Each
-    /// *life* of the replica begins a new file; a life lasts from one start of the replica from its
-    /// store to the next. `None` before the first start, and after an error.
+    /// The header line of the current trace file. In the file the header also holds the replica's
+    /// state, which this copy leaves out. Each *life* of the replica, the time from one of its
+    /// starts to the next, begins a new file. `None` before the first start, and after an error.
     begin: Option<Begin<M>>,
     since: Instant,
     /// The same by the clock of the machine, in microseconds since 1970.

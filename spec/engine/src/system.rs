@@ -43,12 +43,12 @@ pub(crate) struct Shared {
     /// `Both` of [`Depends`](crate::Depends). A key holds the parts of a state that those
     /// predicates read.
     pub(crate) truths: [SharedMap<Key, u64>; 3],
-    /// Caches the results of the predicates that read only *facts*: information extracted from a
-    /// state's history, nodes and messages (see `facts.rs`). The key stands for all facts of a
-    /// state, as [`Universe::facts_of_state`] returns them. The value has a bit set for each
+    /// Caches the results of the predicates that read only *facts*, such as the votes in a state
+    /// (see `facts.rs`). The key lists the facts of each item of a state (its history, nodes and
+    /// messages), as [`Universe::facts_of_state`] returns them. The value has a bit set for each
     /// predicate that holds.
     ///
-    /// On a miss, the facts are split into *topics*, groups of facts that must be checked against
+    /// On a miss, the facts are split into *topics*, groups of facts that a predicate compares with
     /// each other, and looked up in a second cache, `truths_of_facts`. This helps because two
     /// different states often have the same facts on a single topic.
     pub(crate) truths_of_items: SharedMap<Box<[u32]>, u64>,

@@ -82,8 +82,8 @@ struct Allowed {
     /// Allows serving other hosts without TLS. Then whoever reaches the node can read and write
     /// everything.
     ///
-    /// This flag is not needed for a node whose configuration file uses only options of this
-    /// program's first release.
+    /// A configuration file that the first release could read needs no such flag: its nodes serve
+    /// without TLS, as they always did.
     #[arg(long, global = true)]
     insecure: bool,
     /// Keeps data on a network file system, on which LMDB does not work reliably.

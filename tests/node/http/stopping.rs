@@ -61,9 +61,9 @@ fn a_signal_stops_the_node_which_finishes_what_is_open() {
 
 #[test]
 fn what_is_open_at_a_stop_is_refused_if_it_is_a_read_and_unknown_if_it_is_a_write() {
-    // Nothing can be decided once nodes 1 and 2 hang. Just before that, `/readyz` makes node 0
-    // confirm with a quorum that its copy of the users' access rights is current. Without a recent
-    // confirmation, node 0 would not propose or forward the later write at all.
+    // First, `/readyz` makes node 0 confirm with a quorum that its copy of the users' access rights
+    // is current. Without a recent confirmation, node 0 would neither propose nor forward the write
+    // below. Then nodes 1 and 2 hang, so that nothing can be decided.
     let mut cluster = Cluster::started(3, &[]);
     until("the node to serve", || cluster.put(0, "k", "a", None).filter(|answer| answer.status == 200));
     cluster.ask(0, "GET", "/readyz", None).expect("an answer");

@@ -41,9 +41,9 @@ pub enum Topic {
 pub struct ClauseFacts {
     /// The topic.
     pub topic: Topic,
-    /// Whether these facts get a check of their own. On each topic, the invariant is evaluated once
-    /// for each `ClauseFacts` in which `alone` is true. Those in which it is false are the shared
-    /// context: they are included in every evaluation on that topic.
+    /// Whether the invariant is evaluated separately for these facts, as it is for each single
+    /// proposal. If false, these facts are shared context, such as the promises: every evaluation
+    /// on their topic includes them.
     pub alone: bool,
     /// The checker's history may drop the proposals and votes for a value once it is chosen, so the
     /// checker also infers them from nodes and messages. For such inferred facts, this field is the
@@ -147,8 +147,8 @@ impl Facts {
     }
 
     /// Turns the run's recorded proposals, votes and chosen values into facts for the invariant.
-    /// `ruling` lists each set of voters with the first slot that it governs; it is empty unless
-    /// the log names members.
+    /// `ruling` lists each set of voters with the first slot that it governs; it is empty if no
+    /// entry of the log sets the members, and then the voters never change.
     pub fn of_record_with_voters<M: Specified>(
         configuration: &Configuration,
         ruling: &[(Slot, Vec<Id>)],

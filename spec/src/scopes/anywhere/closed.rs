@@ -144,8 +144,8 @@ impl<'a> Closed<'a> {
                 | Message::Compared { .. } => true,
                 Message::PreVote { promised, .. } => self.is_another(*promised),
                 // `PreVoted` only echoes the ballot of the `PreVote`, which the candidate chose
-                // above its own promise. That ballot need not be listed in the bounds, so a
-                // `PreVoted` does not exceed the bounds, whatever its ballot.
+                // above its own promise. That ballot may lie outside of the ballots that this scope
+                // lists, so it is not compared with them.
                 Message::PreVoted { .. } => false,
                 Message::Prepare { ballot }
                 | Message::Accepted { ballot, .. }

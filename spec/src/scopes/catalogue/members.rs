@@ -164,9 +164,9 @@ pub(super) fn scopes() -> Vec<Scope> {
                 vec![acts(0, 4, vec![write(1, "a")])],
             )
         },
-        // Node 2 has begun two ballots that only node 1 heard of. Node 1 missed the change that
-        // made node 3 a voter, and so never contacts node 3. A leader must still emerge when only
-        // nodes 1 and 3 can reach each other.
+        // A leader must emerge when only nodes 1 and 3 can reach each other, despite two obstacles.
+        // Node 1 missed the change that made node 3 a voter, and so never contacts node 3. And node
+        // 1 alone has promised two ballots to node 2, which outbid the ballot of node 3.
         Scope {
             slots: 13,
             elections: vec![0, 0, 0, 1],

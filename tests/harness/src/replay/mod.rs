@@ -93,8 +93,8 @@ impl Repeated {
     }
 }
 
-/// Repeats a counterexample up to the first step that the nodes take differently. Returns an error
-/// if the counterexample cannot be repeated.
+/// Repeats a counterexample of the model on real nodes, up to the first step in which they differ
+/// from the model. Returns an error if the counterexample cannot be repeated.
 pub fn repeat(example: &Counterexample) -> Result<Repeated, String> {
     repeat_from(example, Nodes::new)
 }
