@@ -311,15 +311,16 @@ impl<'a> Inflictor<'a> {
     /// fault milder.
     fn await_slots(&self, node: usize, slots: u64) -> bool {
         let end = Instant::now() + BEHIND;
-        let begin = self.applied(node);
-        let far = |now: Option<u64>| now.zip(begin).is_some_and(|(now, begin)| now >= begin + slots);
-        while !far(self.applied(node)) {
-            if Instant::now() > end {
-                return false;
+        let mut first_answer = None;
+        while Instant::now() < end {
+            if let Some(applied) = self.applied(node)
+                && applied >= *first_answer.get_or_insert(applied) + slots
+            {
+                return true;
             }
             std::thread::park_timeout(Duration::from_millis(30));
         }
-        true
+        false
     }
 
     /// Keeps a node down until it needs a snapshot, and then kills the leader while the snapshot is
