@@ -5,36 +5,9 @@
 //! three functions (`on_start`, `on_msg`, `on_timeout`) and carries out their outputs. There is no
 //! second implementation of the protocol.
 //!
-//! Where to look:
-//!
-//! | question | code |
-//! |---|---|
-//! | How does an acceptor answer a `Prepare` or an `Accept`? | [`replica::acceptor`] |
-//! | What survives a crash? | [`replica::durable`], one type |
-//! | When may a PUT be answered? | `complete` in [`replica::client_requests`] |
-//! | What happens to a write or a read, step by step? | [`replica`] |
-//! | How is a linearizable read confirmed? | [`replica::leader`] |
-//! | How is a duplicate write recognised? | `perform` in [`replica::executor`] |
-//! | How does a replica that is behind catch up? | [`replica::learner`] |
-//! | How does it catch up when the log is truncated? | [`replica::snapshot`] |
-//! | When does a replica try to lead, and when does a leader stop? | [`replica::election`] |
-//! | Which values must a new leader propose again? | [`replica::proposer`] |
-//! | How are operations batched, and when do they wait? | `flush_leader` in [`replica::leader`] |
-//! | How does a request reach the leader? | [`replica::forwarding`] |
-//! | What does each message mean, and what is saved before it? | [`replica::message`] |
-//! | What is in the log? | [`replica::operation`] |
-//! | Which settings are replicated through the log? | [`replica::settings`] |
-//! | How do the members change while the cluster serves? | [`replica::members`] |
-//! | Where are a member's address and store identity recorded? | [`replica::registration`] |
-//! | What is left after a majority was lost for good? | [`replica::recovery`] |
-//! | How does the leadership move without a pause? | [`replica::handover`] |
-//! | How is a replica found whose state differs? | [`replica::comparison`] |
-//! | Which options are there, and where are they validated? | [`replica::options`] |
-//! | What do PUT and DELETE do to a key? | [`kv`] |
-//! | How do I replicate a state machine of my own? | [`machine`], `model/examples/counter.rs` |
-//!
-//! `spec/README.md` has the table of messages, a glossary, and every guarantee with how far it is
-//! checked.
+//! Begin with [`replica`], which follows a write and a read step by step. [`kv`] is the key-value
+//! state machine, and [`machine`] says what another one must provide. `docs/architecture.md` says
+//! where to look for what, and `spec/README.md` has the guarantees and a glossary.
 //!
 //! Sources of the protocol:
 //!

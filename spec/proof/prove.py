@@ -31,7 +31,7 @@ from protocol import (
     some,
 )
 
-README = Path(__file__).resolve().parent.parent / "README.md"
+README = Path(__file__).resolve().parent.parent / "tla" / "README.md"
 TIMEOUT_MS = 30_000
 # The time limit for all obligations together.
 PROVED_SECONDS = 60
@@ -203,9 +203,9 @@ def main() -> int:
         return 1
     doubt(report)
     doubts, seconds = report.asked - obligations, time.monotonic() - started - proved
-    print(f"\n{obligations} obligations proved in {proved:.1f} s; {doubts} doubts dispelled in {seconds:.1f} s")
+    print(f"\n{obligations} obligations proved in {proved:.1f} s; {doubts} vacuity checks in {seconds:.1f} s")
     if report.wrong:
-        print(f"{report.wrong} of them remain", file=sys.stderr)
+        print(f"{report.wrong} of them failed", file=sys.stderr)
         return 1
     if proved > PROVED_SECONDS:
         print(f"that is more than {PROVED_SECONDS} s", file=sys.stderr)
@@ -215,12 +215,12 @@ def main() -> int:
         told
         for told in (
             f"{obligations} obligations",
-            f"{doubts} doubts",
+            f"{doubts} vacuity checks",
             f"{report.wanted} clauses that nothing else needs",
         )
         if told not in text
     ]:
-        print(f"spec/README.md does not say: {', '.join(untold)}", file=sys.stderr)
+        print(f"spec/tla/README.md does not say: {', '.join(untold)}", file=sys.stderr)
         return 1
     return 0
 

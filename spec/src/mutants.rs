@@ -15,7 +15,7 @@
 //!
 //! The run fails if a mutant goes undetected or violates only other properties. It also fails if a
 //! patch does not apply or build, or if a check times out. It changes nothing outside of `target/`,
-//! except the matrix in `spec/README.md` when asked to.
+//! except the matrix in `spec/tables/mutants.md` when asked to.
 
 mod joined;
 mod matrix;
@@ -61,11 +61,11 @@ pub(crate) fn run(
         let judged = catalogue.ensure_judged(&mutant.property, &mutant.scope, true);
         judged.map_err(|unknown| format!("{DIRECTORY}/{}.patch: {unknown}", mutant.name))?;
     }
-    let readme = console.root.join(matrix::README);
+    let page = console.root.join(matrix::PAGE);
     if write {
         // Writing the table must not fail after the long run.
-        matrix::replaced(&read(&readme)?, "")?;
-        files::ensure_writable(&readme)?;
+        matrix::replaced(&read(&page)?, "")?;
+        files::ensure_writable(&page)?;
     }
     let small: Vec<&str> = scopes.iter().filter(|scope| scope.small).map(|scope| scope.name.as_str()).collect();
     let control = control(&chosen, &small).ok_or("no scope is small: programs without a mutant cannot be checked")?;
@@ -107,16 +107,16 @@ pub(crate) fn run(
     let survived = rows.iter().any(|row| row.failure.is_some());
     if write {
         if survived {
-            console.say(&format!("{} is left as it was, since not every mutant was refuted", matrix::README));
+            console.say(&format!("{} is left as it was, since not every mutant was refuted", matrix::PAGE));
         } else {
-            files::write(&readme, &matrix::replaced(&read(&readme)?, &matrix::markdown(&rows))?)?;
+            files::write(&page, &matrix::replaced(&read(&page)?, &matrix::markdown(&rows))?)?;
         }
     }
     Ok(u8::from(survived))
 }
 
 fn read(file: &Path) -> Result<String, String> {
-    fs::read_to_string(file).map_err(|error| format!("cannot read {}: {error}", matrix::README).replace('\n', " "))
+    fs::read_to_string(file).map_err(|error| format!("cannot read {}: {error}", matrix::PAGE).replace('\n', " "))
 }
 
 fn choose<'a>(mutants: &'a [Mutant], names: &[String]) -> Result<Vec<&'a Mutant>, String> {

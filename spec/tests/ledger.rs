@@ -1,19 +1,17 @@
 //! Compares the documentation with the programs.
 //!
 //! Every scope, property, mutant and Cargo command that the documentation mentions must exist. In
-//! addition, `spec/README.md` (the *ledger*) must list every scope, property, mutant and message,
-//! with up-to-date figures. `tests/node/pages.rs` checks the other references in the documentation,
-//! such as files, links and routes.
+//! addition, `spec/README.md` must list every property, and `spec/tables/` every scope, mutant and
+//! message. `tests/node/pages.rs` checks the other references in the documentation, such as files,
+//! links and routes.
 //!
-//! `LEDGER=write cargo test -p paxos-spec --test spec ledger` writes the ledger's table of scopes
-//! anew.
+//! `LEDGER=write cargo test -p paxos-spec --test spec ledger` generates the table of scopes.
 
 use paxos_spec::cli::{Catalogue, ScopeInfo};
 use paxos_spec::engine::{DEAD_STAYS_DEAD, NO_PANIC};
 use paxos_spec::mutants;
 use paxos_spec::record::{self, Record};
 use paxos_spec::replay;
-use paxos_spec::report::table::thousands;
 use paxos_spec::scopes::run::Scopes;
 use paxos_spec::scopes::{Scope, catalogue, standalone};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,9 +19,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+const GUARANTEES: &str = "spec/README.md";
+const SCOPES: &str = "spec/tables/scopes.md";
 const SCOPES_BEGIN: &str = "<!-- scopes:begin -->";
 const SCOPES_END: &str = "<!-- scopes:end -->";
-const REFRESH: &str = "`LEDGER=write cargo test -p paxos-spec --test spec ledger` writes it anew";
+const REFRESH: &str = "`LEDGER=write cargo test -p paxos-spec --test spec ledger` generates it";
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("spec/ lies in the workspace").to_path_buf()
@@ -35,27 +35,25 @@ fn read(file: &str) -> String {
 
 /// The pages of the documentation, as seen from the root.
 fn pages() -> Vec<String> {
-    let docs = fs::read_dir(root().join("docs")).expect("docs/ can be listed");
-    let docs = docs.map(|page| page.expect("docs/ can be listed").file_name().into_string().expect("UTF-8"));
-    let others = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "spec/README.md"].map(String::from);
-    others.into_iter().chain(docs.map(|page| format!("docs/{page}"))).collect()
-}
-
-fn ledger() -> String {
-    read("spec/README.md")
+    let listed = ["docs", "spec/tables"].into_iter().flat_map(|directory| {
+        let files = fs::read_dir(root().join(directory)).expect("the pages can be listed");
+        files.map(move |file| format!("{directory}/{}", file.expect("an entry").file_name().to_string_lossy()))
+    });
+    let others = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", GUARANTEES, "spec/tla/README.md"];
+    others.map(String::from).into_iter().chain(listed).collect()
 }
 
 fn set(names: impl IntoIterator<Item = impl Into<String>>) -> BTreeSet<String> {
     names.into_iter().map(Into::into).collect()
 }
 
-/// The text between two lines of `spec/README.md`.
+/// The text between two lines of a page.
 fn between<'a>(text: &'a str, begin: &str, end: &str) -> &'a str {
-    let rest = text.split_once(begin).unwrap_or_else(|| panic!("no {begin} in spec/README.md")).1;
-    rest.split_once(end).unwrap_or_else(|| panic!("no {end} in spec/README.md")).0
+    let rest = text.split_once(begin).unwrap_or_else(|| panic!("the page has no {begin}")).1;
+    rest.split_once(end).unwrap_or_else(|| panic!("the page has no {end}")).0
 }
 
-/// The section of `spec/README.md` under a heading of the second level.
+/// The section of a page under a heading of the second level.
 fn section<'a>(text: &'a str, heading: &str) -> &'a str {
     let rest = text.split_once(&format!("\n## {heading}\n")).unwrap_or_else(|| panic!("no section {heading}")).1;
     rest.split_once("\n## ").map_or(rest, |(section, _)| section)
@@ -65,6 +63,11 @@ fn section<'a>(text: &'a str, heading: &str) -> &'a str {
 fn rows(text: &str) -> Vec<Vec<&str>> {
     let table = text.lines().skip_while(|line| !line.starts_with('|')).take_while(|line| line.starts_with('|'));
     table.skip(2).map(|line| line.trim_matches('|').split(" | ").map(str::trim).collect()).collect()
+}
+
+/// The rows of all tables of guarantees. Each table has a heading of its own.
+fn guarantees(text: &str) -> Vec<Vec<&str>> {
+    section(text, "Guarantees").split("\n### ").flat_map(rows).collect()
 }
 
 /// Everything in backquotes, except blocks of code.
@@ -99,38 +102,35 @@ fn properties() -> BTreeSet<String> {
     names
 }
 
-fn scope_table(record: &Record) -> String {
-    let recorded: BTreeMap<&str, _> =
-        record.scopes.iter().chain(&record.larger).map(|scope| (scope.name.as_str(), scope)).collect();
-    let mut table = String::from("\n| scope | what it is for | bounds | run | states | transitions |\n");
-    table += "|---|---|---|---|---:|---:|\n";
+fn scope_table() -> String {
+    let mut table = String::from("\n| scope | what it is for | bounds | run |\n|---|---|---|---|\n");
     let of_replicas = catalogue::scopes();
     let bounds: BTreeMap<&str, String> = of_replicas.iter().map(|scope| (scope.name, scope.bounds())).collect();
     for ScopeInfo { name, description, default, .. } in Scopes.scopes() {
         let without_replicas = || standalone::find(&name).map_or("", |alone| alone.bounds);
         let bounds = bounds.get(name.as_str()).map_or_else(without_replicas, String::as_str);
         let run = if default { "default" } else { "`--full`" };
-        let count = |number: Option<u64>| number.map_or_else(|| "–".into(), thousands);
-        let found = recorded.get(name.as_str());
-        let states = count(found.map(|counts| counts.unique_states));
-        let transitions = count(found.map(|counts| counts.generated_states));
-        table += &format!("| `{name}` | {description} | {bounds} | {run} | {states} | {transitions} |\n");
+        table += &format!("| `{name}` | {description} | {bounds} | {run} |\n");
     }
     table
 }
 
 #[test]
-fn the_table_of_scopes_is_that_of_the_catalogue_and_the_record() {
-    let record: Record = serde_json::from_str(&read(record::FILE)).expect("spec/record.json is a record");
-    let (text, table) = (ledger(), scope_table(&record));
+fn the_table_of_scopes_is_that_of_the_catalogue() {
+    let (text, table) = (read(SCOPES), scope_table());
     let present = between(&text, SCOPES_BEGIN, SCOPES_END);
     if std::env::var_os("LEDGER").is_some_and(|wanted| wanted == "write") {
         let marked = |table: &str| format!("{SCOPES_BEGIN}{table}{SCOPES_END}");
-        fs::write(root().join("spec/README.md"), text.replace(&marked(present), &marked(&table)))
-            .expect("spec/README.md can be written");
+        fs::write(root().join(SCOPES), text.replace(&marked(present), &marked(&table)))
+            .expect("the page can be written");
     } else {
-        assert!(present == table, "the table of scopes in spec/README.md is out of date; {REFRESH}:\n{table}");
+        assert!(present == table, "the table of scopes in {SCOPES} is out of date; {REFRESH}:\n{table}");
     }
+}
+
+#[test]
+fn the_default_scopes_are_those_of_the_record() {
+    let record: Record = serde_json::from_str(&read(record::FILE)).expect("spec/record.json is a record");
     let default = set(Scopes.scopes().into_iter().filter(|scope| scope.default).map(|scope| scope.name));
     let recorded = set(record.scopes.iter().map(|scope| scope.name.as_str()));
     assert_eq!(default, recorded, "the default scopes are not those of the record; `check --record` writes it anew");
@@ -138,10 +138,10 @@ fn the_table_of_scopes_is_that_of_the_catalogue_and_the_record() {
 
 #[test]
 fn every_property_has_its_row_and_every_row_its_property() {
-    let (text, protocol) = (ledger(), read("spec/tla/MultiPaxos.tla"));
+    let (text, protocol) = (read(GUARANTEES), read("spec/tla/MultiPaxos.tla"));
     let proof = read("spec/proof/protocol.py") + &read("spec/proof/prove.py");
     let mut named = Vec::new();
-    for row in rows(section(&text, "Guarantees")) {
+    for row in guarantees(&text) {
         assert_eq!(row.len(), 4, "{row:?}");
         for name in quoted(row[3]) {
             let defines = |line: &str| line.strip_prefix(name).is_some_and(|rest| rest.trim_start().starts_with("=="));
@@ -166,7 +166,7 @@ fn scopes_of(judged_in: &str) -> BTreeSet<String> {
         "scopes with snapshots" => those(&|scope| scope.options.snapshot_every > 0),
         "scopes in which members change" => those(&|scope| scope.judge().names_members),
         "scopes with a script" => those(&|scope| !scope.prefix.is_empty()),
-        "scopes whose bounds below say so" => those(&|scope| scope.bounds().contains("progress judged")),
+        "scopes whose bounds say so" => those(&|scope| scope.bounds().contains("progress judged")),
         name if name.starts_with('`') => BTreeSet::new(),
         other => panic!("which scopes are: {other}"),
     };
@@ -180,10 +180,10 @@ fn scopes_of(judged_in: &str) -> BTreeSet<String> {
 
 #[test]
 fn a_property_is_judged_where_its_row_says() {
-    let text = ledger();
+    let text = read(GUARANTEES);
     let scopes = Scopes.scopes();
     let replicas = set(catalogue::scopes().iter().map(|scope| scope.name));
-    for row in rows(section(&text, "Guarantees")) {
+    for row in guarantees(&text) {
         let spoken_of = scopes_of(row[2]);
         for name in quoted(row[1]) {
             let judging = scopes.iter().filter(|scope| Scopes.properties(&scope.name, true).iter().any(|p| p == name));
@@ -201,9 +201,9 @@ fn a_property_is_judged_where_its_row_says() {
 
 #[test]
 fn every_rule_of_a_replay_has_its_row() {
-    let text = ledger();
+    let text = read("docs/checking.md");
     let named =
-        rows(section(&text, "What ran")).into_iter().flat_map(|row| quoted(row[1]).into_iter().map(String::from));
+        rows(section(&text, "Trace replay")).into_iter().flat_map(|row| quoted(row[1]).into_iter().map(String::from));
     let named: Vec<String> = named.collect();
     assert_eq!(set(named.clone()), set(replay::names()), "the table of what must hold of what ran");
     assert_eq!(named.len(), replay::names().len(), "a rule has one row");
@@ -250,7 +250,7 @@ fn the_mutants_are_counted_right_and_each_has_its_row() {
             }
         }
     }
-    let text = ledger();
+    let text = read("spec/tables/mutants.md");
     let matrix = between(&text, mutants::BEGIN, mutants::END);
     let listed = set(rows(matrix).iter().map(|row| row[0].trim_matches('`')));
     assert_eq!(listed, names, "the kill matrix; `cargo run --bin check -- mutants --write` writes it anew");
@@ -274,9 +274,9 @@ fn messages() -> BTreeMap<String, BTreeSet<String>> {
 
 #[test]
 fn the_table_of_messages_has_every_message_with_what_it_carries() {
-    let text = ledger();
+    let text = read("spec/tables/messages.md");
     let mut listed = BTreeMap::new();
-    for row in rows(section(&text, "Messages")) {
+    for row in rows(&text) {
         assert_eq!(row.len(), 6, "{row:?}");
         listed.insert(row[0].trim_matches('`').to_string(), set(quoted(row[3])));
     }
@@ -285,7 +285,7 @@ fn the_table_of_messages_has_every_message_with_what_it_carries() {
 
 #[test]
 fn every_term_of_the_glossary_is_used_in_the_model() {
-    let text = ledger();
+    let text = read(GUARANTEES);
     let mut sources = String::new();
     let mut pending = vec![root().join("model/src")];
     while let Some(path) = pending.pop() {

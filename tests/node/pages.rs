@@ -61,10 +61,12 @@ impl Page {
 }
 
 fn pages() -> Vec<Page> {
-    let files = fs::read_dir(workspace().join("docs")).expect("docs/ can be listed");
-    let files = files.map(|file| file.expect("docs/ can be listed").file_name().into_string().expect("UTF-8"));
-    let others = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "spec/README.md"].map(String::from);
-    let files = others.into_iter().chain(files.map(|file| format!("docs/{file}")));
+    let listed = ["docs", "spec/tables"].into_iter().flat_map(|directory| {
+        let files = fs::read_dir(workspace().join(directory)).expect("the pages can be listed");
+        files.map(move |file| format!("{directory}/{}", file.expect("an entry").file_name().to_string_lossy()))
+    });
+    let others = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "spec/README.md", "spec/tla/README.md"];
+    let files = others.map(String::from).into_iter().chain(listed);
     let read =
         |file: &str| fs::read_to_string(workspace().join(file)).unwrap_or_else(|error| panic!("{file}: {error}"));
     files.map(|file| Page { text: read(&file), file }).collect()
@@ -110,8 +112,7 @@ fn every_file_that_a_page_names_exists() {
     for page in pages() {
         let file = &page.file;
         let below = workspace().join(Path::new(file).parent().expect("a file has a directory"));
-        // The ledger names the modules in `tla/` without that directory.
-        let places = [workspace().to_path_buf(), below.join("tla"), below];
+        let places = [workspace().to_path_buf(), below];
         let exists = |path: &str| places.iter().any(|place| place.join(path).exists());
         for word in page.quoted() {
             // Patterns, addresses and assignments are no files, and what a run writes is not there.

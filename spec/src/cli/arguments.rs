@@ -149,7 +149,7 @@ pub(super) enum Command {
         /// Mutants to run; without any name all of them run
         #[arg(value_name = "NAME")]
         names: Vec<String>,
-        /// Write the table of results to spec/README.md
+        /// Write the table of results to spec/tables/mutants.md
         #[arg(long, conflicts_with = "names")]
         write: bool,
     },

@@ -4,7 +4,7 @@ use super::Mutant;
 use crate::report::table::{duration, thousands};
 
 /// The file that contains the matrix.
-pub(super) const README: &str = "spec/README.md";
+pub(super) const PAGE: &str = "spec/tables/mutants.md";
 /// The line before the matrix in that file.
 pub const BEGIN: &str = "<!-- mutants:begin -->";
 /// The line after the matrix.
@@ -142,7 +142,7 @@ pub(super) fn markdown(rows: &[Row]) -> String {
 pub(super) fn replaced(document: &str, table: &str) -> Result<String, String> {
     let place = document.split_once(BEGIN).and_then(|(before, rest)| Some((before, rest.split_once(END)?.1)));
     let Some((before, after)) = place else {
-        return Err(format!("{README} has no place for the matrix: give it the lines {BEGIN} and {END}"));
+        return Err(format!("{PAGE} has no place for the matrix: give it the lines {BEGIN} and {END}"));
     };
     Ok(format!("{before}{BEGIN}\n{table}{END}{after}"))
 }

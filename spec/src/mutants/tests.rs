@@ -103,7 +103,7 @@ fn main() {
 }
 "#,
     );
-    put("spec/README.md", "# Spec\n<!-- mutants:begin -->\n<!-- mutants:end -->\n");
+    put("spec/tables/mutants.md", "# Spec\n<!-- mutants:begin -->\n<!-- mutants:end -->\n");
     let patch = |name: &str, from: [&str; 3], to: [&str; 3]| {
         let header = "Mutant: wrong\nFrom: here\nScope: one-slot\nProperty: agreement\n\n";
         let diff = "--- a/spec/src/model.rs\n+++ b/spec/src/model.rs\n@@ -1,3 +1,3 @@\n";
@@ -208,13 +208,13 @@ fn a_toy_workspace_goes_through_the_whole_run() {
     assert_eq!(checks(), [format!("check-1{EXE_SUFFIX}"), "report-1.json".into()], "the others are of the run before");
 
     assert_eq!(mutants(root.path(), &["--write"]).0, 1);
-    let readme = || fs::read_to_string(root.path().join("spec/README.md")).unwrap();
-    assert!(!readme().contains("killed"), "nothing is written while one survives");
+    let page = || fs::read_to_string(root.path().join("spec/tables/mutants.md")).unwrap();
+    assert!(!page().contains("killed"), "nothing is written while one survives");
     for name in ["idle", "masked", "garbled", "stale"] {
         fs::remove_file(root.path().join(format!("spec/mutants/{name}.patch"))).unwrap();
     }
     assert_eq!(mutants(root.path(), &["--write"]).0, 0);
-    assert!(readme().contains("| `killed` | wrong | `agreement` | `one-slot` | 6 | 4,408 | 4,408 |"), "{}", readme());
+    assert!(page().contains("| `killed` | wrong | `agreement` | `one-slot` | 6 | 4,408 | 4,408 |"), "{}", page());
 
     // Without a selected mutant, a joined program must find nothing wrong.
     toy(root.path());

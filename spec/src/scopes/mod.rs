@@ -312,7 +312,7 @@ impl<M: Specified> ScopeOf<M> {
         all.into_iter().filter(|(is_so, _)| *is_so).map(|(_, hint)| hint.to_owned()).collect()
     }
 
-    /// The bounds in words, for reports and for the table in `spec/README.md`.
+    /// The bounds in words, for reports and for the table in `spec/tables/scopes.md`.
     pub fn bounds(&self) -> String {
         let list =
             |numbers: &mut dyn Iterator<Item = usize>| numbers.map(|n| n.to_string()).collect::<Vec<_>>().join("+");

@@ -355,7 +355,7 @@ mod tests {
     #[test]
     fn the_ledger_says_how_many_clauses_are_asked() {
         let told = format!("({} of its clauses)", LOCAL.len());
-        assert!(include_str!("../../../README.md").contains(&told), "{told}");
+        assert!(include_str!("../../../tla/README.md").contains(&told), "{told}");
         assert!(LOCAL.iter().all(|local| clauses::<u8>().iter().any(|(name, _)| name == local)));
     }
 
