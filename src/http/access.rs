@@ -162,6 +162,19 @@ impl Service {
         if users.need_rights() { judged(request, users, || Ok(touched)).map(drop) } else { Ok(()) }
     }
 
+    /// Authorizes a request against the `users` of the state that answers it.
+    pub(super) fn admit_by(&self, request: &HttpRequest, users: &str, touched: Touched) -> Result<(), HttpError> {
+        let Some(guard) = &self.guard else { return Ok(()) };
+        let known = guard.known();
+        let parsed = match &known.value {
+            Some((_, value)) if std::ptr::eq(&**value, users) => known.users.clone(),
+            _ => Users::parse(users).map(Arc::new),
+        };
+        drop(known);
+        let users = parsed.map_err(|why| HttpError::new(ErrorCode::Internal, why))?;
+        if users.need_rights() { judged(request, users, || Ok(touched)).map(drop) } else { Ok(()) }
+    }
+
     /// The users by which this node goes now.
     async fn users_now(&self, guard: &Guard, request: &HttpRequest, is_local: bool) -> Result<Arc<Users>, HttpError> {
         let is_fresh = guard.known().confirmed.is_some_and(|at| at.elapsed() < VALID);
@@ -208,6 +221,7 @@ impl Service {
     ) -> Result<T, HttpError> {
         loop {
             let (mut users, entry) = self.read_users(request).await?;
+            self.admit_by(request, &entry.val, Touched::Cluster)?;
             let told = change(&mut users)?;
             match self.act_apart(request, write(&users, &entry)).await? {
                 Done::Applied(Reply::Written(written)) if matches!(written[..], [Written::Applied(_)]) => {

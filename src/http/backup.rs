@@ -4,8 +4,10 @@
 use super::errors::{ErrorCode, HttpError};
 use super::request::HttpRequest;
 use super::response::{self, HttpResponse, entry_of, json_of, unexpected};
+use super::rights::{Keys, Touched};
 use super::service::{BACKUPS_MAX, Service};
 use crate::backup::Parts;
+use crate::machine::Hosted;
 use crate::strict_json::Object;
 use crate::{KEY_MAX, Machine, RESTORE_MAX, VALUE_MAX};
 use futures_util::stream;
@@ -73,6 +75,7 @@ impl Service {
         let permit = self.backups.clone().try_acquire_owned().map_err(busy)?;
         let confirmed = self.confirm(request, false).await?;
         let executor = self.applied_state(request, confirmed).await?;
+        self.admit_by(request, &executor.machine.permissions().1, Touched::Read(Keys::Beginning(String::new())))?;
         let parts = Parts::new(&self.about.cluster, executor.applied, executor.machine);
         let stream = BackupStream { parts, stop: self.stop.clone(), _permit: permit };
         Ok(response::stream(stream::iter(stream)))

@@ -8,6 +8,7 @@ use super::request::HttpRequest;
 use super::response::{self, HttpResponse, entity_tag, unexpected};
 use super::rights::{Keys, Touched};
 use super::service::Service;
+use crate::machine::Hosted;
 use paxos_model::kv::{Answer, Command, Entry, Put, Query, Reply, Written};
 use paxos_model::machine::StateMachine;
 use paxos_model::replica::ballot::Slot;
@@ -35,6 +36,7 @@ impl Service {
         let permit = timeout_at(request.deadline, self.listings.acquire()).await.map_err(|_| late())?;
         let _permit = permit.expect("the semaphore is never closed");
         let machine = self.applied_state(request, confirmed).await?.machine;
+        self.admit_by(request, &machine.permissions().1, Touched::Read(Keys::Beginning(prefix.to_string())))?;
         let mut body = vec![b'['];
         loop {
             let limit = left.min(KEYS_PER_TURN);
@@ -70,7 +72,18 @@ impl Service {
         let above = request.number("wait_ver_gt")?;
         // The watch begins before the first read, so that no change is missed in between.
         let watch = above.map(|above| (above, self.watches.watch(&key)));
+        let mut permissions = self.node.permissions();
+        let before = permissions.borrow_and_update().clone();
         let (mut entry, mut applied) = self.entry(request, &key, request.is_local()?).await?;
+        let users = match before.filter(|_| matches!(permissions.has_changed(), Ok(false))) {
+            Some((_, users)) => users,
+            None => {
+                let state = self.applied_state(request, applied).await?;
+                (entry, applied) = (state.machine.get(&key), state.applied);
+                state.machine.permissions().1
+            }
+        };
+        self.admit_by(request, &users, Touched::Read(Keys::One(key.clone())))?;
         if let Some((above, mut watch)) = watch {
             let mut stop = self.stop.clone();
             while entry.ver <= above {

@@ -3,7 +3,7 @@
 use super::errors::{ErrorCode, HttpError};
 use super::request::{HttpRequest, decode};
 use super::response::{HttpResponse, json_of};
-use super::rights::{Right, User, Users, hash, new_token};
+use super::rights::{Right, Touched, User, Users, hash, new_token};
 use super::service::Service;
 use crate::strict_json::Object;
 use serde::Deserialize;
@@ -50,7 +50,8 @@ impl Service {
     /// `GET /users`: all users with their rights, and never a token.
     pub(super) async fn users(&self, request: &HttpRequest) -> Result<HttpResponse, HttpError> {
         request.allow_parameters(&[])?;
-        let (users, _) = self.read_users(request).await?;
+        let (users, entry) = self.read_users(request).await?;
+        self.admit_by(request, &entry.val, Touched::Cluster)?;
         let list: Vec<Value> = users.users.iter().map(|(name, user)| told(name, user)).collect();
         Ok(json_of(200, &json!({"needs_rights": users.need_rights(), "users": list})))
     }

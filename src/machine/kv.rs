@@ -4,7 +4,7 @@
 //! No `match` on a command has a wildcard arm. So a new kind of command does not compile until its
 //! size and its validation are defined here.
 
-use super::{Hosted, in_bytes, of_bytes};
+use super::{Hosted, Permissions, in_bytes, of_bytes};
 use crate::http::are_users;
 use crate::{KEY_MAX, VALUE_MAX};
 use paxos_model::kv::{Command, Kv, Put, Query, StoreKey, Versioned};
@@ -62,6 +62,12 @@ impl Hosted for Kv {
             Command::Write { puts, .. } => puts.iter().map(of_put).sum(),
             Command::Collect { .. } | Command::RaiseFloor { .. } => 0,
         }
+    }
+
+    fn permissions(&self) -> Permissions {
+        let users = self.get(&Arc::default());
+        // The version of an absent key follows the floor, which has no bearing on permissions.
+        if users.val.is_empty() { Permissions::default() } else { (users.ver, users.val) }
     }
 
     fn tombstones(&self) -> usize {

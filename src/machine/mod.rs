@@ -41,11 +41,15 @@ use serde::Serialize;
 use sha2::{Digest, Sha256};
 use std::borrow::Cow;
 use std::cmp::Ordering;
+use std::sync::Arc;
 
 /// The largest command of a machine of one's own, by [`StateMachine::size`], and the largest item.
 pub const COMMAND_MAX: usize = 1 << 20;
 /// A key of a table has at most this many bytes. LMDB allows 511.
 const KEY_BYTES_MAX: usize = 480;
+
+/// The version and the text of a machine's record of permissions. The text is empty if it has none.
+pub type Permissions = (u64, Arc<str>);
 
 /// A state machine that nodes run.
 ///
@@ -107,6 +111,13 @@ pub trait Hosted: StateMachine {
     /// About how many bytes of memory `command` takes. Queues are bounded by it.
     fn memory(command: &Self::Command) -> usize {
         Self::size(command)
+    }
+
+    /// The record that says who may do what, with a version that rises when it changes. A node
+    /// publishes it before any answer leaves, so that a read can be authorized against the state
+    /// that answers it. It is asked for often, so it must be cheap.
+    fn permissions(&self) -> Permissions {
+        Permissions::default()
     }
 
     /// The number of deleted items that the machine remembers.

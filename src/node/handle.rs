@@ -6,7 +6,7 @@
 use super::pending_requests::{ClientAnswer, Overloaded, PendingRequests};
 use super::sizes;
 use super::timers::now;
-use crate::machine::Hosted;
+use crate::machine::{Hosted, Permissions};
 use crate::{Machine, MessageOf, RequestOf};
 use crossbeam_channel::Sender;
 use paxos_model::replica::ballot::{Ballot, Slot};
@@ -100,6 +100,7 @@ pub struct NodeHandle<M: Hosted = Machine> {
     pub(super) clients: Arc<PendingRequests<M>>,
     pub(super) status: watch::Receiver<Status>,
     pub(super) common: watch::Receiver<Common>,
+    pub(super) permissions: watch::Receiver<Option<Permissions>>,
 }
 
 impl<M: Hosted> NodeHandle<M> {
@@ -188,6 +189,14 @@ impl<M: Hosted> NodeHandle<M> {
         self.common.clone()
     }
 
+    /// The [`Hosted::permissions`] of the applied state; `None` until the replica has started.
+    ///
+    /// A change is published before any later answer leaves. So if the receiver sees no change from
+    /// before a request until its answer, the answer comes from a state with these permissions.
+    pub fn permissions(&self) -> watch::Receiver<Option<Permissions>> {
+        self.permissions.clone()
+    }
+
     /// Asks the node, if it is the leader, to hand the leadership over to `to`, or to any other
     /// voter if `to` is `None`. The node's status shows when the leader has changed.
     pub fn hand_over(&self, to: Option<Id>) {
@@ -230,6 +239,7 @@ pub(super) mod tests {
             let (hand_overs, _) = bounded(1);
             let (_, status) = watch::channel(Status::default());
             let (_, common) = watch::channel(Common::default());
+            let (_, permissions) = watch::channel(Some(Permissions::default()));
             let (inbox_bytes, clients) = Default::default();
             let handle = NodeHandle {
                 peers,
@@ -243,6 +253,7 @@ pub(super) mod tests {
                 clients,
                 status,
                 common,
+                permissions,
             };
             FakeLoop { handle, inbox, asked, woken, state_asked }
         }

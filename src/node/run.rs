@@ -16,7 +16,7 @@ use super::timers::now;
 use crate::StoredOf;
 use crate::cluster_settings::DifferenceLog;
 use crate::differing_state;
-use crate::machine::Hosted;
+use crate::machine::{Hosted, Permissions};
 use crate::storage::identity::Identity;
 use crate::storage::{CommitError, OpenError, Store, Usage};
 use crate::trace::Trace;
@@ -89,6 +89,7 @@ pub(crate) fn start_boxed<M: Hosted>(
     let (stop, stopping) = bounded(1);
     let (publish, status) = watch::channel(Status::default());
     let (publish_common, common) = watch::channel(Common::default());
+    let (publish_permissions, permissions) = watch::channel(None);
     let inbox_bytes = Arc::new(AtomicUsize::new(0));
     let handle = NodeHandle {
         peers: peer_sender,
@@ -102,6 +103,7 @@ pub(crate) fn start_boxed<M: Hosted>(
         clients: clients.clone(),
         status,
         common,
+        permissions,
     };
     let (id, members, begin) = (settings.id, settings.configuration.members.keys().copied(), now());
     let leadership = Leadership::new(id, begin);
@@ -125,6 +127,7 @@ pub(crate) fn start_boxed<M: Hosted>(
             stopping,
             publish,
             publish_common,
+            publish_permissions,
             leadership,
             contact,
             differences,
@@ -202,6 +205,7 @@ struct ActorThread<M: Hosted> {
     stopping: Receiver<()>,
     publish: watch::Sender<Status>,
     publish_common: watch::Sender<Common>,
+    publish_permissions: watch::Sender<Option<Permissions>>,
     leadership: Leadership,
     contact: PeerContact,
     differences: DifferenceLog,
@@ -286,6 +290,11 @@ impl<M: Hosted> ActorThread<M> {
 
     /// Gives the disk thread its next order, if it is idle and there is one.
     fn order_disk(&mut self) {
+        // Answers leave from here on: see `NodeHandle::permissions`.
+        let permissions = self.driver.applied().machine.permissions();
+        if self.publish_permissions.borrow().as_ref().is_none_or(|(version, _)| *version != permissions.0) {
+            self.publish_permissions.send_replace(Some(permissions));
+        }
         if let Some(order) = self.driver.next_order(now()) {
             self.orders.send(order).expect("the disk thread lives as long as this one");
         }

@@ -16,7 +16,7 @@ pub(super) fn tls(peers: &str, clients: &str) -> Value {
 }
 
 /// Runs `node` with these arguments, which must succeed, and returns what it prints.
-fn node(cluster: &Cluster, arguments: &[&str]) -> String {
+pub(super) fn node(cluster: &Cluster, arguments: &[&str]) -> String {
     let output = cluster.node(arguments);
     assert!(output.status.success(), "{arguments:?}: {}", text(&output.stderr));
     text(&output.stdout).trim().to_owned()
@@ -178,7 +178,7 @@ fn a_lost_disk_is_replaced_in_a_cluster_with_users() {
 }
 
 /// Sends a request with a token, and returns the status and the body.
-fn ask(url: &str, method: &str, token: &str, body: &str) -> (u16, Value) {
+pub(super) fn ask(url: &str, method: &str, token: &str, body: &str) -> (u16, Value) {
     let agent: ureq::Agent = ureq::Agent::config_builder().http_status_as_error(false).build().into();
     let request = ureq::http::Request::builder().method(method).uri(url);
     let request = if token.is_empty() { request } else { request.header("authorization", format!("Bearer {token}")) };
