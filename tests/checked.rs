@@ -23,13 +23,15 @@ fn judged_here() -> Judged {
 /// A workspace like this one: the model and the manifests as they are.
 fn copy() -> tempfile::TempDir {
     let (from, to) = (Path::new(env!("CARGO_MANIFEST_DIR")), tempfile::tempdir().expect("a temporary directory"));
-    copy_directory(&from.join("model"), &to.path().join("model"));
+    for (_, directory) in MODEL {
+        copy_directory(&from.join(directory), &to.path().join(directory));
+    }
     fs::copy(from.join("Cargo.toml"), to.path().join("Cargo.toml")).expect("it can be copied");
     to
 }
 
 fn copy_directory(from: &Path, to: &Path) {
-    fs::create_dir(to).expect("a directory");
+    fs::create_dir_all(to).expect("a directory");
     for entry in fs::read_dir(from).expect("it can be read") {
         let path = entry.expect("it can be read").path();
         let target = to.join(path.file_name().expect("it has a name"));
@@ -55,7 +57,7 @@ fn a_tree_is_checked_exactly_if_its_record_is_of_it() {
         ("model/src/replica/acceptor.rs", "//! ", "//! Corrected: ", false),
         ("model/src/replica/acceptor.rs", "{\n", "{ /* corrected */\n\n", false),
         ("model/src/replica/acceptor.rs", "fn ", "const fn ", true),
-        ("model/step/src/lib.rs", "fn ", "const fn ", true),
+        ("crates/step/src/lib.rs", "fn ", "const fn ", true),
         ("model/Cargo.toml", "[dependencies]", "[features]\nother = []\n[dependencies]", true),
         ("Cargo.toml", "stateright = \"0.31\"", "stateright = { version = \"0.31\", features = [\"other\"] }", true),
         ("Cargo.toml", "opt-level = 2", "opt-level = 1", false),
@@ -91,12 +93,12 @@ fn another_compiler_is_named_as_the_reason() {
 }
 
 /// The model must be built with the dependency versions with which it was checked. In a build
-/// without this workspace's lock file, `spec/digest/Cargo.toml` enforces these versions. So that
+/// without this workspace's lock file, `crates/digest/Cargo.toml` enforces these versions. So that
 /// manifest must pin every external dependency of the model.
 #[test]
 fn the_version_of_every_package_in_the_model_is_demanded() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let manifest = fs::read_to_string(root.join("spec/digest/Cargo.toml")).expect("it can be read");
+    let manifest = fs::read_to_string(root.join("crates/digest/Cargo.toml")).expect("it can be read");
     let demanded = versions(&manifest).expect("each has an exact version");
     let mut tree = Command::new(env!("CARGO"));
     tree.args(["tree", "--locked", "--offline", "--package", "paxos-model", "--edges", "normal,build"]);

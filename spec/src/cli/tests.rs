@@ -468,7 +468,7 @@ fn a_record_is_written_after_a_green_run_only_and_verified() {
     for file in ["Cargo.toml", "Cargo.lock"] {
         fs::copy(root.join(file), copy.path().join(file)).unwrap();
     }
-    for package in ["model", "model/step", "spec", "spec/engine"] {
+    for package in ["model", "crates/step", "spec", "spec/engine"] {
         fs::create_dir_all(copy.path().join(package).join("src")).unwrap();
         let manifest = Path::new(package).join("Cargo.toml");
         fs::copy(root.join(&manifest), copy.path().join(&manifest)).unwrap();

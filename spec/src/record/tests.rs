@@ -41,12 +41,12 @@ fn workspace() -> tempfile::TempDir {
     put(root.path(), "Cargo.toml", "[workspace.dependencies]\nimbl = '7'\ntokio = '1'\n[profile.dev]\nopt-level = 2\n");
     put(root.path(), "Cargo.lock", LOCK);
     put(root.path(), "model/Cargo.toml", "[dependencies]\nimbl.workspace = true\n");
-    for package in ["model/step", "spec/engine", "spec"] {
+    for package in ["crates/step", "spec/engine", "spec"] {
         put(root.path(), &format!("{package}/Cargo.toml"), "[dependencies]\n");
     }
     put(root.path(), "model/src/replica/acceptor.rs", "/// Votes.\nfn acceptor() {} // comment");
     put(root.path(), "model/src/replica/notes.txt", "// notes");
-    put(root.path(), "model/step/src/lib.rs", "fn step() {}");
+    put(root.path(), "crates/step/src/lib.rs", "fn step() {}");
     put(root.path(), "spec/engine/src/lib.rs", "fn engine() {}");
     put(root.path(), "spec/src/scopes/mod.rs", "const SCOPES: &str = \"// scopes\";");
     put(root.path(), "spec/src/report/table.rs", "fn table() {}");
@@ -75,7 +75,7 @@ fn whatever_can_change_a_verdict_changes_the_digest_and_nothing_else_does() {
     };
     change("model/src/replica/acceptor.rs", "acceptor", "other", true);
     change("model/src/replica/notes.txt", "notes", "other", true);
-    change("model/step/src/lib.rs", "step", "other", true);
+    change("crates/step/src/lib.rs", "step", "other", true);
     change("spec/engine/src/lib.rs", "engine", "other", true);
     change("spec/src/scopes/mod.rs", "// scopes", "// other", true);
     change("Cargo.lock", "checksum = \"aa\"", "checksum = \"ab\"", true);
@@ -104,7 +104,7 @@ fn the_protocol_is_the_model_with_what_it_depends_on() {
     let first = protocol();
     for (file, from, to, counts) in [
         ("model/src/replica/acceptor.rs", "acceptor", "other", true),
-        ("model/step/src/lib.rs", "step", "other", true),
+        ("crates/step/src/lib.rs", "step", "other", true),
         ("model/Cargo.toml", "[dependencies]", "[features]\na = []\n[dependencies]", true),
         ("Cargo.toml", "imbl = '7'", "imbl = { version = '7', features = ['serde'] }", true),
         // `paxos-digest` demands the versions of dependencies, and a program has its own profile.

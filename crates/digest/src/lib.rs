@@ -25,7 +25,7 @@ use toml::{Table, Value};
 pub type Package = (&'static str, &'static str);
 
 /// The packages that make up the protocol. A node runs the code of both.
-pub const MODEL: [Package; 2] = [("paxos-model", "model"), ("actor-step", "model/step")];
+pub const MODEL: [Package; 2] = [("paxos-model", "model"), ("actor-step", "crates/step")];
 
 /// The inputs of a digest: byte strings by name.
 type Parts = BTreeMap<String, Vec<u8>>;
