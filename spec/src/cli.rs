@@ -26,8 +26,8 @@ mod replay;
 mod runs;
 
 pub use arguments::SUBCOMMANDS;
-pub use bounds::{Ballots, Bounds, Crashes, TimerNames};
 pub use catalogue::{Catalogue, Exhibit, RunOptions, ScopeInfo, ScopeRun, SimulateOptions};
+pub use paxos_rules::bounds::{Ballots, Bounds, Crashes, TimerNames};
 
 use arguments::{Arguments, Command};
 use clap::{Parser, error::ErrorKind};

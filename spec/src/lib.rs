@@ -1,4 +1,5 @@
-//! The rules that the replica must keep, and the check that it keeps them.
+//! The check that the replica keeps its rules: the command line, reports, the Explorer, trace replay
+//! and the mutant runner. The rules themselves are the crate [`paxos_rules`], re-exported here.
 //!
 //! `cargo run --bin check` visits the scopes of the key-value store. To check the replicas of a
 //! state machine of your own, name some of its commands and queries:
@@ -21,13 +22,11 @@
 
 #![forbid(unsafe_code)]
 
+mod catalogues;
 pub mod cli;
-pub mod display;
 pub mod explorer;
 pub mod mutants;
-pub mod properties;
 pub mod record;
-pub mod refinement;
 mod released_names;
 pub mod replay;
 pub mod report;
@@ -35,6 +34,7 @@ pub mod scopes;
 
 /// The model checker, which knows nothing of this protocol.
 pub use paxos_engine as engine;
+pub use paxos_rules::{display, properties, refinement};
 pub use properties::specified::Checkable;
 pub use released_names::original;
 pub use scopes::laws::broken_law;
@@ -52,11 +52,4 @@ pub fn check<M: Checkable>() -> std::process::ExitCode {
         return std::process::ExitCode::from(2);
     }
     cli::main(&scopes::any_machine::ScopesOf::<M>::default())
-}
-
-/// The directory of the workspace. These tests belong to the package `unit`, one folder below.
-#[cfg(test)]
-fn workspace() -> &'static std::path::Path {
-    let package = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
-    package.ancestors().find(|directory| directory.join("Cargo.lock").exists()).expect("the package is in a workspace")
 }

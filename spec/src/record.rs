@@ -7,13 +7,11 @@
 //! the record.
 //!
 //! There are two digests ([`Fingerprint`]). One covers everything that a check depends on: the
-//! model, the engine and the spec, their dependencies and features, the build profiles and the
+//! model, the engine and the rules, their dependencies and features, the build profiles and the
 //! compiler. The other covers the model alone. Comments and layout count in neither.
 //!
-//! Some sources of the spec are left out of the first digest, because they cannot change a verdict
-//! or a count. The reports and the Explorer only display results. Trace replay and the mutant
-//! runner are separate checks. The code of the command line is included, since it decides which
-//! runs count as green.
+//! The tools in this crate are in neither digest: they start a search and show its result, and
+//! `paxos-rules` decides whether it has passed.
 
 use crate::report::{ScopeReport, files};
 use serde::{Deserialize, Serialize};
@@ -27,16 +25,7 @@ use std::{
 pub const FILE: &str = "spec/record.json";
 
 const PACKAGES: [paxos_digest::Package; 4] =
-    [paxos_digest::MODEL[0], paxos_digest::MODEL[1], ("paxos-engine", "spec/engine"), ("paxos-spec", "spec")];
-/// Sources that cannot change a verdict or a count.
-const LEFT_OUT: [&str; 6] = [
-    "spec/src/explorer/",
-    "spec/src/report/",
-    "spec/src/replay/",
-    "spec/src/cli/replay.rs",
-    "spec/src/mutants/",
-    "spec/src/mutants.rs",
-];
+    [paxos_digest::MODEL[0], paxos_digest::MODEL[1], ("paxos-engine", "spec/engine"), ("paxos-rules", "spec/rules")];
 
 /// Identifies everything that a check depends on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -108,7 +97,7 @@ pub fn fingerprint(root: &Path) -> Result<Fingerprint, String> {
     let compiler = paxos_digest::compiler(std::env::var_os("RUSTC"))?;
     let model = paxos_digest::MODEL.map(|(name, directory)| (name, root.join(directory)));
     Ok(Fingerprint {
-        digest: paxos_digest::digest(root, &PACKAGES, &LEFT_OUT, &compiler)?,
+        digest: paxos_digest::digest(root, &PACKAGES, &[], &compiler)?,
         protocol: paxos_digest::protocol::protocol(&model, &compiler)?,
         compiler,
     })

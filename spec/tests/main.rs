@@ -1,9 +1,14 @@
 //! The tests of the check from outside, as one program.
+//!
+//! The tests of the engine and of the rules are here too. In their own crates they would be built
+//! with optimisation, which takes far longer than most of them run.
 
 mod agreement;
 mod clauses;
+mod engine;
 mod explorer;
 mod ledger;
 mod levels;
 mod members;
 mod released;
+mod rules;

@@ -2,7 +2,7 @@
 (*************************************************************************)
 (* Shows that no clause of the invariant follows from the others: for    *)
 (* each clause there is a state that breaks this clause alone. The tests *)
-(* of the Rust clauses use the same states (src/refinement/tests.rs).    *)
+(* of the Rust clauses use the same states (tests/rules/refinement.rs).  *)
 (*************************************************************************)
 EXTENDS MC
 

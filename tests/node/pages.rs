@@ -167,6 +167,7 @@ fn every_identifier_that_a_page_names_is_in_the_sources() {
         "src",
         "model/src",
         "spec/src",
+        "spec/rules",
         "spec/engine",
         "spec/proof",
         "spec/tla",
@@ -198,7 +199,7 @@ fn options_in_rust(source: &str) -> Vec<String> {
     let quoted = source.split("\"--").skip(1).filter(|rest| rest.starts_with(char::is_alphabetic));
     let quoted = quoted.filter_map(|rest| words(rest, "-").next()).map(|name| format!("--{name}"));
     let mut options: Vec<String> = quoted.collect();
-    for rest in source.split("#[arg(").skip(1) {
+    for rest in source.replace("\"clap\", arg(", "#[arg(").split("#[arg(").skip(1) {
         let Some((attribute, rest)) = rest.split_once(")]") else { continue };
         let field = rest
             .lines()
@@ -218,6 +219,7 @@ fn every_option_that_a_page_names_belongs_to_some_program() {
     let places = [
         "src/bin",
         "spec/src",
+        "spec/rules",
         "spec/proof",
         "tests/harness",
         "tests/fire",

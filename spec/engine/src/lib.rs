@@ -38,8 +38,6 @@ mod simulate;
 mod state;
 mod step;
 mod system;
-#[cfg(test)]
-mod tests;
 mod text;
 mod universe;
 

@@ -3,9 +3,6 @@
 //! A program that uses the old names still compiles. An old name and its new name refer to the same
 //! item, so a program may mix them.
 
-/// The Go original, which is a crate of its own.
-pub use paxos_original as original;
-
 /// Modules and types of [`crate::properties`].
 pub(crate) mod properties {
     /// Now [`crate::properties::participants`].
@@ -120,32 +117,11 @@ pub(crate) mod explore {
     }
 }
 
-/// Functions of [`crate::report::files`].
-pub(crate) mod files {
-    use crate::report::{Counterexample, files::write_with_replay};
-    use crate::scopes::exact_steps::Replay;
-    use std::path::Path;
-
-    /// [`write_with_replay`] for a counterexample in a scope of the catalogue.
-    pub fn write_counterexample(root: &Path, example: &Counterexample) -> Result<Vec<String>, String> {
-        write_with_replay(root, example, Replay::of(example))
-    }
-}
-
 /// Constants of [`crate::scopes::witness`].
 pub(crate) mod witness {
     /// The rule of each [`Witness`](crate::scopes::witness::Witness), in order.
     pub const WITNESS_RULES: [crate::scopes::witness::WitnessRule<crate::scopes::referee::Referee>; 17] =
         crate::scopes::witness::rules();
-}
-
-/// Modules of [`crate::report`].
-pub(crate) mod report {
-    /// Now [`crate::scopes::exact_steps`].
-    #[deprecated(note = "now `scopes::exact_steps`")]
-    pub mod replay {
-        pub use crate::scopes::exact_steps::*;
-    }
 }
 
 /// Modules of [`crate::scopes`].

@@ -1,14 +1,13 @@
 //! Scopes that work with any state machine. They check all rules of the protocol, using the sample
 //! commands and queries from the machine's `Checkable` implementation.
 
-use super::catalogue::any_machine;
-use super::run::{Own, info};
-use super::standalone::Alone;
-use super::{ScopeOf, laws};
+use super::single::{Single, info};
 use crate::cli::{Bounds, Catalogue, RunOptions, ScopeInfo, ScopeRun, SimulateOptions};
 use crate::properties::specified::Checkable;
 use crate::report::Counterexample;
 use crate::report::progress::Progress;
+use paxos_rules::scopes::standalone::Alone;
+use paxos_rules::scopes::{ScopeOf, for_machine, laws};
 use std::collections::BTreeSet;
 use std::marker::PhantomData;
 use std::net::SocketAddr;
@@ -34,7 +33,7 @@ impl<M: Checkable> ScopesOf<M> {
     const LAWS: Alone = laws::scope::<M>();
 
     fn all() -> impl Iterator<Item = ScopeOf<M>> {
-        any_machine::scopes().into_iter().chain(M::scopes())
+        for_machine().into_iter().chain(M::scopes())
     }
 
     fn find(name: &str) -> Box<dyn Catalogue> {
@@ -42,7 +41,7 @@ impl<M: Checkable> ScopesOf<M> {
             return Box::new(Self::LAWS);
         }
         let scope = Self::all().find(|scope| scope.name == name);
-        Box::new(Own(scope.expect("only scopes that are listed are asked for")))
+        Box::new(Single { scope: scope.expect("only scopes that are listed are asked for"), search: |scope| scope })
     }
 }
 
@@ -84,7 +83,7 @@ impl<M: Checkable> Catalogue for ScopesOf<M> {
     }
 
     fn own(&self, bounds: &Bounds) -> Result<Box<dyn Catalogue>, String> {
-        Ok(Box::new(Own(ScopeOf { default: false, ..ScopeOf::<M>::own(bounds)? })))
+        Ok(Box::new(Single { scope: ScopeOf { default: false, ..ScopeOf::<M>::own(bounds)? }, search: |scope| scope }))
     }
 
     fn is_recorded(&self) -> bool {

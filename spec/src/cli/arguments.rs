@@ -1,6 +1,6 @@
 //! The arguments of `check`: each option with its help text and its parser.
 
-use super::bounds::Bounds;
+use super::Bounds;
 use clap::{Args, Parser, Subcommand};
 use std::path::PathBuf;
 

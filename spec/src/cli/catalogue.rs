@@ -1,10 +1,12 @@
 //! The interface through which the command line runs the scopes.
 //!
-//! [`crate::scopes::run`] implements it. The tests of the command line have scopes of their own.
+//! `catalogues` implements it. The tests of the command line have scopes of their own.
 
-use super::bounds::Bounds;
 use super::nearest::unknown;
-use crate::report::{Counterexample, ScopeReport, files, progress::Progress};
+use crate::report::{Counterexample, files, progress::Progress};
+use paxos_rules::bounds::Bounds;
+pub use paxos_rules::scopes::run::{RunOptions, SimulateOptions};
+pub use paxos_rules::verdict::ScopeRun;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -25,64 +27,6 @@ pub struct ScopeInfo {
     /// Whether the scope is small enough to visit every state even without state-space reductions.
     /// A mutant that names this scope must then be detected both with and without reductions.
     pub small: bool,
-}
-
-/// The options of an exhaustive run.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RunOptions {
-    /// Worker threads, at least 1.
-    pub threads: usize,
-    /// Time limit of the scope, if any.
-    pub seconds: Option<u64>,
-    /// Memory limit of the process, if any.
-    pub memory_mib: Option<u64>,
-    /// How long to search for a shorter counterexample, for each property that is violated.
-    pub shortening_seconds: u64,
-    /// The property to search for a violation of, past violations of others; `None` for all.
-    pub property: Option<String>,
-    /// Whether reductions leave out states that show nothing new.
-    pub reductions: bool,
-    /// Whether to search breadth first with stateright's own checker, not depth first with ours.
-    pub breadth_first: bool,
-    /// A number that is mixed into the fingerprint of each state.
-    pub salt: u64,
-}
-
-impl Default for RunOptions {
-    /// A run without limits, with reductions, and with one thread for each core.
-    fn default() -> Self {
-        let threads = std::thread::available_parallelism().map_or(1, |cores| cores.get().min(256));
-        RunOptions {
-            threads,
-            seconds: None,
-            memory_mib: None,
-            shortening_seconds: 30,
-            property: None,
-            reductions: true,
-            breadth_first: false,
-            salt: 0,
-        }
-    }
-}
-
-/// The options of random runs.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SimulateOptions {
-    /// How long to go on.
-    pub seconds: u64,
-    /// The seed of the random choices. Each run follows from the seed and the number of the run.
-    pub seed: u64,
-    /// Worker threads, at least 1.
-    pub threads: usize,
-}
-
-/// The result of running a scope.
-#[derive(Clone, Debug, PartialEq)]
-pub struct ScopeRun {
-    /// Counts and verdicts.
-    pub report: ScopeReport,
-    /// One counterexample for each property that is violated.
-    pub counterexamples: Vec<Counterexample>,
 }
 
 /// A scope with a protocol that is known to be wrong, and the property that it must violate.

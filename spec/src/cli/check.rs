@@ -10,10 +10,11 @@ use crate::{
     engine,
     record::{self, Fingerprint, Status},
     report::{
-        MarksReport, RunReport, ScopeReport, Totals, UnreachedMark, Verdict, files, table,
+        RunReport, ScopeReport, Totals, files, table,
         violations::{self, Violation},
     },
 };
+use paxos_rules::verdict::{Conclusion, conclude, coverage};
 use std::path::Path;
 use std::time::Duration;
 
@@ -75,11 +76,12 @@ pub(super) fn run(
 
     // The marks and the record are about all default scopes together.
     let is_whole = skipped == 0 && total.is_none();
-    let marks = (every_default && is_whole).then(|| marks(catalogue));
-    let mut exit_status = judge(&reports, marks.as_ref());
-    if skipped > 0 && exit_status == 0 {
-        exit_status = 2;
-    }
+    let marks = (every_default && is_whole).then(|| coverage(catalogue.marks()));
+    let mut exit_status = match conclude(&reports, skipped, marks.as_ref()) {
+        Conclusion::Passed => 0,
+        Conclusion::Incomplete => 2,
+        _ => 1,
+    };
     let mut record = None;
     if let Some(comparison) = comparison.filter(|_| is_whole) {
         let is_default = |report: &ScopeReport| scopes.iter().any(|scope| scope.default && scope.name == report.name);
@@ -202,24 +204,6 @@ impl Comparison {
     }
 }
 
-/// The exit status. The first of these that applies decides:
-///
-/// - 1 if a property is violated, or a fully explored scope never showed an expected event;
-/// - 2 if a scope was not fully explored;
-/// - 1 if the replica has a coverage point that no scope reached;
-/// - 0.
-fn judge(scopes: &[ScopeReport], marks: Option<&MarksReport>) -> u8 {
-    let any = |wanted: Verdict| scopes.iter().any(|scope| scope.properties.iter().any(|p| p.verdict == wanted));
-    let unwitnessed = |scope: &&ScopeReport| scope.properties.iter().any(|p| p.verdict == Verdict::NotWitnessed);
-    if any(Verdict::Violated) || scopes.iter().filter(|scope| scope.exhausted).any(|scope| unwitnessed(&scope)) {
-        1
-    } else if scopes.iter().any(|scope| !scope.exhausted) || any(Verdict::Incomplete) {
-        2
-    } else {
-        u8::from(marks.is_some_and(|marks| !marks.unreached.is_empty()))
-    }
-}
-
 fn options(arguments: &CheckArguments, scope: &ScopeInfo) -> RunOptions {
     let default = RunOptions::default();
     let (seconds, memory_mib) = if scope.default { (SECONDS, MEMORY_MIB) } else { (SECONDS_LARGE, MEMORY_MIB_LARGE) };
@@ -269,11 +253,4 @@ fn list(catalogue: &dyn Catalogue, scopes: &[&ScopeInfo]) -> String {
         format!("{:<width$}  {run}  {}{bounds}", scope.name, scope.description)
     };
     scopes.iter().map(line).collect::<Vec<_>>().join("\n")
-}
-
-fn marks(catalogue: &dyn Catalogue) -> MarksReport {
-    let marks = catalogue.marks();
-    let total = marks.len();
-    let unreached = marks.into_iter().filter(|(_, _, reached)| !reached);
-    MarksReport { total, unreached: unreached.map(|(name, meaning, _)| UnreachedMark { name, meaning }).collect() }
 }

@@ -1,7 +1,7 @@
 //! The command `check run`, which checks a scope that is not in the catalogue.
 
+use super::Bounds;
 use super::arguments::{CheckArguments, OwnArguments};
-use super::bounds::Bounds;
 use super::catalogue::Catalogue;
 use super::console::Console;
 use super::{check, explore};
@@ -10,7 +10,7 @@ use crate::report::OWN;
 pub(super) fn run(catalogue: &dyn Catalogue, given: OwnArguments, console: &mut Console<'_>) -> Result<u8, String> {
     let OwnArguments { file, bounds, address, threads, seconds, memory_mib, property, json, .. } = given;
     let bounds = match &file {
-        Some(file) => bounds.or_in(file)?,
+        Some(file) => super::bounds::or_in(bounds, file)?,
         None => bounds,
     };
     let own = catalogue.own(&bounds)?;

@@ -463,12 +463,12 @@ fn counterexamples_go_below_the_working_directory() {
 
 #[test]
 fn a_record_is_written_after_a_green_run_only_and_verified() {
-    let root = crate::workspace();
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let copy = tempfile::tempdir().unwrap();
     for file in ["Cargo.toml", "Cargo.lock"] {
         fs::copy(root.join(file), copy.path().join(file)).unwrap();
     }
-    for package in ["model", "crates/step", "spec", "spec/engine"] {
+    for package in ["model", "crates/step", "spec/engine", "spec/rules"] {
         fs::create_dir_all(copy.path().join(package).join("src")).unwrap();
         let manifest = Path::new(package).join("Cargo.toml");
         fs::copy(root.join(&manifest), copy.path().join(&manifest)).unwrap();

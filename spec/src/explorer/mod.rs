@@ -18,11 +18,15 @@ mod walk;
 pub use walk::Walk;
 pub(crate) use walk::replica;
 
+use crate::engine::StepRecord;
+use crate::properties::participants::ParticipantOf;
 use crate::properties::specified::Specified;
-use crate::report::Counterexample;
+use crate::report::svg::sequence_diagram;
+use crate::report::{Counterexample, StoryStep};
 use crate::scopes::SystemOf;
 use crate::scopes::prefix::BEGINNING;
 use crate::scopes::{ScopeOf, Variation};
+use paxos_rules::scopes::story;
 use serde_json::Value;
 use std::net::{SocketAddr, TcpListener};
 
@@ -63,4 +67,12 @@ pub fn page_of<M: Specified>(scope: &ScopeOf<M>, example: &Counterexample) -> Op
 pub fn page_with(data: &Value) -> String {
     // Text in the data must not end the script.
     PAGE.replacen(DATA, &data.to_string().replace('<', "\\u003c"), 1)
+}
+
+/// The sequence diagram of a path, for the Explorer.
+pub fn svg<M: Specified>(system: &SystemOf<M>, records: &[StepRecord<ParticipantOf<M>>]) -> Option<String> {
+    let lanes: Vec<String> = (0..system.universe().actors().len()).map(|index| system.who(index)).collect();
+    let steps: Vec<StoryStep> =
+        (1..).zip(records).map(|(number, record)| story::step(system, number, record)).collect();
+    Some(sequence_diagram(&lanes, &steps))
 }

@@ -8,7 +8,7 @@ name = "paxos-model"
 version = "0.1.0"
 dependencies = ["imbl", "twice 2.0.0"]
 [[package]]
-name = "paxos-spec"
+name = "paxos-rules"
 version = "0.1.0"
 dependencies = ["paxos-engine", "paxos-model"]
 [[package]]
@@ -41,14 +41,14 @@ fn workspace() -> tempfile::TempDir {
     put(root.path(), "Cargo.toml", "[workspace.dependencies]\nimbl = '7'\ntokio = '1'\n[profile.dev]\nopt-level = 2\n");
     put(root.path(), "Cargo.lock", LOCK);
     put(root.path(), "model/Cargo.toml", "[dependencies]\nimbl.workspace = true\n");
-    for package in ["crates/step", "spec/engine", "spec"] {
+    for package in ["crates/step", "spec/engine", "spec/rules", "spec"] {
         put(root.path(), &format!("{package}/Cargo.toml"), "[dependencies]\n");
     }
     put(root.path(), "model/src/replica/acceptor.rs", "/// Votes.\nfn acceptor() {} // comment");
     put(root.path(), "model/src/replica/notes.txt", "// notes");
     put(root.path(), "crates/step/src/lib.rs", "fn step() {}");
     put(root.path(), "spec/engine/src/lib.rs", "fn engine() {}");
-    put(root.path(), "spec/src/scopes/mod.rs", "const SCOPES: &str = \"// scopes\";");
+    put(root.path(), "spec/rules/src/scopes/mod.rs", "const SCOPES: &str = \"// scopes\";");
     put(root.path(), "spec/src/report/table.rs", "fn table() {}");
     root
 }
@@ -77,7 +77,7 @@ fn whatever_can_change_a_verdict_changes_the_digest_and_nothing_else_does() {
     change("model/src/replica/notes.txt", "notes", "other", true);
     change("crates/step/src/lib.rs", "step", "other", true);
     change("spec/engine/src/lib.rs", "engine", "other", true);
-    change("spec/src/scopes/mod.rs", "// scopes", "// other", true);
+    change("spec/rules/src/scopes/mod.rs", "// scopes", "// other", true);
     change("Cargo.lock", "checksum = \"aa\"", "checksum = \"ab\"", true);
     change("Cargo.lock", "checksum = \"cc\"", "checksum = \"ab\"", true);
     change("Cargo.toml", "imbl = '7'", "imbl = { version = '7', features = ['serde'] }", true);
@@ -111,7 +111,7 @@ fn the_protocol_is_the_model_with_what_it_depends_on() {
         ("Cargo.lock", "checksum = \"cc\"", "checksum = \"ab\"", false),
         ("Cargo.toml", "opt-level = 2", "opt-level = 1", false),
         ("spec/engine/src/lib.rs", "engine", "other", false),
-        ("spec/src/scopes/mod.rs", "scopes", "other", false),
+        ("spec/rules/src/scopes/mod.rs", "scopes", "other", false),
         ("spec/Cargo.toml", "[dependencies]", "[features]\na = []\n[dependencies]", false),
         ("Cargo.lock", "checksum = \"dd\"", "checksum = \"ab\"", false),
     ] {

@@ -4,14 +4,13 @@
 //! the checker's web interface. That URL identifies the action of each step, so [`Replay::of`] runs
 //! these actions again and records their inputs and outputs.
 
-use super::prefix::{self, Play, Played};
-use super::{ScopeOf, Variation, catalogue, display};
 use crate::engine::{self, Action};
 use crate::properties::audit::{AuditOf, EntryOf};
 use crate::properties::participants::{MsgOf, ParticipantOf, ParticipantStateOf, Stored};
 use crate::properties::specified::Specified;
 use crate::report::{Counterexample, StepKind, StoryStep};
-use crate::scopes::SystemOf;
+use crate::scopes::prefix::{self, Play, Played};
+use crate::scopes::{ScopeOf, SystemOf, Variation, catalogue, display};
 use paxos_model::kv::Kv;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::configuration::Configuration;

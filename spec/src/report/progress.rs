@@ -1,27 +1,14 @@
 //! Shows the progress of a scope on standard error. On a terminal, one line is rewritten in place.
 //! Otherwise a new line is printed every 10 seconds.
 
+pub use paxos_rules::scopes::run::Progress;
+
 use super::table::{duration, thousands};
 use indicatif::{ProgressBar, ProgressStyle};
 use std::io::Write;
 
 /// Seconds between two lines if standard error is no terminal.
 const LINE_EVERY_SECONDS: f64 = 10.0;
-
-/// How far the search of a scope has come.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Progress {
-    /// Distinct states so far.
-    pub unique_states: u64,
-    /// Transitions so far.
-    pub generated_states: u64,
-    /// The length of the longest path so far.
-    pub depth: u64,
-    /// About how many states are still to be visited, where that can be estimated.
-    pub queue: Option<u64>,
-    /// Wall time since the scope began.
-    pub seconds: f64,
-}
 
 /// Shows the progress of one scope. When it is dropped, the rewritten line on a terminal vanishes;
 /// lines printed elsewhere stay.

@@ -4,7 +4,7 @@
 mod toys;
 
 use self::toys::{Chosen, Climber, Fainting, Maker, MustHeed, Paxos, Pinger, Reviver, Sleeper, Steps, Stored};
-use super::{
+use paxos_engine::{
     Cost, Ghost, Limits, NoGhost, RunOptions, Settings, SimulationOptions, State, Stop, Strategy, Subject, System,
     encode, replay, run, seek, shorten, simulate, thin, walk,
 };
@@ -12,6 +12,7 @@ use stateright::Model;
 use stateright::actor::{Actor, ActorModel, Envelope, Network};
 use std::collections::BTreeSet;
 use std::fmt::Debug;
+use std::hash::Hash;
 use std::time::Duration;
 
 fn text(item: &impl Debug) -> String {
@@ -24,11 +25,12 @@ fn sorted(mut items: Vec<String>) -> Vec<String> {
 }
 
 /// Every reachable state, found without a checker and without fingerprints.
-fn reachable<M: Model>(model: &M, key: impl Fn(&M::State) -> String) -> Vec<M::State>
+#[allow(clippy::disallowed_types, reason = "the order of the set is not looked at")]
+fn reachable<M: Model, K: Eq + Hash>(model: &M, key: impl Fn(&M::State) -> K) -> Vec<M::State>
 where
     M::State: Clone,
 {
-    let mut seen = BTreeSet::new();
+    let mut seen = std::collections::HashSet::new();
     let mut states = Vec::new();
     let mut pending = model.init_states();
     while let Some(state) = pending.pop() {
@@ -41,8 +43,7 @@ where
 }
 
 fn engine_projections<A: Subject, G: Ghost<A>>(system: &System<A, G>) -> BTreeSet<Vec<String>> {
-    let key = |state: &State| text(&(&state.locals, &state.network, state.ghost, &state.counters));
-    let states = reachable(system, key);
+    let states = reachable(system, State::clone);
     states.iter().map(|state| projection(system, state, true)).collect()
 }
 
@@ -109,8 +110,7 @@ fn the_reduction_hides_nothing() {
         };
         let project = |reduce| {
             let system = paxos(3, 1, settings(reduce));
-            let key = |state: &State| text(&(&state.locals, &state.network, state.ghost, state.broken));
-            let states = reachable(&system, key);
+            let states = reachable(&system, State::clone);
             assert_eq!(system.universe().revived(), Vec::<String>::new());
             let projections: BTreeSet<_> = states.iter().map(|state| projection(&system, state, false)).collect();
             (states.len(), projections)
@@ -184,7 +184,7 @@ fn random_runs_of_one_seed_are_the_same_and_what_they_break_is_shortened() {
     assert_eq!(path, &again.outcome.discoveries[name]);
     let thinner = thin(&system, name, path);
     assert!(thinner.len() <= path.len());
-    assert!(system.violated(super::walk(&system, &thinner).last().unwrap()).contains(&name));
+    assert!(system.violated(paxos_engine::walk(&system, &thinner).last().unwrap()).contains(&name));
 
     let (sound, _) = walk(None, 7);
     assert_eq!((sound.violating, sound.outcome.stop), (None, Some(Stop::Time)));

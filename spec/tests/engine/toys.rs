@@ -1,7 +1,7 @@
 //! Small actors and judges for the engine's own tests.
 
-use super::super::{Cost, Depends, Ghost, Observed, Predicate, Rule, StepView, View};
-use actor_step::Input;
+use paxos_engine::{Cost, Depends, Ghost, Observed, Predicate, Rule, StepView, View};
+use paxos_model::trace::Input;
 use stateright::Expectation;
 use stateright::actor::{Actor, Id, Out};
 use std::borrow::Cow;

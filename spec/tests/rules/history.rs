@@ -2,22 +2,22 @@
 //! `spec/tla/MultiPaxos.tla`.
 //!
 //! The rule `refines-spec` judges each step from one replica's state and input alone, without the
-//! history of the run ([`crate::properties::refines`]). These tests do keep the history, as one
+//! history of the run ([`paxos_rules::properties::refines`]). These tests do keep the history, as one
 //! abstract state for all nodes. This state must allow each abstract action taken, and must satisfy
 //! the proved invariant. It must also contain everything that the replicas store, send and know.
 
-use super::referee::Referee;
-use super::{Scope, Variation, catalogue};
-use crate::engine::{self, random_path};
-use crate::properties::audit::{Audit, Tagged};
-use crate::properties::refines::{self, Known, Value};
-use crate::properties::sessions;
-use crate::properties::step::Seen;
-use crate::refinement::invariant::clauses;
-use crate::refinement::protocol::{Action, Domain, majorities};
+use paxos_engine::{self as engine, random_path};
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::message::Entry;
+use paxos_rules::properties::audit::{Audit, Tagged};
+use paxos_rules::properties::refines::{self, Known, Value};
+use paxos_rules::properties::sessions;
+use paxos_rules::properties::step::Seen;
+use paxos_rules::refinement::invariant::clauses;
+use paxos_rules::refinement::protocol::{Action, Domain, majorities};
+use paxos_rules::scopes::referee::Referee;
+use paxos_rules::scopes::{Scope, Variation, catalogue};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
@@ -40,7 +40,7 @@ struct History {
 
 impl History {
     fn of(scope: &Scope) -> Self {
-        let configuration = scope.configuration();
+        let configuration = scope.judge().configuration;
         let quorums = refines::quorums_always(&configuration);
         let domain = Domain::of_quorums(quorums, Vec::new(), 0..scope.slots + BEYOND);
         History { configuration, domain, state: Known::<Audit>::default() }

@@ -1,12 +1,16 @@
-use super::*;
-use crate::properties::audit::{Audit, Tagged};
-use crate::properties::effect::digest;
-use crate::refinement::protocol::Protocol;
+//! The clauses of the invariant, on facts that the tests put together.
+
 use paxos_model::kv::Kv;
+use paxos_model::replica::ballot::Ballot;
+use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::message::{Entry, Message, MessageOf, Vote};
+use paxos_rules::properties::audit::{Audit, Tagged};
+use paxos_rules::properties::effect::digest;
+use paxos_rules::properties::invariant::{ClauseFacts, Facts, Topic, broken_together};
+use paxos_rules::refinement::invariant::{DECIDED_IS_CHOSEN, clauses};
 use stateright::actor::Id;
 
-fn noop() -> Value {
+fn noop() -> Option<u64> {
     Some(digest(&Entry::Noop::<Tagged>))
 }
 
@@ -39,7 +43,9 @@ fn stored(promised: Ballot) -> Facts {
 }
 
 fn chosen() -> Facts {
-    Facts { chosen: [(0, digest(&Entry::Noop::<Tagged>))].into(), ..Facts::default() }
+    let mut facts = Facts::default();
+    facts.chosen.insert((0, digest(&Entry::Noop::<Tagged>)));
+    facts
 }
 
 fn clause(forgets: bool, told: &[Facts]) -> Option<&'static str> {
@@ -48,13 +54,11 @@ fn clause(forgets: bool, told: &[Facts]) -> Option<&'static str> {
 
 #[test]
 fn a_reported_vote_is_on_record_or_for_what_is_chosen_and_may_be_forgotten() {
-    let voted = |node: usize| Facts {
-        known: Protocol {
-            proposals: [(ballot(1), 0, noop())].into(),
-            votes: [(ballot(1), 0, noop(), node.into())].into(),
-            ..Protocol::default()
-        },
-        ..Facts::default()
+    let voted = |node: usize| {
+        let mut facts = Facts::default();
+        facts.known.proposals.insert((ballot(1), 0, noop()));
+        facts.known.votes.insert((ballot(1), 0, noop(), node.into()));
+        facts
     };
     for forgets in [false, true] {
         assert_eq!(clause(forgets, &[reports(), stored(ballot(2))]), Some("ReportIsVote"));
@@ -131,7 +135,7 @@ fn a_stranger_tells_nothing() {
 fn each_clause_is_asked_on_one_topic() {
     let topics = [Topic::Safety, Topic::Ballots, Topic::Decisions, Topic::Node(0.into())];
     let mut asked: Vec<&str> = topics.iter().flat_map(|topic| topic.clauses()).copied().collect();
-    let mut all = clauses::<Value>().map(|(name, _)| name);
+    let mut all = clauses::<u8>().map(|(name, _)| name);
     asked.sort_unstable();
     all.sort_unstable();
     assert_eq!(asked, all);

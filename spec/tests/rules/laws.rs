@@ -1,6 +1,8 @@
-use super::broken_law;
-use crate::properties::specified::Checkable;
+//! The laws of a state machine, tried on machines that break them.
+
 use paxos_model::machine::StateMachine;
+use paxos_rules::properties::specified::Checkable;
+use paxos_rules::scopes::laws::broken_law;
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
 use std::collections::BTreeMap;

@@ -1,10 +1,12 @@
-use super::{BEGINNING, Broken, Play, play};
-use crate::engine::NO_PANIC;
-use crate::properties::participants::Client;
-use crate::report::Verdict;
-use crate::scopes::run::spoilt;
-use crate::scopes::{Scope, Variation, catalogue, story};
+//! The scripted beginnings of scopes.
+
+use paxos_engine::NO_PANIC;
 use paxos_model::replica::Timer;
+use paxos_rules::properties::participants::Client;
+use paxos_rules::scopes::prefix::{BEGINNING, Broken, Play, play};
+use paxos_rules::scopes::run::{RunOptions, compiled};
+use paxos_rules::scopes::{Scope, Variation, catalogue, story};
+use paxos_rules::verdict::Verdict;
 
 fn scope() -> Scope {
     catalogue::find("local-reads").unwrap()
@@ -76,9 +78,8 @@ fn a_panic_is_a_violation_at_the_start_and_inside() {
 #[test]
 fn a_run_and_random_runs_report_a_broken_beginning() {
     let scope = Scope { prefix: vec![Play::Admit(0)], ..scope() };
-    let broken = scope.begin(None).err();
     assert!(scope.system(Variation::default()).is_err());
-    let run = spoilt(&scope, &broken.unwrap(), true);
+    let run = compiled(&scope).search(&RunOptions::default(), None, &mut |_| {});
     let verdict = |name: &str| run.report.properties.iter().find(|p| p.name == name).unwrap().verdict;
     assert_eq!((verdict(BEGINNING), verdict("agreement")), (Verdict::Violated, Verdict::Incomplete));
     assert!(!run.report.exhausted);

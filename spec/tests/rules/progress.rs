@@ -1,15 +1,15 @@
 //! Tests of the schedule under which the `progress` rule runs the replicas. The schedule must be
 //! fair. It must succeed if the cluster can recover, and fail if no request can be answered.
 
-use super::schedule::{ELECTION_ROUNDS, Schedule, Timeouts};
-use super::*;
-use crate::properties::audit::Audit;
 use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::{Options, Replica, Timer};
+use paxos_model::replica::{Options, Replica, State, Timer};
 use paxos_model::trace::{Input, Step, step};
-use stateright::actor::Command;
-use std::collections::BTreeSet;
+use paxos_rules::properties::audit::Audit;
+use paxos_rules::properties::progress::schedule::{ELECTION_ROUNDS, Schedule, Timeouts};
+use paxos_rules::properties::progress::{Frozen, Links, Memo, check, tell};
+use stateright::actor::{Command, Id};
+use std::collections::{BTreeMap, BTreeSet};
 
 fn start(count: usize) -> (Memo, BTreeMap<Id, Frozen>) {
     let replica = Replica::new(Configuration::of_voters(count), Options::default());
@@ -184,4 +184,25 @@ fn a_panic_in_the_schedule_is_a_failure() {
     node.state = memo.number_of(broken);
     let why = check(&memo, &frozen, &Links::among(&[0, 1, 2]), 0).expect_err("a handler panics");
     assert!(why.starts_with("a handler panicked: "), "{why}");
+}
+
+#[test]
+fn of_the_sets_of_links_among_three_those_with_a_pair_both_ways_count() {
+    // There are 64 sets of links. In 27 of them no pair is linked in both directions.
+    assert_eq!(Links::every(3).len(), 37);
+    assert!(Links::among(&[0]).reach_quorum(1) && !Links::among(&[0]).reach_quorum(2));
+    assert!(!Links::directed([(0, 1), (1, 2), (2, 0)]).reach_quorum(3));
+}
+
+#[test]
+fn a_star_and_a_chain_of_five_reach_a_quorum_and_a_shorter_chain_does_not() {
+    assert!(Links::star(3, 5).reach_quorum(5) && Links::chain(&[4, 2, 0, 1, 3]).reach_quorum(5));
+    assert!(!Links::both_ways(&[(0, 1), (1, 0), (2, 3), (3, 4)]).reach_quorum(7));
+    assert!(!Links::both_ways(&[(0, 1), (2, 3)]).reach_quorum(5));
+}
+
+#[test]
+fn links_are_told_briefly() {
+    let links = Links::directed([(0, 1), (1, 0), (2, 0)]);
+    assert_eq!(format!("{links:?}"), "0-1 2>0");
 }

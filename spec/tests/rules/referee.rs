@@ -1,13 +1,15 @@
-use super::Referee;
-use crate::engine::{self, Envelope, Ghost, Local, Part, TopicFacts, random_path};
-use crate::properties::effect::digest;
-use crate::properties::invariant::{self, Facts, Topic};
-use crate::properties::participants::{Msg, Participant};
-use crate::properties::record::Record;
-use crate::properties::transition::stored_or_empty;
-use crate::refinement::invariant::clauses;
-use crate::scopes::{Scope, Variation, catalogue};
+//! The referee checks the invariant topic by topic.
+
+use paxos_engine::{self as engine, Envelope, Ghost, Local, Part, TopicFacts, random_path};
 use paxos_model::replica::durable::Durable;
+use paxos_rules::properties::effect::digest;
+use paxos_rules::properties::invariant::{self, Facts, Topic};
+use paxos_rules::properties::participants::{Msg, Participant};
+use paxos_rules::properties::record::Record;
+use paxos_rules::properties::transition::stored_or_empty;
+use paxos_rules::refinement::invariant::clauses;
+use paxos_rules::scopes::referee::Referee;
+use paxos_rules::scopes::{Scope, Variation, catalogue};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -82,7 +84,7 @@ fn topic_by_topic_the_invariant_says_what_it_says_of_all_together() {
     let (mut broken, mut whole) = (BTreeSet::new(), 0);
     for scope in catalogue::scopes() {
         let referee = Referee::new(scope.clone(), scope.judge());
-        let states = states(&scope);
+        let (states, configuration) = (states(&scope), scope.judge().configuration);
         for (place, (one, other)) in states.iter().zip(states.iter().cycle().skip(3)).enumerate() {
             for mixture in 0..MIXTURES {
                 let takes = |kind: &str, index: usize| digest(&(place, mixture, kind, index)) % 8;
@@ -107,7 +109,7 @@ fn topic_by_topic_the_invariant_says_what_it_says_of_all_together() {
                 let told: Vec<&Told> = nodes.iter().chain(messages).flatten().collect();
                 let by_record = referee.facts_of_record(&record);
                 let all: Vec<&Facts> = told.iter().copied().chain(&by_record).map(|told| &told.facts).collect();
-                let together = invariant::broken_together(&referee.judge.configuration, scope.collapse, &all);
+                let together = invariant::broken_together(&configuration, scope.collapse, &all);
                 let apart = by_topics(&referee, &told, &record);
                 assert_eq!(apart.is_some(), together.is_some(), "{}: {apart:?}, {together:?}: {all:?}", scope.name);
                 broken.extend(apart);

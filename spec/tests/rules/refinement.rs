@@ -1,12 +1,14 @@
-use super::explore::{Bounds, Found, Instance};
-use super::invariant::clauses;
-use super::protocol::Protocol;
+//! The abstract protocol in Rust is that of `spec/tla/`.
+
 use paxos_model::replica::ballot::Ballot;
+use paxos_rules::refinement::explore::{Bounds, Found, Instance};
+use paxos_rules::refinement::invariant::clauses;
+use paxos_rules::refinement::protocol::Protocol;
 use stateright::actor::Id;
 use std::collections::BTreeSet;
 
 fn spec(path: &str) -> String {
-    let path = crate::workspace().join("spec").join(path);
+    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
     std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 

@@ -5,8 +5,8 @@
 //! verdicts and reach the same *projections*. The projection of a state is everything except the
 //! messages in flight: each node's state, storage and timers, and the recorded history.
 
-use crate::engine::Ghost;
-use crate::scopes::{Scope, Variation, catalogue};
+use paxos_engine::Ghost;
+use paxos_rules::scopes::{Scope, Variation, catalogue};
 use stateright::{Expectation, Model};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -139,7 +139,8 @@ impl<M: Specified> Answering<M> {
 }
 
 /// A hash that is the same in every process.
-pub(crate) fn digest(item: &impl Hash) -> u64 {
+#[doc(hidden)]
+pub fn digest(item: &impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     item.hash(&mut hasher);
     hasher.finish()

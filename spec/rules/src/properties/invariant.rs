@@ -45,7 +45,8 @@ use std::collections::BTreeSet;
 
 impl Topic {
     /// The clauses that look at this topic.
-    fn clauses(self) -> &'static [&'static str] {
+    #[doc(hidden)]
+    pub fn clauses(self) -> &'static [&'static str] {
         match self {
             Topic::Safety => &["ProposalIsSafe"],
             Topic::Ballots => &["OneProposal", "ProposalIsRuled", "VoteIsProposed", DECIDED_IS_CHOSEN],
@@ -133,10 +134,7 @@ fn first_broken(
 }
 
 /// The clause that does not hold for all these facts together, whatever their topics.
-#[cfg(test)]
+#[doc(hidden)]
 pub fn broken_together(configuration: &Configuration, forgets: bool, shown: &[&Facts]) -> Option<&'static str> {
     first_broken(configuration, forgets, &clauses::<Value>().map(|(name, _)| name), shown)
 }
-
-#[cfg(test)]
-mod tests;

@@ -2,7 +2,7 @@
 //! see.
 //!
 //! Every rule is judged on each step of each replica in a scope. Most of them are judged on the
-//! recorded steps of deployed nodes as well: see [`replay`](crate::replay).
+//! recorded steps of deployed nodes as well: see `paxos_spec::replay`.
 
 use super::audit::AuditOf;
 use super::effect::Effect;

@@ -12,7 +12,7 @@ use std::fmt::Debug;
 use std::hash::Hash;
 
 /// A user-defined state machine that can be model-checked. It only has to list some sample commands
-/// and queries: see [`crate::check`].
+/// and queries: see `paxos_spec::check`.
 pub trait Checkable: StateMachine {
     /// The commands that clients send, assigned round-robin. Choose a few that affect each other's
     /// results, and begin with one that puts something into an empty machine.

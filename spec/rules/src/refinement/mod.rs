@@ -13,5 +13,3 @@
 pub mod explore;
 pub mod invariant;
 pub mod protocol;
-#[cfg(test)]
-mod tests;

@@ -72,7 +72,8 @@ fn why_in_state<M: Specified>(system: &SystemOf<M>, state: &State, property: &st
 }
 
 /// `text` with a capital letter at its beginning and a full stop at its end.
-fn sentence(text: &str) -> String {
+#[doc(hidden)]
+pub fn sentence(text: &str) -> String {
     let mut characters = text.chars();
     let first = characters.next().into_iter().flat_map(char::to_uppercase);
     let end = if text.ends_with(['.', '!', '?', '\n']) { "" } else { "." };
@@ -137,16 +138,4 @@ fn judged_items<M: Specified>(system: &SystemOf<M>) -> impl Iterator<Item = (Id,
         | WantOf::Members(..)
         | WantOf::LocalRead(_) => false,
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::sentence;
-
-    #[test]
-    fn a_reason_becomes_a_sentence() {
-        assert_eq!(sentence("node 1 votes twice"), "Node 1 votes twice.");
-        assert_eq!(sentence("It is over."), "It is over.");
-        assert_eq!(sentence(""), ".");
-    }
 }

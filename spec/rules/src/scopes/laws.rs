@@ -185,6 +185,3 @@ fn mismeasured<T: serde::Serialize + Debug>(function: &str, value: &T, size: usi
     (bytes > size + SIZE_SLACK)
         .then(|| format!("`{function}` says {size} bytes, and {bytes} are written for {value:?}"))
 }
-
-#[cfg(test)]
-mod tests;

@@ -45,7 +45,8 @@ fn puts() -> Vec<Put> {
     all
 }
 
-fn commands() -> Vec<Command> {
+#[doc(hidden)]
+pub fn commands() -> Vec<Command> {
     let write =
         |puts: &[&Put], atomic| Command::Write { puts: puts.iter().map(|put| (*put).clone()).collect(), atomic };
     let puts = puts();
@@ -79,7 +80,8 @@ fn queries() -> Vec<Query> {
 
 /// Carries out `command` on both the state machine and the reference store. Returns a description
 /// of the difference if their replies or their states differ.
-fn carry_out(machine: &mut Kv, store: &mut Store, command: &Command) -> Option<String> {
+#[doc(hidden)]
+pub fn carry_out(machine: &mut Kv, store: &mut Store, command: &Command) -> Option<String> {
     let (reply, wanted) = (Ret::Reply(machine.apply(command)), store.invoke(&Op::Command(command.clone())));
     if reply != wanted {
         return Some(format!("the machine replies `{}` instead of `{}`", reply.in_words(), wanted.in_words()));
@@ -187,23 +189,4 @@ fn explore() -> Found {
         }
     }
     found
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{carry_out, commands};
-    use crate::properties::sequential::{Op, Store};
-    use paxos_model::kv::Kv;
-    use paxos_model::machine::StateMachine;
-    use stateright::semantics::SequentialSpec;
-
-    #[test]
-    fn a_difference_is_seen() {
-        let (mut machine, mut store) = (Kv::default(), Store::default());
-        let commands = commands();
-        assert_eq!(carry_out(&mut machine, &mut store, &commands[0]), None);
-        store.invoke(&Op::Command(commands[0].clone()));
-        machine.apply(&commands[1]);
-        assert!(commands.iter().any(|command| carry_out(&mut machine.clone(), &mut store.clone(), command).is_some()));
-    }
 }

@@ -7,15 +7,11 @@
 //!   scope.
 //! - [`standalone`] has the scopes that are not systems of replicas.
 
-pub mod any_machine;
 pub mod anywhere;
 pub mod catalogue;
 pub mod comparisons;
 pub mod display;
-pub mod exact_steps;
 pub mod explanation;
-#[cfg(test)]
-mod history;
 pub mod laws;
 pub mod machine;
 mod network;
@@ -24,12 +20,11 @@ pub mod referee;
 pub mod run;
 pub mod standalone;
 pub mod story;
-#[cfg(test)]
-mod without_reductions;
 pub mod witness;
 
 #[allow(deprecated, reason = "programs of the first release use them")]
 pub use crate::released_names::scopes::{alone, words};
+pub use catalogue::any_machine::scopes as for_machine;
 pub use network::{Losses, arrives_once};
 
 use crate::engine::{Settings, System};

@@ -162,6 +162,3 @@ impl<M: Specified> Broken<M> {
         self.properties.iter().map(|(name, why)| format!("{name}: {why}")).collect::<Vec<_>>().join("; ")
     }
 }
-
-#[cfg(test)]
-mod tests;

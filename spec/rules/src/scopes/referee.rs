@@ -107,7 +107,8 @@ impl<M: Specified> Referee<M> {
     }
 
     /// A step of a recorded path as the rules see it; `None` if a client took it.
-    pub(super) fn seen_of_path<'a>(
+    #[doc(hidden)]
+    pub fn seen_of_path<'a>(
         step: &'a StepRecord<ParticipantOf<M>>,
         sends: &'a [(Id, MsgOf<M>)],
     ) -> Option<Seen<'a, AuditOf<M>>> {
@@ -389,6 +390,3 @@ impl<M: Specified> Beginning<M> {
         }
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -1,27 +1,15 @@
-//! Runs the scopes for the command line, and reports the results.
+//! Searches a scope with the engine, and turns the outcome into the types of [`crate::verdict`].
 //!
-//! [`Scopes`] finds a scope by its name and searches it with [`crate::engine`]. It converts the
-//! verdicts and counterexamples into the types of [`crate::report`]. Scopes without replicas (see
-//! `standalone`) bring their own search function, which is called instead.
+//! Scopes without replicas bring their own search function: see [`super::standalone`].
 
-use super::exact_steps::Replay;
 use super::prefix::{BEGINNING, Broken, Play};
 use super::referee::Referee;
-use super::standalone::{self, Alone};
-use super::{Scope, ScopeOf, Variation, catalogue, explanation, story};
-use crate::cli::{Bounds, Catalogue, Exhibit, RunOptions, ScopeInfo, ScopeRun, SimulateOptions};
+use super::{Scope, ScopeOf, SystemOf, Variation, explanation, story};
 use crate::engine::{self, Action, DEAD_STAYS_DEAD, Limits, NO_PANIC, Outcome, Stop, Strategy};
-use crate::explorer;
 use crate::properties::specified::Specified;
-use crate::report::progress::Progress;
-use crate::report::{Counterexample, PropertyReport, ScopeReport, StepKind, StoryStep, Verdict, collision_odds, files};
-use crate::scopes::SystemOf;
-use paxos_model::coverage::CoveragePoint;
-use paxos_original as original;
+use crate::verdict::{Counterexample, PropertyReport, ScopeReport, ScopeRun, Verdict, collision_odds};
 use stateright::Expectation;
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
-use std::path::Path;
 use std::time::Duration;
 
 /// How long to search for a shorter path after random runs have found a violation.
@@ -30,25 +18,93 @@ const SHORTENING: Duration = Duration::from_secs(30);
 /// simulation continues with a new engine, so that memory stays bounded.
 const REMEMBERED_MAX: usize = 2_000_000;
 
-/// All scopes, and the Go original.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Scopes;
+/// The options of an exhaustive run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RunOptions {
+    /// Worker threads, at least 1.
+    pub threads: usize,
+    /// Time limit of the scope, if any.
+    pub seconds: Option<u64>,
+    /// Memory limit of the process, if any.
+    pub memory_mib: Option<u64>,
+    /// How long to search for a shorter counterexample, for each property that is violated.
+    pub shortening_seconds: u64,
+    /// The property to search for a violation of, past violations of others; `None` for all.
+    pub property: Option<String>,
+    /// Whether reductions leave out states that show nothing new.
+    pub reductions: bool,
+    /// Whether to search breadth first with stateright's own checker, not depth first with ours.
+    pub breadth_first: bool,
+    /// A number that is mixed into the fingerprint of each state.
+    pub salt: u64,
+}
 
-impl Scopes {
-    /// The catalogue with just this scope.
-    fn find(name: &str) -> Box<dyn Catalogue> {
-        if let Some(alone) = standalone::find(name) {
-            return Box::new(alone);
+impl Default for RunOptions {
+    /// A run without limits, with reductions, and with one thread for each core.
+    fn default() -> Self {
+        let threads = std::thread::available_parallelism().map_or(1, |cores| cores.get().min(256));
+        RunOptions {
+            threads,
+            seconds: None,
+            memory_mib: None,
+            shortening_seconds: 30,
+            property: None,
+            reductions: true,
+            breadth_first: false,
+            salt: 0,
         }
-        Box::new(Own(catalogue::find(name).expect("the command line asks only for scopes that are listed")))
     }
 }
 
-/// A scope with replicas. As a catalogue it has nothing else.
-pub(super) struct Own<M: Specified>(pub(super) ScopeOf<M>);
+/// The options of random runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SimulateOptions {
+    /// How long to go on.
+    pub seconds: u64,
+    /// The seed of the random choices. Each run follows from the seed and the number of the run.
+    pub seed: u64,
+    /// Worker threads, at least 1.
+    pub threads: usize,
+}
 
-impl<M: Specified> ScopeOf<M> {
-    /// Runs the scope, for `time` at most.
+/// How far the search of a scope has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Progress {
+    /// Distinct states so far.
+    pub unique_states: u64,
+    /// Transitions so far.
+    pub generated_states: u64,
+    /// The length of the longest path so far.
+    pub depth: u64,
+    /// About how many states are still to be visited, where that can be estimated.
+    pub queue: Option<u64>,
+    /// Wall time since the scope began.
+    pub seconds: f64,
+}
+
+/// The searches of one scope.
+///
+/// A search is generic, so it is compiled in the crate that turns a scope into a `dyn Search`. That
+/// crate must be optimised. For the key-value store it is this one: see [`compiled`].
+pub trait Search {
+    /// Visits every state of the scope, for `time` at most.
+    fn search(&self, options: &RunOptions, time: Option<Duration>, progress: &mut dyn FnMut(Progress)) -> ScopeRun;
+
+    /// Follows random runs of the scope.
+    fn simulate(&self, options: &SimulateOptions, progress: &mut dyn FnMut(Progress)) -> ScopeRun;
+
+    /// The properties that can be violated in the scope.
+    fn properties(&self, reductions: bool) -> Vec<String>;
+}
+
+/// The searches of a scope of the key-value store, as this crate has compiled them.
+// If this were inlined, the caller's crate would compile the searches again, with its own profile.
+#[inline(never)]
+pub fn compiled(scope: &Scope) -> &dyn Search {
+    scope
+}
+
+impl<M: Specified> Search for ScopeOf<M> {
     fn search(&self, options: &RunOptions, time: Option<Duration>, progress: &mut dyn FnMut(Progress)) -> ScopeRun {
         let sought = options.property.as_deref();
         let system = match self.system(Variation { salt: options.salt, reduce: options.reductions, sought }) {
@@ -71,7 +127,6 @@ impl<M: Specified> ScopeOf<M> {
         ScopeRun { report, counterexamples }
     }
 
-    /// Follows random runs of the scope.
     fn simulate(&self, options: &SimulateOptions, progress: &mut dyn FnMut(Progress)) -> ScopeRun {
         let mut walk = engine::SimulationOptions {
             threads: options.threads,
@@ -119,196 +174,9 @@ impl<M: Specified> ScopeOf<M> {
         }
     }
 
-    /// The properties that can be violated in the scope.
     fn properties(&self, reductions: bool) -> Vec<String> {
         let judged = judged(self, reductions).into_iter();
         judged.filter(|name| !name.starts_with("sometimes ")).map(str::to_owned).collect()
-    }
-
-    /// An error, in one line, if the scripted beginning cannot be played.
-    fn can_begin(&self) -> Result<(), String> {
-        let begun = self.begin(Some(BEGINNING)).map(|_| ());
-        begun.map_err(|broken| format!("its beginning breaks {}", broken.why()))
-    }
-
-    /// Serves the scope to a browser until the process ends.
-    fn serve(&self, address: SocketAddr) -> Result<(), String> {
-        // The Explorer URL of a counterexample encodes a path of steps. That path may lead through
-        // states that violate other properties, so the served system must not stop at a violation.
-        let variation = Variation { sought: Some(BEGINNING), ..Variation::default() };
-        let system = self.system(variation).map_err(|broken| broken.why())?.past_violations();
-        explorer::serve(self, system.with_svg(story::svg), address)
-    }
-
-    fn write(&self, directory: &Path, example: &Counterexample) -> Result<Vec<String>, String> {
-        let mut written = files::write_with_replay(directory, example, Replay::of_scope(self, example))?;
-        match explorer::page_of(self, example) {
-            Some(page) => written.insert(1, files::write_page(directory, example, &page)?),
-            None => files::remove_page(directory, example),
-        }
-        Ok(written)
-    }
-}
-
-impl<M: Specified> Catalogue for Own<M> {
-    fn scopes(&self) -> Vec<ScopeInfo> {
-        vec![info(&self.0)]
-    }
-
-    fn run(&self, _: &str, options: &RunOptions, progress: &mut dyn FnMut(Progress)) -> ScopeRun {
-        self.0.search(options, options.seconds.map(Duration::from_secs), progress)
-    }
-
-    fn run_for(
-        &self,
-        _: &str,
-        options: &RunOptions,
-        time: Duration,
-        progress: &mut dyn FnMut(Progress),
-    ) -> Option<ScopeRun> {
-        let time = options.seconds.map_or(time, |max| time.min(Duration::from_secs(max)));
-        Some(self.0.search(options, Some(time), progress))
-    }
-
-    fn simulate(&self, _: &str, options: &SimulateOptions, progress: &mut dyn FnMut(Progress)) -> ScopeRun {
-        self.0.simulate(options, progress)
-    }
-
-    fn write(&self, directory: &Path, example: &Counterexample) -> Result<Vec<String>, String> {
-        self.0.write(directory, example)
-    }
-
-    fn properties(&self, _: &str, reductions: bool) -> Vec<String> {
-        self.0.properties(reductions)
-    }
-
-    fn begin(&self, _: &str) -> Result<(), String> {
-        self.0.can_begin()
-    }
-
-    fn explore(&self, _: &str, address: SocketAddr) -> Result<(), String> {
-        self.0.serve(address)
-    }
-
-    fn bounds(&self, _: &str) -> String {
-        self.0.bounds()
-    }
-
-    fn hints(&self, _: &str) -> Vec<String> {
-        self.0.hints()
-    }
-}
-
-/// Lets a single scope without replicas act as a catalogue that lists just this scope. A run of
-/// such a scope always visits all its states, and ignores the options that it is given.
-impl Catalogue for Alone {
-    fn scopes(&self) -> Vec<ScopeInfo> {
-        let (name, description) = (self.name.into(), self.description.into());
-        vec![ScopeInfo { name, description, default: self.default, small: false }]
-    }
-
-    fn run(&self, _: &str, _: &RunOptions, _: &mut dyn FnMut(Progress)) -> ScopeRun {
-        let (report, counterexample) = Alone::run(self);
-        ScopeRun { report, counterexamples: counterexample.into_iter().collect() }
-    }
-
-    fn run_for(&self, _: &str, _: &RunOptions, _: Duration, _: &mut dyn FnMut(Progress)) -> Option<ScopeRun> {
-        None
-    }
-
-    fn simulate(&self, name: &str, _: &SimulateOptions, progress: &mut dyn FnMut(Progress)) -> ScopeRun {
-        Catalogue::run(self, name, &RunOptions::default(), progress)
-    }
-
-    fn properties(&self, _: &str, _: bool) -> Vec<String> {
-        vec![self.property.into()]
-    }
-
-    fn begin(&self, _: &str) -> Result<(), String> {
-        Err("it has no replicas to walk through".into())
-    }
-
-    fn explore(&self, name: &str, _: SocketAddr) -> Result<(), String> {
-        self.begin(name)
-    }
-
-    fn bounds(&self, _: &str) -> String {
-        self.bounds.into()
-    }
-}
-
-pub(super) fn info<M: Specified>(scope: &ScopeOf<M>) -> ScopeInfo {
-    ScopeInfo {
-        name: scope.name.into(),
-        description: scope.description.into(),
-        default: scope.default,
-        small: scope.small,
-    }
-}
-
-impl Catalogue for Scopes {
-    fn scopes(&self) -> Vec<ScopeInfo> {
-        let without_replicas = standalone::ALL.iter().flat_map(Catalogue::scopes);
-        catalogue::scopes().iter().map(info).chain(without_replicas).collect()
-    }
-
-    fn run(&self, name: &str, options: &RunOptions, progress: &mut dyn FnMut(Progress)) -> ScopeRun {
-        run_original(name).unwrap_or_else(|| Self::find(name).run(name, options, progress))
-    }
-
-    fn run_for(
-        &self,
-        name: &str,
-        options: &RunOptions,
-        time: Duration,
-        progress: &mut dyn FnMut(Progress),
-    ) -> Option<ScopeRun> {
-        Self::find(name).run_for(name, options, time, progress)
-    }
-
-    fn simulate(&self, name: &str, options: &SimulateOptions, progress: &mut dyn FnMut(Progress)) -> ScopeRun {
-        run_original(name).unwrap_or_else(|| Self::find(name).simulate(name, options, progress))
-    }
-
-    fn write(&self, directory: &Path, example: &Counterexample) -> Result<Vec<String>, String> {
-        match catalogue::find(&example.scope) {
-            Some(scope) => scope.write(directory, example),
-            None => files::write_with_replay(directory, example, None::<()>),
-        }
-    }
-
-    fn properties(&self, name: &str, reductions: bool) -> Vec<String> {
-        Self::find(name).properties(name, reductions)
-    }
-
-    fn begin(&self, name: &str) -> Result<(), String> {
-        Self::find(name).begin(name)
-    }
-
-    fn explore(&self, name: &str, address: SocketAddr) -> Result<(), String> {
-        Self::find(name).explore(name, address)
-    }
-
-    fn bounds(&self, name: &str) -> String {
-        Self::find(name).bounds(name)
-    }
-
-    fn own(&self, bounds: &Bounds) -> Result<Box<dyn Catalogue>, String> {
-        Ok(Box::new(Own(Scope { default: false, ..Scope::own(bounds)? })))
-    }
-
-    fn exhibits(&self) -> Vec<Exhibit> {
-        let exhibit = |(name, claim): (&str, &str)| Exhibit {
-            scope: name.into(),
-            property: original::AGREEMENT.into(),
-            claim: claim.into(),
-        };
-        ORIGINALS.map(exhibit).to_vec()
-    }
-
-    fn marks(&self) -> Vec<(String, String, bool)> {
-        let mark = |mark: &CoveragePoint| (format!("{mark:?}"), mark.meaning().trim().to_owned(), mark.reached());
-        CoveragePoint::ALL.iter().map(mark).collect()
     }
 }
 
@@ -385,7 +253,7 @@ fn judged<M: Specified>(scope: &ScopeOf<M>, reductions: bool) -> Vec<&'static st
 }
 
 /// The result of a scope whose scripted beginning violates a property. No state follows it.
-pub(super) fn spoilt<M: Specified>(scope: &ScopeOf<M>, broken: &Broken<M>, reductions: bool) -> ScopeRun {
+fn spoilt<M: Specified>(scope: &ScopeOf<M>, broken: &Broken<M>, reductions: bool) -> ScopeRun {
     let violated = |name: &str| broken.properties.iter().any(|(other, _)| *other == name);
     let properties = judged(scope, reductions).into_iter().map(|name| PropertyReport {
         name: name.into(),
@@ -441,57 +309,4 @@ fn counterexample<M: Specified>(
         steps: story::steps(system, &path),
         explore: format!("#/steps/{}", engine::encode(system, &path)),
     }
-}
-
-/// The scopes of the Go original: the name of each, and what its violation shows.
-const ORIGINALS: [(&str, &str); 2] = [
-    ("original-tie", "the Go original: a tie between two answers, two proposers"),
-    ("original-overwritten", "the Go original: a promise overwrites the accepted ballot, three ballots"),
-];
-
-/// Runs a scope of the Go original. `None` if `name` is none.
-fn run_original(name: &str) -> Option<ScopeRun> {
-    let index = ORIGINALS.iter().position(|(other, _)| *other == name)?;
-    let (mechanism, scope) = original::SCOPES[index];
-    let found = original::find_disagreement(mechanism, scope, original::AGREEMENT);
-    let verdict = if found.is_some() { Verdict::Violated } else { Verdict::Holds };
-    let (unique, generated) = found.as_ref().map_or((0, 0), |e| (e.unique_states as u64, e.generated_states as u64));
-    let report = ScopeReport {
-        name: name.into(),
-        description: ORIGINALS[index].1.into(),
-        bounds: "3 nodes, one slot".into(),
-        exhausted: found.is_none(),
-        why_incomplete: None,
-        unique_states: unique,
-        generated_states: generated,
-        depth: found.as_ref().map_or(0, |e| e.steps.len() as u64),
-        seconds: 0.0,
-        states_per_second: 0.0,
-        peak_memory_bytes: engine::resident_bytes(),
-        collision_odds: collision_odds(unique),
-        properties: vec![PropertyReport { name: original::AGREEMENT.into(), verdict }],
-    };
-    let counterexamples = found
-        .map(|exhibit| Counterexample {
-            scope: name.into(),
-            property: original::AGREEMENT.into(),
-            explanation: exhibit.broken,
-            beginning: Vec::new(),
-            steps: (1..)
-                .zip(exhibit.steps)
-                .map(|(number, line)| StoryStep {
-                    number,
-                    actor: "original".into(),
-                    kind: StepKind::Timeout { node: "original".into(), label: line.clone() },
-                    what: line,
-                    changes: Vec::new(),
-                    sends: Vec::new(),
-                    broke: Vec::new(),
-                })
-                .collect(),
-            explore: String::new(),
-        })
-        .into_iter()
-        .collect();
-    Some(ScopeRun { report, counterexamples })
 }

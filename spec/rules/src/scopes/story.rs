@@ -1,4 +1,4 @@
-//! The steps of a path through a scope, in words, and their sequence diagram for the Explorer.
+//! The steps of a path through a scope, in words.
 
 pub use super::explanation::why;
 
@@ -9,9 +9,8 @@ use crate::engine::{self, Action, StepRecord};
 use crate::properties::audit::AuditOf;
 use crate::properties::participants::ParticipantOf;
 use crate::properties::specified::Specified;
-use crate::report::svg::sequence_diagram;
-use crate::report::{StepKind, StoryStep};
 use crate::scopes::SystemOf;
+use crate::verdict::{StepKind, StoryStep};
 use paxos_model::replica::Timer;
 use paxos_model::replica::message::MessageOf;
 use paxos_model::trace::Input;
@@ -38,7 +37,8 @@ pub fn steps<M: Specified>(system: &SystemOf<M>, path: &[Action]) -> Vec<StorySt
     told.collect()
 }
 
-fn step<M: Specified>(system: &SystemOf<M>, number: usize, record: &StepRecord<ParticipantOf<M>>) -> StoryStep {
+/// One step of a path in words, without the rules that it breaks.
+pub fn step<M: Specified>(system: &SystemOf<M>, number: usize, record: &StepRecord<ParticipantOf<M>>) -> StoryStep {
     let fields = |local: &engine::Local<ParticipantOf<M>>| display::local(&local.state, &local.stored, &local.timers);
     let told = Told::<AuditOf<M>> {
         node: record.node,
@@ -78,25 +78,26 @@ pub fn played<M: Specified>(parties: &[ParticipantOf<M>], broken: &Broken<M>) ->
 }
 
 /// A step to be put into words, from a scope or from the trace of a deployed node.
-pub(crate) struct Told<'a, S: Words> {
+pub struct Told<'a, S: Words> {
     /// The number of the node or client that takes the step.
-    pub(crate) node: usize,
-    pub(crate) input: &'a Input<MessageOf<S>, Timer>,
+    pub node: usize,
+    /// The event that the step begins with.
+    pub input: &'a Input<MessageOf<S>, Timer>,
     /// The fields of its state before the step.
-    pub(crate) before: Fields,
+    pub before: Fields,
     /// The fields of its state after the step.
-    pub(crate) after: Fields,
+    pub after: Fields,
     /// Whether the state is the same before and after. The fields do not show all of it.
-    pub(crate) same: bool,
+    pub same: bool,
     /// Whether the node saves its durable state.
-    pub(crate) saved: bool,
+    pub saved: bool,
     /// The messages that it sends, with their receivers.
-    pub(crate) sends: Vec<(Id, &'a MessageOf<S>)>,
+    pub sends: Vec<(Id, &'a MessageOf<S>)>,
 }
 
 impl<S: Words> Told<'_, S> {
     /// The step in words. `who` returns the name of a node or client by its number.
-    pub(crate) fn step(self, number: usize, who: impl Fn(usize) -> String) -> StoryStep {
+    pub fn step(self, number: usize, who: impl Fn(usize) -> String) -> StoryStep {
         let actor = who(self.node);
         let (what, kind) = match self.input {
             Input::Start => (format!("{actor} crashes and starts again"), StepKind::Restart { node: actor.clone() }),
@@ -122,11 +123,4 @@ impl<S: Words> Told<'_, S> {
         let sends = self.sends.iter().map(|(dst, message)| (who(usize::from(*dst)), display::message::<S>(message)));
         StoryStep { number, what, kind, changes, sends: sends.collect(), actor, broke: Vec::new() }
     }
-}
-
-/// The sequence diagram of a path, for the Explorer.
-pub fn svg<M: Specified>(system: &SystemOf<M>, records: &[StepRecord<ParticipantOf<M>>]) -> Option<String> {
-    let lanes: Vec<String> = (0..system.universe().actors().len()).map(|index| system.who(index)).collect();
-    let steps: Vec<StoryStep> = (1..).zip(records).map(|(number, record)| step(system, number, record)).collect();
-    Some(sequence_diagram(&lanes, &steps))
 }

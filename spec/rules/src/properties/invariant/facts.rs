@@ -78,15 +78,18 @@ pub(super) type Proposal = (Ballot, Slot, Value);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Facts {
     /// The known part of the abstract state.
-    pub(super) known: Protocol<Value>,
+    #[doc(hidden)]
+    pub known: Protocol<Value>,
     /// Proposals inferred from a leader's state, an acceptor's vote or a message. They fill gaps in
     /// the checker's recorded history, which may drop the proposals of a value once it is chosen.
     /// For values that are not chosen, the history is complete and this set is not used.
     pub(super) claimed: BTreeSet<Proposal>,
     /// A node that promised a ballot and reported no votes from a slot on.
-    pub(super) silent: Option<(Id, Ballot, Slot)>,
+    #[doc(hidden)]
+    pub silent: Option<(Id, Ballot, Slot)>,
     /// The chosen values.
-    pub(super) chosen: BTreeSet<(Slot, u64)>,
+    #[doc(hidden)]
+    pub chosen: BTreeSet<(Slot, u64)>,
     /// The voters under the first slot in which they rule, if the log names members.
     pub(super) ruling: Vec<(Slot, Vec<Id>)>,
 }
@@ -232,7 +235,8 @@ impl Facts {
     }
 
     /// Adds these facts to `all`.
-    pub(super) fn join(&self, all: &mut Facts) {
+    #[doc(hidden)]
+    pub fn join(&self, all: &mut Facts) {
         let (own, known) = (&self.known, &mut all.known);
         known.promised.extend(&own.promised);
         known.accepted.extend(&own.accepted);

@@ -119,29 +119,3 @@ impl fmt::Debug for Links {
         Ok(())
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn of_the_sets_of_links_among_three_those_with_a_pair_both_ways_count() {
-        // There are 64 sets of links. In 27 of them no pair is linked in both directions.
-        assert_eq!(Links::every(3).len(), 37);
-        assert!(Links::among(&[0]).reach_quorum(1) && !Links::among(&[0]).reach_quorum(2));
-        assert!(!Links::directed([(0, 1), (1, 2), (2, 0)]).reach_quorum(3));
-    }
-
-    #[test]
-    fn a_star_and_a_chain_of_five_reach_a_quorum_and_a_shorter_chain_does_not() {
-        assert!(Links::star(3, 5).reach_quorum(5) && Links::chain(&[4, 2, 0, 1, 3]).reach_quorum(5));
-        assert!(!Links::both_ways(&[(0, 1), (1, 0), (2, 3), (3, 4)]).reach_quorum(7));
-        assert!(!Links::both_ways(&[(0, 1), (2, 3)]).reach_quorum(5));
-    }
-
-    #[test]
-    fn links_are_told_briefly() {
-        let links = Links::directed([(0, 1), (1, 0), (2, 0)]);
-        assert_eq!(format!("{links:?}"), "0-1 2>0");
-    }
-}

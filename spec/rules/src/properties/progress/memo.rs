@@ -41,7 +41,7 @@ pub struct Memo<M: Specified = Kv> {
 /// run, so a later run that reaches the same situation can reuse a cached success. A run records
 /// situations only until a leader has answered every request.
 #[derive(PartialEq, Eq, Hash)]
-pub(super) struct Situation {
+pub struct Situation {
     pub(super) links: Links,
     pub(super) timeouts: Timeouts,
     /// Whether the nodes have been given the probes: see [`PROBES`](super::schedule::PROBES).
@@ -81,15 +81,18 @@ impl<M: Specified> Memo<M> {
         }
     }
 
-    pub(super) fn replicas(&self) -> &[Replica<AuditOf<M>>] {
+    #[doc(hidden)]
+    pub fn replicas(&self) -> &[Replica<AuditOf<M>>] {
         &self.replicas
     }
 
-    pub(super) fn state(&self, number: u32) -> &State<AuditOf<M>> {
+    #[doc(hidden)]
+    pub fn state(&self, number: u32) -> &State<AuditOf<M>> {
         self.states.get(number)
     }
 
-    pub(super) fn number_of(&self, state: State<AuditOf<M>>) -> u32 {
+    #[doc(hidden)]
+    pub fn number_of(&self, state: State<AuditOf<M>>) -> u32 {
         self.states.intern(state)
     }
 
@@ -127,13 +130,15 @@ impl<M: Specified> Memo<M> {
     }
 
     /// Whether a schedule is known to succeed from this situation with `left` rounds or fewer.
-    pub(super) fn passes(&self, situation: &Situation, left: u64) -> bool {
+    #[doc(hidden)]
+    pub fn passes(&self, situation: &Situation, left: u64) -> bool {
         self.passed.get(situation).is_some_and(|enough| *enough <= left)
     }
 
     /// Records that a schedule succeeded. `situations` lists each situation that the schedule went
     /// through, with the number of rounds that it had left at that point.
-    pub(super) fn pass(&self, situations: Vec<(Situation, u64)>) {
+    #[doc(hidden)]
+    pub fn pass(&self, situations: Vec<(Situation, u64)>) {
         for (situation, left) in situations {
             let mut enough = self.passed.entry(situation).or_insert(left);
             *enough = left.min(*enough);

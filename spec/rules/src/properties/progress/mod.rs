@@ -22,10 +22,9 @@
 
 mod links;
 mod memo;
-mod schedule;
+#[doc(hidden)]
+pub mod schedule;
 mod settled;
-#[cfg(test)]
-mod tests;
 
 pub use links::Links;
 pub use memo::Memo;

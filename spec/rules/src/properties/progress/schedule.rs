@@ -25,7 +25,7 @@ use stateright::actor::{Command, Id};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The shortest election timeout, in rounds.
-pub(super) const ELECTION_ROUNDS: u64 = 4;
+pub const ELECTION_ROUNDS: u64 = 4;
 /// The smallest difference between two election timeouts that are not equal, in rounds.
 const SPREAD: u64 = 3;
 /// If a round has more steps than this, it is taken to be endless.
@@ -37,9 +37,11 @@ pub(super) const PROBES: [u64; 2] = [0, 1];
 #[derive(Clone, Debug)]
 pub struct Frozen {
     /// The number of its state in the [`Memo`].
-    pub(super) state: u32,
+    #[doc(hidden)]
+    pub state: u32,
     /// The timers that are set.
-    pub(super) timers: Vec<Timer>,
+    #[doc(hidden)]
+    pub timers: Vec<Timer>,
 }
 
 impl Frozen {
@@ -50,18 +52,18 @@ impl Frozen {
 }
 
 /// A step of the schedule: the round, the node, and the input.
-pub(super) type Taken<M> = (u64, Id, Input<MsgOf<M>, Timer>);
+pub type Taken<M> = (u64, Id, Input<MsgOf<M>, Timer>);
 
-pub(super) struct Schedule<'a, M: Specified> {
+pub struct Schedule<'a, M: Specified> {
     pub(super) memo: &'a Memo<M>,
     pub(super) links: &'a Links,
     /// The number of each node's state.
-    pub(super) nodes: BTreeMap<Id, u32>,
-    pub(super) due: BTreeMap<(Id, Timer), u64>,
-    pub(super) round: u64,
+    pub nodes: BTreeMap<Id, u32>,
+    pub due: BTreeMap<(Id, Timer), u64>,
+    pub round: u64,
     pub(super) timeouts: Timeouts,
     /// The messages under way: the destination, and the number of the delivery as an input.
-    pub(super) network: VecDeque<(Id, u32)>,
+    pub network: VecDeque<(Id, u32)>,
     /// The unanswered requests that were already pending when faults ended. Each is given as the
     /// node, the client, and the client's number for the request.
     pub(super) earlier: BTreeSet<(Id, Id, u64)>,
@@ -69,7 +71,7 @@ pub(super) struct Schedule<'a, M: Specified> {
     pub(super) unsent: BTreeSet<(Id, u64)>,
     /// Whether the nodes have been given the probes.
     pub(super) probed: bool,
-    pub(super) taken: Option<Vec<Taken<M>>>,
+    pub taken: Option<Vec<Taken<M>>>,
     /// The situations that this schedule went through before any leader had answered every request,
     /// each with the number of rounds left. If the schedule succeeds, they are cached in the
     /// `Memo`.
@@ -78,11 +80,11 @@ pub(super) struct Schedule<'a, M: Specified> {
 
 /// How the election timeouts of the nodes differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Timeouts {
+pub struct Timeouts {
     /// The node with the shortest one.
-    pub(super) first: usize,
+    pub first: usize,
     /// Whether all others have the same one. If not, no two are equal.
-    pub(super) others_are_equal: bool,
+    pub others_are_equal: bool,
 }
 
 impl Timeouts {
@@ -127,7 +129,7 @@ fn probe<M: Specified>(number: u64) -> MsgOf<M> {
 }
 
 impl<'a, M: Specified> Schedule<'a, M> {
-    pub(super) fn new(
+    pub fn new(
         memo: &'a Memo<M>,
         frozen: &BTreeMap<Id, Frozen>,
         links: &'a Links,
@@ -158,7 +160,7 @@ impl<'a, M: Specified> Schedule<'a, M> {
     }
 
     /// The nodes, each with its state.
-    pub(super) fn nodes(&self) -> impl Iterator<Item = (Id, &'a State<AuditOf<M>>)> {
+    pub fn nodes(&self) -> impl Iterator<Item = (Id, &'a State<AuditOf<M>>)> {
         self.nodes.keys().map(|id| (*id, self.node(*id)))
     }
 
@@ -166,7 +168,7 @@ impl<'a, M: Specified> Schedule<'a, M> {
         self.memo.state(self.nodes[&id])
     }
 
-    pub(super) fn situation(&self) -> Situation {
+    pub fn situation(&self) -> Situation {
         Situation {
             links: *self.links,
             timeouts: self.timeouts,

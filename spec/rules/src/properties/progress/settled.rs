@@ -36,7 +36,7 @@ struct Stable {
 
 impl<M: Specified> Schedule<'_, M> {
     /// Runs the schedule and shows each round to `watch`. A panic of a handler counts as a failure.
-    pub(super) fn guarded(&mut self, mut watch: impl FnMut(&Self)) -> Result<(), String> {
+    pub fn guarded(&mut self, mut watch: impl FnMut(&Self)) -> Result<(), String> {
         let ran = catch_unwind(AssertUnwindSafe(|| self.run(&mut watch)));
         ran.unwrap_or_else(|said| {
             let text = said.downcast_ref::<String>().map(String::as_str);

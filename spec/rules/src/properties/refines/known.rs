@@ -14,9 +14,9 @@ use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The value of a slot; `None` if the replica has truncated it and no longer knows the value.
-pub(crate) type Value<S> = Option<Entry<<S as StateMachine>::Command>>;
+pub type Value<S> = Option<Entry<<S as StateMachine>::Command>>;
 /// The part of the abstract state that is known to be true.
-pub(crate) type Known<S> = Protocol<Value<S>>;
+pub type Known<S> = Protocol<Value<S>>;
 
 /// A value in words.
 pub(super) fn value_in_words<S: Judged>(value: &Value<S>) -> String {
@@ -57,7 +57,7 @@ fn quorums(configuration: &Configuration) -> Vec<BTreeSet<Id>> {
 }
 
 /// The same quorums in every slot.
-pub(crate) fn quorums_always(configuration: &Configuration) -> Quorums {
+pub fn quorums_always(configuration: &Configuration) -> Quorums {
     BTreeMap::from([(0, quorums(configuration))])
 }
 

@@ -43,10 +43,11 @@ use crate::refinement::protocol::Domain;
 use actions::take_actions;
 use paxos_model::replica::configuration::Configuration;
 
-#[cfg(test)]
-pub(crate) use known::Value;
-pub(crate) use known::{Known, quorums_always};
-pub(crate) use outcome::{has_come_about, remembers};
+#[doc(hidden)]
+pub use known::{Known, Value, quorums_always};
+pub(crate) use outcome::remembers;
+#[doc(hidden)]
+pub use outcome::{has_come_about, is_sent};
 pub(crate) use premises::{end_of_message, premises};
 pub(super) use premises::{stores, tells};
 
@@ -67,8 +68,8 @@ pub(crate) fn broken_from<S: Judged>(
 }
 
 /// The actions that a step consists of, in order.
-#[cfg(test)]
-pub(crate) fn actions<S: Judged>(
+#[doc(hidden)]
+pub fn actions<S: Judged>(
     configuration: &Configuration,
     seen: &Seen<'_, S>,
 ) -> Result<Vec<crate::refinement::protocol::Action<Value<S>>>, String> {

@@ -29,18 +29,18 @@ use std::sync::Arc;
 const SLOTS: Slot = 1;
 
 /// The listed states and messages of one node, by what the abstract protocol asks about them.
-pub(super) struct Closed<'a> {
+pub struct Closed<'a> {
     bounds: &'a Bounds,
     replica: &'a Replica<Audit>,
     node: Id,
     /// The state after a first start.
     begun: State<Audit>,
     states: BTreeSet<u64>,
-    messages: BTreeSet<u64>,
+    pub messages: BTreeSet<u64>,
 }
 
 impl<'a> Closed<'a> {
-    pub(super) fn new(bounds: &'a Bounds, replica: &'a Replica<Audit>, node: Id, states: &[Local]) -> Self {
+    pub fn new(bounds: &'a Bounds, replica: &'a Replica<Audit>, node: Id, states: &[Local]) -> Self {
         let begun = replica.on_start(node, &None, &mut Out::new());
         let empty = Closed { bounds, replica, node, begun, states: BTreeSet::new(), messages: BTreeSet::new() };
         let states = states.iter().map(|(state, stored)| empty.state(state, stored)).collect();
@@ -190,43 +190,5 @@ fn plain(message: &Msg) -> Msg {
         Message::HeartbeatAck { ballot, .. } => Message::HeartbeatAck { ballot, round: 0 },
         Message::Part { slot, last, .. } => Message::Part { slot, after: None, pieces: Vec::new(), last },
         other => other,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::super::states::{NODES, locals};
-    use super::super::take;
-    use super::*;
-    use paxos_model::replica::Options;
-    use paxos_model::replica::configuration::Configuration;
-    use paxos_model::trace::Input;
-
-    /// If a step within the bounds reaches a state or sends a message that was not enumerated, the
-    /// check must report it.
-    #[test]
-    fn what_is_left_out_is_missed() {
-        let options = Options { snapshot_every: 0, pre_vote: false, ..Options::default() };
-        let replica = Replica::<Audit>::new(Configuration::of_voters(NODES), options);
-        let (node, bounds) = (Id::from(0), Bounds::of(&[(1, 0), (1, 1), (1, 2)]));
-        let all = locals(&replica, &bounds, node);
-        let (state, stored) = all.first().cloned().expect("it begins with nothing");
-        let prepare = Message::Prepare { ballot: bounds.ballots[1] };
-        let judged = |closed: &Closed<'_>| {
-            let input = Input::Deliver { src: Id::from(1), msg: prepare.clone() };
-            take(&replica, closed, node, (&state, &Some(Arc::new(stored.clone()))), &input)
-        };
-        let mut closed = Closed::new(&bounds, &replica, node, &all);
-        assert_eq!(judged(&closed), Ok(true));
-        closed.messages.clear();
-        assert!(judged(&closed).is_err_and(|why| why.contains("not among the messages that may come")));
-        let promised_nothing = |(state, _): &&Local| state.durable.promised == Ballot::default();
-        let some: Vec<Local> = all.iter().filter(promised_nothing).cloned().collect();
-        let closed = Closed::new(&bounds, &replica, node, &some);
-        assert!(judged(&closed).is_err_and(|why| why.contains("not enumerated")));
-        // A higher ballot lies beyond these bounds, so its absence is not reported.
-        let one = Bounds { ballots: bounds.ballots[..1].to_vec(), ..bounds.clone() };
-        let closed = Closed::new(&one, &replica, node, &some);
-        assert_eq!(judged(&closed), Ok(true));
     }
 }

@@ -21,9 +21,11 @@
 //!
 //! `closed.rs` checks that each step ends in an enumerated state or exceeds the bounds.
 
-mod closed;
+#[doc(hidden)]
+pub mod closed;
 mod messages;
-mod states;
+#[doc(hidden)]
+pub mod states;
 mod work;
 
 use super::display;
@@ -120,7 +122,8 @@ pub const SCOPE_TRUNCATED: Alone = Alone {
 };
 
 /// One ballot for each replica. Two are in the first round, and one in the second.
-const OF_ALL: Ballots = [(1, 1), (1, 2), (2, 0)];
+#[doc(hidden)]
+pub const OF_ALL: Ballots = [(1, 1), (1, 2), (2, 0)];
 /// Two ballots of one replica, and a higher one of another.
 const OF_TWO: Ballots = [(1, 0), (2, 0), (2, 1)];
 
@@ -142,11 +145,13 @@ fn at_rest() -> [Way; 2] {
 
 /// The clauses of the invariant that the state of a single replica can break. The other clauses
 /// depend on the storage of other replicas, or on facts that a replica does not know.
-const LOCAL: [&str; 5] = ["OneProposal", "VoteIsProposed", "AcceptedIsVote", "AcceptedIsOpen", "AcceptedIsLatest"];
+#[doc(hidden)]
+pub const LOCAL: [&str; 5] = ["OneProposal", "VoteIsProposed", "AcceptedIsVote", "AcceptedIsOpen", "AcceptedIsLatest"];
 
 /// Whether the starting point of the step `seen` is consistent with the invariant. The starting
 /// point consists of the replica's storage, its memory, and the message that arrived.
-fn is_allowed(configuration: &Configuration, seen: &Seen<'_>) -> bool {
+#[doc(hidden)]
+pub fn is_allowed(configuration: &Configuration, seen: &Seen<'_>) -> bool {
     let (domain, known) = refines::premises(configuration, seen, Extent::Everywhere);
     allows(&domain, known, seen)
 }
@@ -269,10 +274,12 @@ fn input_in_words(input: &Input<Msg, Timer>) -> String {
 }
 
 /// An input that brings no message, so that a step rests on the state alone.
-const AT_REST: Input<Msg, Timer> = Input::Timeout(Timer::Flush);
+#[doc(hidden)]
+pub const AT_REST: Input<Msg, Timer> = Input::Timeout(Timer::Flush);
 
 /// A step that has not been taken: the state after it is the state before it.
-fn resting<'a>(
+#[doc(hidden)]
+pub fn resting<'a>(
     node: Id,
     (state, stored): (&'a State<Audit>, &'a Option<Stored>),
     input: &'a Input<Msg, Timer>,
@@ -283,7 +290,8 @@ fn resting<'a>(
 /// Runs one step and checks it. Returns `Ok(false)` if the step is skipped: it changes and sends
 /// nothing, or the invariant rules out its starting state and input. Returns `Ok(true)` if it
 /// passes, and otherwise an error that describes the violation.
-fn take(
+#[doc(hidden)]
+pub fn take(
     replica: &Replica<Audit>,
     closed: &Closed<'_>,
     node: Id,
@@ -322,65 +330,4 @@ fn take(
         .or_else(|| if is_other { closed.leaves_out(after, &stored_or_empty(&stored_now)) } else { None })
         .or_else(|| closed.leaves_out_sent(&sends));
     broken.map_or(Ok(true), Err)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::states::leaderships;
-    use super::*;
-    use crate::properties::audit::Tagged;
-    use paxos_model::replica::Role;
-    use paxos_model::replica::ballot::Ballot;
-    use paxos_model::replica::durable::Durable;
-    use paxos_model::replica::leader::Proposal;
-    use paxos_model::replica::message::Entry;
-    use stateright::actor::{Actor, Out};
-
-    /// Whether the invariant allows node 0 to have `stored` on disk and `memory` in memory. If
-    /// `leads` is given, the node is a leader, and `leads` holds its proposal for slot 0, if any.
-    fn allowed(stored: &Durable<Audit>, memory: &Durable<Audit>, leads: Option<&[Entry<Tagged>]>) -> bool {
-        let (node, configuration) = (Id::from(0), Configuration::of_voters(NODES));
-        let replica = Replica::<Audit>::new(configuration.clone(), Options { snapshot_every: 0, ..Options::default() });
-        let mut state = replica.on_start(node, &Some(Arc::new(memory.clone())), &mut Out::new());
-        if let Some(proposed) = leads {
-            let mut leader = leaderships(&Bounds::of(&OF_ALL), node, stored, 0).swap_remove(0);
-            let proposal = |entry: &Entry<Tagged>| Proposal { entry: entry.clone(), bytes: 0, votes: BTreeSet::new() };
-            leader.proposals = proposed.iter().map(|entry| (0, proposal(entry))).collect();
-            state.role = Role::Leading(leader);
-        }
-        let stored = Some(Arc::new(stored.clone()));
-        is_allowed(&configuration, &resting(node, (&state, &stored), &AT_REST))
-    }
-
-    #[test]
-    fn the_ledger_says_how_many_clauses_are_asked() {
-        let told = format!("({} of its clauses)", LOCAL.len());
-        assert!(include_str!("../../../tla/README.md").contains(&told), "{told}");
-        assert!(LOCAL.iter().all(|local| clauses::<u8>().iter().any(|(name, _)| name == local)));
-    }
-
-    #[test]
-    fn what_a_replica_shows_by_itself_must_be_allowed() {
-        let [noop, batch] = Bounds::of(&OF_ALL).values;
-        let promised = Ballot { round: 1, node: 0.into() };
-        let mut voted = Durable { promised, ..Durable::default() };
-        voted.accepted.insert(0, promised);
-        voted.log.insert(0, noop.clone());
-        let mut decided = voted.clone();
-        decided.accepted.clear();
-        decided.decided = 1;
-
-        assert!(allowed(&voted, &voted, None) && allowed(&decided, &decided, None));
-        // It leads with what it voted for, and still knows the proposal.
-        assert!(allowed(&voted, &voted, Some(std::slice::from_ref(&noop))));
-        assert!(!allowed(&voted, &voted, Some(&[])));
-        assert!(!allowed(&voted, &voted, Some(std::slice::from_ref(&batch))));
-        // A vote remains on disk in a slot that is stored as decided.
-        let left = Durable { accepted: voted.accepted.clone(), ..decided.clone() };
-        assert!(!allowed(&left, &decided, None));
-        // The slot is decided on disk, and has another value in memory.
-        let mut otherwise = decided.clone();
-        otherwise.log.insert(0, batch);
-        assert!(!allowed(&decided, &otherwise, None));
-    }
 }

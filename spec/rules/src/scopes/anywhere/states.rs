@@ -15,13 +15,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 /// Three ballots in ascending order: the round and the owner of each.
-pub(super) type Ballots = [(u64, usize); 3];
+pub type Ballots = [(u64, usize); 3];
 
-pub(super) const NODES: usize = 3;
+pub const NODES: usize = 3;
 
 /// The bounds of the states.
 #[derive(Clone, Debug)]
-pub(super) struct Bounds {
+pub struct Bounds {
     /// The ballots, in ascending order.
     pub ballots: Vec<Ballot>,
     /// The values that a slot may hold.
@@ -34,7 +34,7 @@ pub(super) struct Bounds {
 
 impl Bounds {
     /// Bounds with a no-op and a batch as values, and with votes in the first slot.
-    pub(super) fn of(ballots: &Ballots) -> Bounds {
+    pub fn of(ballots: &Ballots) -> Bounds {
         let ballots = ballots.iter().map(|(round, node)| Ballot { round: *round, node: (*node).into() }).collect();
         Bounds { ballots, values: [Entry::Noop, Entry::Batch([operation(1, 1)].into())], votes: 1, first: 0 }
     }
@@ -64,7 +64,7 @@ impl Bounds {
 }
 
 /// The state of one replica, and what the replica has stored.
-pub(super) type Local = (State<Audit>, Durable<Audit>);
+pub type Local = (State<Audit>, Durable<Audit>);
 
 /// A write with the number `sequence` in its session. Its client has received the answers to all
 /// operations numbered below `acknowledged_below`.
@@ -170,7 +170,7 @@ fn candidacies(bounds: &Bounds, node: Id, stored: &Durable<Audit>) -> Vec<Propos
 }
 
 /// The ways in which a replica may lead in the ballot that it has promised.
-pub(super) fn leaderships(bounds: &Bounds, node: Id, stored: &Durable<Audit>, decided: Slot) -> Vec<Leader<Tagged>> {
+pub fn leaderships(bounds: &Bounds, node: Id, stored: &Durable<Audit>, decided: Slot) -> Vec<Leader<Tagged>> {
     let values = &bounds.values;
     let mut all = Vec::new();
     let empty = Leader {
@@ -232,7 +232,7 @@ pub(super) fn with_queue(mut leader: Leader<Tagged>) -> Leader<Tagged> {
     leader
 }
 
-pub(super) fn locals(replica: &Replica<Audit>, bounds: &Bounds, node: Id) -> Vec<Local> {
+pub fn locals(replica: &Replica<Audit>, bounds: &Bounds, node: Id) -> Vec<Local> {
     let mut all = Vec::new();
     let ballots = &bounds.ballots;
     for (stored, memory) in durables(bounds) {

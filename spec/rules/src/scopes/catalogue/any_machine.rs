@@ -1,7 +1,7 @@
 //! Scopes for any state machine, with the commands and queries that it names.
 
 use super::{base, item, options};
-use crate::cli::{Ballots, Bounds, Crashes};
+use crate::bounds::{Ballots, Bounds, Crashes};
 use crate::properties::audit::Tagged;
 use crate::properties::participants::{ClientOf, WantOf};
 use crate::properties::specified::Specified;
@@ -13,8 +13,8 @@ use paxos_model::replica::{Options, Timer};
 /// How many commands a replica has missed that receives a snapshot.
 const MISSED: u8 = 3;
 
-/// The scopes of the machine `M`.
-pub(in crate::scopes) fn scopes<M: Specified>() -> Vec<ScopeOf<M>> {
+/// The standard scopes of the machine `M`.
+pub fn scopes<M: Specified>() -> Vec<ScopeOf<M>> {
     let own = |name, description, witnesses, bounds| {
         let scope = ScopeOf::own(&bounds).expect("these bounds fit together");
         ScopeOf { name, description, witnesses, ..scope }

@@ -1,12 +1,11 @@
 //! Scopes that are not in the catalogue: their bounds come from the command line or from a file.
 
 use super::{base, forwarded, item, options};
-use crate::cli::{Ballots, Bounds, Crashes, TimerNames};
+use crate::bounds::{Ballots, Bounds, Crashes, OWN, TimerNames};
 use crate::properties::audit::Tagged;
 use crate::properties::participants::{ClientOf, WantOf};
 use crate::properties::progress::Links;
 use crate::properties::specified::Specified;
-use crate::report::OWN;
 use crate::scopes::{Losses, ScopeOf, Timers};
 use paxos_model::replica::Options;
 

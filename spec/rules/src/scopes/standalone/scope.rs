@@ -1,7 +1,7 @@
 //! The form of a scope without replicas, and its report.
 
 use crate::engine::resident_bytes;
-use crate::report::{Counterexample, PropertyReport, ScopeReport, StepKind, StoryStep, Verdict, collision_odds};
+use crate::verdict::{Counterexample, PropertyReport, ScopeReport, StepKind, StoryStep, Verdict, collision_odds};
 use std::time::Instant;
 
 /// A scope that visits its states itself.
@@ -80,27 +80,5 @@ impl Alone {
             explore: String::new(),
         });
         (report, counterexample)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{Alone, Found};
-    use crate::cli::{Catalogue, SimulateOptions};
-
-    #[test]
-    fn it_is_run_whole_where_others_are_walked_at_random_and_not_explored() {
-        let alone = Alone {
-            name: "toy",
-            description: "",
-            bounds: "",
-            default: true,
-            property: "toy-works",
-            explore: || Found { unique: 3, ..Found::default() },
-        };
-        let options = SimulateOptions { seconds: 1, seed: 1, threads: 1 };
-        let run = alone.simulate("toy", &options, &mut |_| {});
-        assert!(run.report.exhausted && run.counterexamples.is_empty());
-        assert!(alone.begin("toy").is_err());
     }
 }

@@ -1,0 +1,21 @@
+//! The rules that the replica must keep, the scopes in which they are checked, and the verdict.
+//!
+//! Together with the model and the engine, this crate is everything that decides whether a check
+//! passes, and `spec/record.json` covers all of it. It knows nothing of the command line, reports,
+//! the Explorer, trace replay or mutants: those are `paxos-spec`.
+//!
+//! This crate is optimised in every profile, so its tests are in `spec/tests/rules/`, where they
+//! build quickly. Items marked `#[doc(hidden)]` are public only for those tests and for
+//! `paxos-spec`, and may change in any release.
+
+#![forbid(unsafe_code)]
+
+pub mod bounds;
+pub mod display;
+pub mod properties;
+pub mod refinement;
+mod released_names;
+pub mod scopes;
+pub mod verdict;
+
+use paxos_engine as engine;

@@ -1,0 +1,150 @@
+//! Catalogues of one scope.
+
+use crate::cli::{Catalogue, RunOptions, ScopeInfo, ScopeRun, SimulateOptions};
+use crate::explorer;
+use crate::report::exact_steps::Replay;
+use crate::report::progress::Progress;
+use crate::report::{Counterexample, files};
+use paxos_rules::properties::specified::Specified;
+use paxos_rules::scopes::prefix::BEGINNING;
+use paxos_rules::scopes::run::Search;
+use paxos_rules::scopes::standalone::Alone;
+use paxos_rules::scopes::{ScopeOf, Variation};
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::Duration;
+
+/// A catalogue of one scope with replicas.
+pub(super) struct Single<M: Specified> {
+    pub(super) scope: ScopeOf<M>,
+    /// Gives the searches of the scope. They must be compiled in an optimised crate.
+    pub(super) search: fn(&ScopeOf<M>) -> &dyn Search,
+}
+
+impl<M: Specified> Catalogue for Single<M> {
+    fn scopes(&self) -> Vec<ScopeInfo> {
+        vec![info(&self.scope)]
+    }
+
+    fn run(&self, _: &str, options: &RunOptions, progress: &mut dyn FnMut(Progress)) -> ScopeRun {
+        (self.search)(&self.scope).search(options, options.seconds.map(Duration::from_secs), progress)
+    }
+
+    fn run_for(
+        &self,
+        _: &str,
+        options: &RunOptions,
+        time: Duration,
+        progress: &mut dyn FnMut(Progress),
+    ) -> Option<ScopeRun> {
+        let time = options.seconds.map_or(time, |max| time.min(Duration::from_secs(max)));
+        Some((self.search)(&self.scope).search(options, Some(time), progress))
+    }
+
+    fn simulate(&self, _: &str, options: &SimulateOptions, progress: &mut dyn FnMut(Progress)) -> ScopeRun {
+        (self.search)(&self.scope).simulate(options, progress)
+    }
+
+    fn write(&self, directory: &Path, example: &Counterexample) -> Result<Vec<String>, String> {
+        let mut written = files::write_with_replay(directory, example, Replay::of_scope(&self.scope, example))?;
+        match explorer::page_of(&self.scope, example) {
+            Some(page) => written.insert(1, files::write_page(directory, example, &page)?),
+            None => files::remove_page(directory, example),
+        }
+        Ok(written)
+    }
+
+    fn properties(&self, _: &str, reductions: bool) -> Vec<String> {
+        (self.search)(&self.scope).properties(reductions)
+    }
+
+    fn begin(&self, _: &str) -> Result<(), String> {
+        let begun = self.scope.begin(Some(BEGINNING)).map(|_| ());
+        begun.map_err(|broken| format!("its beginning breaks {}", broken.why()))
+    }
+
+    fn explore(&self, _: &str, address: SocketAddr) -> Result<(), String> {
+        // The Explorer URL of a counterexample encodes a path of steps. That path may lead through
+        // states that violate other properties, so the served system must not stop at a violation.
+        let variation = Variation { sought: Some(BEGINNING), ..Variation::default() };
+        let system = self.scope.system(variation).map_err(|broken| broken.why())?.past_violations();
+        explorer::serve(&self.scope, system.with_svg(explorer::svg), address)
+    }
+
+    fn bounds(&self, _: &str) -> String {
+        self.scope.bounds()
+    }
+
+    fn hints(&self, _: &str) -> Vec<String> {
+        self.scope.hints()
+    }
+}
+
+/// Lets a single scope without replicas act as a catalogue that lists just this scope. A run of
+/// such a scope always visits all its states, and ignores the options that it is given.
+impl Catalogue for Alone {
+    fn scopes(&self) -> Vec<ScopeInfo> {
+        let (name, description) = (self.name.into(), self.description.into());
+        vec![ScopeInfo { name, description, default: self.default, small: false }]
+    }
+
+    fn run(&self, _: &str, _: &RunOptions, _: &mut dyn FnMut(Progress)) -> ScopeRun {
+        let (report, counterexample) = Alone::run(self);
+        ScopeRun { report, counterexamples: counterexample.into_iter().collect() }
+    }
+
+    fn run_for(&self, _: &str, _: &RunOptions, _: Duration, _: &mut dyn FnMut(Progress)) -> Option<ScopeRun> {
+        None
+    }
+
+    fn simulate(&self, name: &str, _: &SimulateOptions, progress: &mut dyn FnMut(Progress)) -> ScopeRun {
+        Catalogue::run(self, name, &RunOptions::default(), progress)
+    }
+
+    fn properties(&self, _: &str, _: bool) -> Vec<String> {
+        vec![self.property.into()]
+    }
+
+    fn begin(&self, _: &str) -> Result<(), String> {
+        Err("it has no replicas to walk through".into())
+    }
+
+    fn explore(&self, name: &str, _: SocketAddr) -> Result<(), String> {
+        self.begin(name)
+    }
+
+    fn bounds(&self, _: &str) -> String {
+        self.bounds.into()
+    }
+}
+
+pub(super) fn info<M: Specified>(scope: &ScopeOf<M>) -> ScopeInfo {
+    ScopeInfo {
+        name: scope.name.into(),
+        description: scope.description.into(),
+        default: scope.default,
+        small: scope.small,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::cli::{Catalogue, SimulateOptions};
+    use paxos_rules::scopes::standalone::{Alone, Found};
+
+    #[test]
+    fn it_is_run_whole_where_others_are_walked_at_random_and_not_explored() {
+        let alone = Alone {
+            name: "toy",
+            description: "",
+            bounds: "",
+            default: true,
+            property: "toy-works",
+            explore: || Found { unique: 3, ..Found::default() },
+        };
+        let options = SimulateOptions { seconds: 1, seed: 1, threads: 1 };
+        let run = alone.simulate("toy", &options, &mut |_| {});
+        assert!(run.report.exhausted && run.counterexamples.is_empty());
+        assert!(alone.begin("toy").is_err());
+    }
+}

@@ -1,0 +1,17 @@
+//! The scope that compares the key-value store with its sequential specification.
+
+use paxos_model::kv::Kv;
+use paxos_model::machine::StateMachine;
+use paxos_rules::properties::sequential::{Op, Store};
+use paxos_rules::scopes::machine::{carry_out, commands};
+use stateright::semantics::SequentialSpec;
+
+#[test]
+fn a_difference_is_seen() {
+    let (mut machine, mut store) = (Kv::default(), Store::default());
+    let commands = commands();
+    assert_eq!(carry_out(&mut machine, &mut store, &commands[0]), None);
+    store.invoke(&Op::Command(commands[0].clone()));
+    machine.apply(&commands[1]);
+    assert!(commands.iter().any(|command| carry_out(&mut machine.clone(), &mut store.clone(), command).is_some()));
+}

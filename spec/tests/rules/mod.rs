@@ -1,0 +1,14 @@
+//! The tests of `paxos-rules`.
+
+mod anywhere;
+mod explanation;
+mod history;
+mod invariant;
+mod laws;
+mod machine;
+mod prefix;
+mod progress;
+mod referee;
+mod refinement;
+mod refines;
+mod without_reductions;
