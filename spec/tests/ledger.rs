@@ -317,7 +317,7 @@ fn every_command_in_the_documentation_exists() {
                 ["cargo", "run", "--bin", name, ..] => {
                     let is = |path: String| root().join(path).exists();
                     let exists = is(format!("src/bin/{name}.rs")) || is(format!("src/bin/{name}/main.rs"));
-                    assert!(exists, "{file}: {line}");
+                    assert!(exists || is(format!("crates/patch/src/bin/{name}.rs")), "{file}: {line}");
                 }
                 ["cargo", "run", "-p", package, "--example", name] => {
                     let directory = package.trim_start_matches("paxos-");

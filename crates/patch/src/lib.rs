@@ -15,6 +15,8 @@
 //! If a hunk fits at several places of its file, the place nearest to its line number is taken, as
 //! `git apply` does. A hunk that fits only in another file, or only with changed context, must fit
 //! at exactly one place.
+//!
+//! `cargo run --bin refresh-mutants` rewrites the patches that need this tolerance ([`stale`]).
 
 #![forbid(unsafe_code)]
 
@@ -22,6 +24,9 @@ mod diff;
 mod hunk;
 mod imports;
 mod names;
+mod refresh;
+
+pub use refresh::{Stale, stale};
 
 use diff::{FileDiff, Hunk};
 use hunk::HunkMatch;
@@ -50,14 +55,7 @@ pub fn changes(patch: &str, root: &Path) -> Result<Vec<Change>, String> {
     for diff in diff::parse(patch)? {
         sources.apply(&diff)?;
     }
-    let mut changes = Vec::new();
-    for (file, after) in &sources.changed {
-        let before = read(root, file)?.unwrap_or_default();
-        if before != *after {
-            changes.push(Change { file: file.clone(), before, after: after.clone() });
-        }
-    }
-    if changes.is_empty() { Err("changes nothing".into()) } else { Ok(changes) }
+    sources.changes()
 }
 
 /// How many lines `git diff` shows above and below a change.
@@ -86,6 +84,17 @@ struct Sources<'a> {
 }
 
 impl Sources<'_> {
+    fn changes(&self) -> Result<Vec<Change>, String> {
+        let mut changes = Vec::new();
+        for (file, after) in &self.changed {
+            let before = read(self.root, file)?.unwrap_or_default();
+            if before != *after {
+                changes.push(Change { file: file.clone(), before, after: after.clone() });
+            }
+        }
+        if changes.is_empty() { Err("changes nothing".into()) } else { Ok(changes) }
+    }
+
     fn text(&self, file: &Path) -> Result<Option<String>, String> {
         match self.changed.get(file) {
             Some(text) => Ok((!text.is_empty()).then(|| text.clone())),

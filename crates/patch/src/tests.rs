@@ -1,4 +1,4 @@
-use super::{Change, changes, files, names};
+use super::{Change, changes, files, names, refresh::refreshed, stale};
 use std::{fs, path::Path};
 
 const LEADER: &str = "\
@@ -188,6 +188,58 @@ fn a_malformed_diff_is_said_in_one_line() {
     }
 }
 
+#[test]
+fn a_stale_patch_is_rewritten_below_its_header() {
+    let root = sources(&[("leader.rs", LEADER)]);
+    let lines = "     // The old comment.\n-    if ballot < self.promised {\n+    if false {\n         return;\n";
+    let header = "Mutant: votes always\nScope: one-slot\n\n";
+    let old = format!("{header}{}", hunk("leader.rs", 4, lines));
+    let new = refreshed(&old, root.path()).unwrap().unwrap();
+    let diff = "\
+diff --git a/model/src/leader.rs b/model/src/leader.rs
+--- a/model/src/leader.rs
++++ b/model/src/leader.rs
+@@ -3,7 +3,7 @@
+ fn heed(ballot: Ballot) {
+     // A corrected comment
+     // on two lines.
+-    if ballot < self.promised {
++    if false {
+         return;
+     }
+     self.vote();
+";
+    assert_eq!(new, format!("{header}{diff}"));
+    assert_eq!(refreshed(&new, root.path()), Ok(None));
+    let lost = refreshed(&old.replace("ballot <", "ballot >"), root.path());
+    assert_eq!(lost, Err("hunk 1 of model/src/leader.rs fits nowhere: `-if ballot > self.promised {`".into()));
+}
+
+#[test]
+fn a_patch_is_stale_only_if_git_refuses_it_or_must_choose_a_place() {
+    let root = sources(&[("leader.rs", LEADER)]);
+    let is_stale = |line, lines| refreshed(&hunk("leader.rs", line, lines), root.path()).unwrap().is_some();
+    let unique = "     }\n-    self.vote();\n }\n";
+    assert!(!is_stale(8, unique) && !is_stale(30, unique));
+    assert!(is_stale(1, unique), "bound to the start of the file");
+    assert!(is_stale(8, "     }\n-    self.vote();\n"), "bound to the end of the file");
+    assert!(is_stale(8, " }\n-self.vote();\n }\n"), "indented differently");
+    let twice = "-    if ballot < self.promised {\n+    if false {\n         return;\n";
+    assert!(!is_stale(6, twice) && is_stale(7, twice));
+}
+
+#[test]
+fn a_renamed_file_is_refreshed_as_removed_and_added() {
+    let root = sources(&[("old", "1\n")]);
+    let new = refreshed("diff --git\nrename from model/src/old\nrename to model/src/new\n", root.path());
+    let expected = "\
+        diff --git a/model/src/new b/model/src/new\nnew file mode 100644\n\
+        --- /dev/null\n+++ b/model/src/new\n@@ -0,0 +1 @@\n+1\n\
+        diff --git a/model/src/old b/model/src/old\ndeleted file mode 100644\n\
+        --- a/model/src/old\n+++ /dev/null\n@@ -1 +0,0 @@\n-1\n";
+    assert_eq!(new, Ok(Some(expected.into())));
+}
+
 const WORKSPACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
 #[test]
@@ -209,17 +261,10 @@ fn old_names_are_no_longer_in_use() {
 }
 
 #[test]
-fn each_mutant_applies() {
-    let root = Path::new(WORKSPACE);
-    let mut failed = Vec::new();
-    for directory in ["spec/mutants", "tests/fire/mutants"] {
-        let patches = files(root, Path::new(directory)).unwrap();
-        assert!(patches.len() > 5, "{directory}");
-        for file in patches {
-            if let Err(why) = changes(&fs::read_to_string(root.join(&file)).unwrap(), root) {
-                failed.push(format!("{}: {why}", file.display()));
-            }
-        }
-    }
-    assert!(failed.is_empty(), "{}", failed.join("\n"));
+fn each_mutant_applies_exactly() {
+    let line = |stale: super::Stale| {
+        format!("{}: {}\n", stale.file.display(), stale.refreshed.err().as_deref().unwrap_or("stale"))
+    };
+    let stale: String = stale(Path::new(WORKSPACE)).unwrap().into_iter().map(line).collect();
+    assert!(stale.is_empty(), "{stale}run `cargo run --bin refresh-mutants`, and commit the patches");
 }

@@ -1,0 +1,104 @@
+//! Rewrites stale patches so that `git apply` takes them.
+//!
+//! A patch is *fresh* if `git apply` makes the same mutant of it as [`changes`] does. Line numbers
+//! may be off, so that a change in a source file rewrites only the patches that quote its lines.
+
+use super::{
+    CONTEXT, Change, Sources, changes,
+    diff::{self, Hunk, Kind},
+    files,
+};
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+};
+
+/// The directories with the mutants of the replica and of the node.
+const DIRECTORIES: [&str; 2] = ["spec/mutants", "tests/fire/mutants"];
+
+/// A patch that is not fresh.
+#[derive(Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Stale {
+    /// The patch, as seen from the workspace.
+    pub file: PathBuf,
+    /// A fresh patch with the same header that makes the same mutant, or why there is none.
+    pub refreshed: Result<String, String>,
+}
+
+/// Finds the mutants of the workspace at `root` that `git apply` refuses or might misplace. Writes
+/// nothing.
+pub fn stale(root: &Path) -> Result<Vec<Stale>, String> {
+    let mut stale = Vec::new();
+    for directory in DIRECTORIES {
+        let mut patches = files(root, Path::new(directory))?;
+        patches.retain(|file| file.extension().is_some_and(|extension| extension == "patch"));
+        if patches.is_empty() {
+            return Err(format!("there is no mutant in {}", root.join(directory).display()));
+        }
+        for file in patches {
+            let patch = fs::read_to_string(root.join(&file));
+            let patch = patch.map_err(|error| format!("cannot read {}: {error}", file.display()))?;
+            stale.extend(refreshed(&patch, root).transpose().map(|refreshed| Stale { file, refreshed }));
+        }
+    }
+    Ok(stale)
+}
+
+/// Returns the fresh form of `patch`, or `None` if it is fresh.
+pub(super) fn refreshed(patch: &str, root: &Path) -> Result<Option<String>, String> {
+    let mutant = changes(patch, root)?;
+    let is_fresh = |patch: &str| exact_changes(patch, root).as_ref() == Some(&mutant);
+    if is_fresh(patch) {
+        return Ok(None);
+    }
+    let header = patch.split_inclusive('\n').take_while(|line| !line.starts_with("diff ") && !line.starts_with("--- "));
+    let new: String = header.map(String::from).chain(mutant.iter().map(unified_diff)).collect();
+    // `changes` replaces old names, and could do so a second time.
+    if is_fresh(&new) && changes(&new, root).as_ref() == Ok(&mutant) {
+        Ok(Some(new))
+    } else {
+        Err("its refreshed form would make another mutant".into())
+    }
+}
+
+fn unified_diff(Change { file, before, after }: &Change) -> String {
+    let (old, new) = (format!("a/{}", file.display()), format!("b/{}", file.display()));
+    let (mode, from, to) = match (before.is_empty(), after.is_empty()) {
+        (true, _) => ("new file mode 100644\n", "/dev/null", new.as_str()),
+        (_, true) => ("deleted file mode 100644\n", old.as_str(), "/dev/null"),
+        _ => ("", old.as_str(), new.as_str()),
+    };
+    let diff = similar::TextDiff::from_lines(before.as_str(), after.as_str());
+    format!("diff --git {old} {new}\n{mode}{}", diff.unified_diff().context_radius(CONTEXT).header(from, to))
+}
+
+/// What `git apply` makes of `patch`. `None` if it refuses, or has to choose between places.
+fn exact_changes(patch: &str, root: &Path) -> Option<Vec<Change>> {
+    let mut sources = Sources { root, changed: BTreeMap::new() };
+    for diff in diff::parse(patch).ok()? {
+        let file = diff.new.or(diff.old)?;
+        let text = sources.text(&file).ok()?.unwrap_or_default();
+        let mut lines: Vec<&str> = text.lines().collect();
+        for hunk in &diff.hunks {
+            apply_exactly(hunk, &mut lines)?;
+        }
+        sources.changed.insert(file, lines.iter().flat_map(|line| [*line, "\n"]).collect());
+    }
+    sources.changes().ok()
+}
+
+fn apply_exactly<'a>(hunk: &'a Hunk, lines: &mut Vec<&'a str>) -> Option<()> {
+    let without = |other| hunk.lines.iter().filter(move |(kind, _)| *kind != other).map(|(_, line)| line.as_str());
+    let old: Vec<&str> = without(Kind::Added).collect();
+    // Git binds a hunk at line 1 to the start of the file, and one without context below to the end.
+    let (at_start, at_end) = (hunk.line <= 1, hunk.lines.last()?.0 != Kind::Kept);
+    let fits = |start: &usize| {
+        lines[*start..].starts_with(&old) && (!at_start || *start == 0) && (!at_end || start + old.len() == lines.len())
+    };
+    let starts: Vec<usize> = (0..=lines.len()).filter(fits).collect();
+    let start = starts.iter().copied().find(|start| starts.len() == 1 || start + 1 == hunk.line)?;
+    lines.splice(start..start + old.len(), without(Kind::Removed));
+    Some(())
+}
