@@ -21,7 +21,6 @@ mod joined;
 mod matrix;
 mod patch;
 mod programs;
-mod sources;
 mod workshop;
 
 pub use matrix::{BEGIN, END, Row, Seconds};

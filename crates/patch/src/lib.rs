@@ -17,16 +17,22 @@
 //! at exactly one place.
 //!
 //! `cargo run --bin refresh-mutants` rewrites the patches that need this tolerance ([`stale`]).
+//! [`Workshop`] builds the patched sources, for `check mutants` and for `must_fail`.
 
 #![forbid(unsafe_code)]
 
 mod diff;
 mod hunk;
 mod imports;
+mod mirror;
 mod names;
+mod process;
 mod refresh;
+mod workshop;
 
+pub use process::{Ended, cargo, run};
 pub use refresh::{Stale, stale};
+pub use workshop::Workshop;
 
 use diff::{FileDiff, Hunk};
 use hunk::HunkMatch;

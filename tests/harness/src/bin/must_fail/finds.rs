@@ -2,7 +2,6 @@
 
 use super::Cli;
 use super::mutants::{Mutant, header};
-use super::workshop::COPY;
 use paxos_harness::fire::{self, Settings, moving};
 use paxos_harness::replay;
 use std::fs;
@@ -87,17 +86,19 @@ pub(crate) fn by_simulation(cli: &Cli, programs: &Path, mutant: &Mutant) -> Resu
 /// Runs the model checker, `check`, to find a counterexample for the mutant, and replays the
 /// counterexample twice. Nodes built from the mutant must reproduce it. Nodes without the bug must
 /// differ in some step. Saves the counterexample below `target/fire/`.
-pub(crate) fn by_round_trip(root: &Path, programs: &Path, mutant: &Mutant) -> Result<String, String> {
+pub(crate) fn by_round_trip(copy: &Path, programs: &Path, mutant: &Mutant) -> Result<String, String> {
     let scope = header(&mutant.patch, "Scope")?;
-    let copy = root.join(COPY);
     let file = copy.join(format!("target/check/{scope}-{}.json", mutant.verdict));
     let _ = fs::remove_file(&file);
     let mut check = Command::new(programs.join("check"));
-    check.arg(&scope).current_dir(&copy).output().map_err(|error| format!("the check does not run: {error}"))?;
+    check.arg(&scope).current_dir(copy).output().map_err(|error| format!("the check does not run: {error}"))?;
     let text =
         fs::read_to_string(&file).map_err(|_| format!("the check does not refute {scope} by {}", mutant.verdict))?;
-    let kept = root.join(format!("target/fire/{}.json", mutant.name));
-    fs::write(&kept, &text).map_err(|error| format!("{}: {error}", kept.display()))?;
+    let directory = paxos_harness::programs::workspace().join("target/fire");
+    let kept = directory.join(format!("{}.json", mutant.name));
+    fs::create_dir_all(directory)
+        .and_then(|()| fs::write(&kept, &text))
+        .map_err(|error| format!("{}: {error}", kept.display()))?;
     let mut repeat = Command::new(programs.join("roundtrip"));
     let repeated = repeat.arg(&file).output().map_err(|error| format!("it cannot be repeated: {error}"))?;
     let told = String::from_utf8_lossy(&repeated.stdout);

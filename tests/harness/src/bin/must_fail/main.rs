@@ -10,20 +10,20 @@
 //! ```
 //!
 //! A mutant is a patch. Those in `tests/fire/mutants/` name the check that must catch them. Some of
-//! `spec/mutants/` are used too. The workspace is copied below `target/fire/`, and a patch changes
-//! only the copy. Under fire, a mutant is run with several seeds, until one run detects it. The
-//! exit status is 1 if a mutant goes undetected, if its patch does not apply, or if it does not
-//! build.
+//! `spec/mutants/` are used too. A patch changes only the copy of the workspace in
+//! `target/mutants/`, which is built with the profile `dev`. Under fire, a mutant is run with
+//! several seeds, until one run detects it. The exit status is 1 if a mutant goes undetected, if
+//! its patch does not apply, or if it does not build.
 
 #![allow(clippy::disallowed_methods, reason = "how long it takes is printed")]
 
 mod finds;
 mod mutants;
-mod workshop;
 
 use clap::{Parser, ValueEnum};
+use mutant_patch::Workshop;
 use mutants::Mutant;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Instant;
 
@@ -75,13 +75,21 @@ impl By {
         }
     }
 
-    fn find(self, cli: &Cli, root: &Path, programs: &Path, mutant: &Mutant) -> Result<String, String> {
+    fn find(self, cli: &Cli, workshop: &Workshop, programs: &Path, mutant: &Mutant) -> Result<String, String> {
         match self {
             By::Fire => finds::by_fire(cli, programs, mutant),
             By::Simulation => finds::by_simulation(cli, programs, mutant),
-            By::RoundTrip => finds::by_round_trip(root, programs, mutant),
+            By::RoundTrip => finds::by_round_trip(workshop.copy(), programs, mutant),
         }
     }
+}
+
+/// Builds `programs` with the mutant, and returns their directory.
+fn build(workshop: &Workshop, mutant: &Mutant, programs: &[&str]) -> Result<PathBuf, String> {
+    workshop.restore()?;
+    let patch = std::fs::read_to_string(&mutant.patch).map_err(|error| format!("its patch cannot be read: {error}"))?;
+    mutant_patch::apply(&patch, workshop.copy()).map_err(|why| format!("does not apply: {why}"))?;
+    workshop.build(programs, &[]).map_err(|why| format!("does not build: {why}"))
 }
 
 fn main() -> ExitCode {
@@ -102,12 +110,19 @@ fn main() -> ExitCode {
         eprintln!("must_fail: there is no mutant {stranger}");
         return ExitCode::from(2);
     }
+    let workshop = match Workshop::open(root) {
+        Ok(workshop) => workshop,
+        Err(why) => {
+            eprintln!("must_fail: {why}");
+            return ExitCode::FAILURE;
+        }
+    };
     let (mut found, mut survived) = (0, 0);
     for mutant in all.iter().filter(|mutant| cli.names.is_empty() || cli.names.contains(&mutant.name)) {
         let begin = Instant::now();
-        let outcome = workshop::build(root, mutant, cli.by.programs()).and_then(|programs| {
+        let outcome = build(&workshop, mutant, cli.by.programs()).and_then(|programs| {
             println!("{}: built in {:.0} s", mutant.name, begin.elapsed().as_secs_f64());
-            cli.by.find(&cli, root, &programs, mutant)
+            cli.by.find(&cli, &workshop, &programs, mutant)
         });
         *(if outcome.is_ok() { &mut found } else { &mut survived }) += 1;
         let outcome = outcome.unwrap_or_else(|why| why);

@@ -18,14 +18,6 @@ fn entries(directory: &Path, top: bool) -> io::Result<BTreeSet<OsString>> {
     Ok(names)
 }
 
-/// Makes an empty directory.
-pub(super) fn empty(path: &Path) -> io::Result<()> {
-    if path.exists() {
-        remove(path)?;
-    }
-    fs::create_dir_all(path)
-}
-
 /// Makes the directory `to` a copy of `from`, writing only files whose content differs. If `top` is
 /// set, `from` is the root of a workspace, and its entries that are not sources are skipped.
 pub(super) fn mirror(from: &Path, to: &Path, top: bool) -> io::Result<()> {

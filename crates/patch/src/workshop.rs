@@ -1,0 +1,121 @@
+//! Builds mutants in a copy of the workspace below `target/mutants/`.
+//!
+//! A file of the copy is written only if its content differs. Its modification time stays the same
+//! otherwise, so cargo compiles only what a mutant changed. Other people's crates are not compiled
+//! again: the copy shares them with the workspace.
+
+use super::{
+    mirror::mirror,
+    process::{cargo, run},
+};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+const DIRECTORY: &str = "target/mutants";
+const BUILD_SECONDS: u64 = 1200;
+
+/// The copy of a workspace. A workspace has one, which one process uses at a time.
+#[derive(Debug)]
+pub struct Workshop {
+    root: PathBuf,
+    copy: PathBuf,
+    #[allow(clippy::disallowed_types, reason = "only an open file can be locked")]
+    _lock: fs::File,
+}
+
+impl Workshop {
+    /// Creates or updates the copy of the workspace at `root`. Waits while another process has it.
+    pub fn open(root: &Path) -> Result<Workshop, String> {
+        let failed = |error| format!("cannot open {DIRECTORY}: {error}");
+        let root = fs::canonicalize(root).map_err(failed)?;
+        let directory = root.join(DIRECTORY);
+        fs::create_dir_all(&directory).map_err(failed)?;
+        let lock = fs::OpenOptions::new().create(true).append(true).open(directory.join("lock")).map_err(failed)?;
+        if lock.try_lock().is_err() {
+            eprintln!("waiting for another run of mutants in {DIRECTORY}");
+            lock.lock().map_err(failed)?;
+        }
+        let workshop = Workshop { root, copy: directory.join("work"), _lock: lock };
+        workshop.restore()?;
+        Ok(workshop)
+    }
+
+    /// The root of the copy, where a mutant's changes go.
+    pub fn copy(&self) -> &Path {
+        &self.copy
+    }
+
+    /// Makes the copy equal to the workspace, without any mutant.
+    pub fn restore(&self) -> Result<(), String> {
+        let failed = |error| format!("cannot copy the workspace to {DIRECTORY}: {error}");
+        mirror(&self.root, &self.copy, true).map_err(failed)
+    }
+
+    /// Builds `binaries` from the copy as it is, and returns their directory. `options` go to
+    /// cargo. The error is the compiler's first, in one line.
+    pub fn build(&self, binaries: &[&str], options: &[&str]) -> Result<PathBuf, String> {
+        let target = self.root.join(DIRECTORY).join("build");
+        let mut cargo = cargo();
+        // With all packages selected, dependencies get the features that they have in the workspace.
+        cargo.args(["build", "--quiet", "--locked", "--workspace", "--message-format", "short"]).args(options);
+        cargo.args(binaries.iter().flat_map(|binary| ["--bin", binary])).arg("--target-dir").arg(&target);
+        // Incremental compilation pays, because consecutive builds differ little.
+        cargo.env("CARGO_INCREMENTAL", "1").env("CARGO_TERM_COLOR", "never").current_dir(&self.copy);
+        if cfg!(unix) {
+            // Cargo would give the packages of the copy and of the workspace the same file names, and
+            // take a mutant for the original. A workspace wrapper goes into these names, and `env`
+            // is one that does nothing.
+            cargo.env("CARGO_BUILD_BUILD_DIR", self.root.join("target")).env("RUSTC_WORKSPACE_WRAPPER", "env");
+        }
+        let ended = run(&mut cargo, "cargo", BUILD_SECONDS)?;
+        if ended.status.success() { Ok(target.join("debug")) } else { Err(ended.said("error")) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Workshop;
+    use std::{fs, path::Path, process::Command};
+
+    #[test]
+    #[cfg(unix)]
+    fn a_mutant_shares_the_dependencies_of_the_workspace_and_nothing_else() {
+        let directory = tempfile::tempdir().unwrap();
+        let put = |file: &str, text: &str| {
+            let path = directory.path().join(file);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        };
+        let package = |name: &str| format!("[package]\nname = '{name}'\nedition = '2024'\n");
+        let other = directory.path().join("other");
+        put("other/Cargo.toml", &package("other"));
+        put("other/src/lib.rs", "");
+        put("toy/Cargo.toml", &format!("{}[dependencies]\nother.path = '{}'\n", package("toy"), other.display()));
+        put("toy/src/main.rs", "fn main() { print!(\"original\") }");
+        let root = directory.path().join("toy");
+        let printed = |directory: &Path| Command::new(directory.join("toy")).output().unwrap().stdout;
+        let original = || {
+            let mut cargo = Command::new(env!("CARGO"));
+            cargo.args(["build", "--quiet", "--target-dir", "target"]).env("CARGO_INCREMENTAL", "1");
+            assert!(cargo.current_dir(&root).status().unwrap().success());
+            printed(&root.join("target/debug"))
+        };
+        let library = || {
+            let files = fs::read_dir(root.join("target/debug/deps")).unwrap().map(|entry| entry.unwrap().path());
+            let libraries = files.filter(|file| file.extension().is_some_and(|extension| extension == "rlib"));
+            libraries.map(|file| fs::metadata(file).unwrap().modified().unwrap()).collect::<Vec<_>>()
+        };
+        assert_eq!(original(), b"original");
+        let before = library();
+
+        let workshop = Workshop::open(&root).unwrap();
+        fs::write(workshop.copy().join("src/main.rs"), "fn main() { print!(\"mutant\") }").unwrap();
+        let built = workshop.build(&["toy"], &[]).unwrap();
+        assert_eq!(printed(&built), b"mutant");
+        assert!(before.len() == 1 && library() == before && !built.join("deps").exists());
+        assert_eq!(printed(&root.join("target/debug")), b"original");
+        assert_eq!(original(), b"original");
+    }
+}
