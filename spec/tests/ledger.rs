@@ -324,7 +324,10 @@ fn every_command_in_the_documentation_exists() {
                     assert!(root().join(format!("{directory}/examples/{name}.rs")).exists(), "{file}: {line}");
                 }
                 ["cargo", "run", "-p", package, rest @ ..] => {
-                    let directory = format!("examples/{}/src", package.replace('-', "_"));
+                    let directory = match *package {
+                        "paxos-harness" => "tests/harness/src".into(),
+                        example => format!("examples/{}/src", example.replace('-', "_")),
+                    };
                     let program = match rest {
                         ["--bin", name, ..] => format!("bin/{name}.rs"),
                         _ => "main.rs".into(),
@@ -348,7 +351,8 @@ fn every_command_in_the_documentation_exists() {
                     };
                     assert!(named.is_none_or(exists), "{file}: {line}");
                 }
-                ["cargo", "build" | "check" | "first" | "install" | "package", ..] => {}
+                ["cargo", "build" | "check" | "install" | "package", ..] => {}
+                ["cargo", alias, ..] if read(".cargo/config.toml").contains(&format!("\n{alias} = ")) => {}
                 ["cargo", ..] => panic!("{file}: `{line}` is not known to this test"),
                 _ => {}
             }

@@ -1,5 +1,5 @@
 //! Runs short simulations of clusters, and checks that every guarantee holds.
-//! `tests/simulation/run` runs more of them.
+//! `cargo simulate` runs more of them.
 
 use paxos_harness::simulation::{EFFECTS, ON_DISK, drawn, live};
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! Runs real nodes under load and injected faults for a short time. `tests/fire/soak` does the same
+//! Runs real nodes under load and injected faults for a short time. `cargo soak` does the same
 //! for longer. Three faults that need a certain order of events have tests of their own.
 
 use paxos_harness::fire::network::Network;
@@ -154,7 +154,7 @@ fn settings(seconds: u64, members: bool) -> Settings {
 fn three_nodes_under_fire_keep_their_promises() {
     let report = fire::run(&settings(20, false)).expect("the program runs");
     println!("{report}");
-    assert!(report.failures().is_empty(), "{report}\nagain: tests/fire/soak --seconds 20 --seed 1 --clients 6");
+    assert!(report.failures().is_empty(), "{report}\nagain: cargo soak --seconds 20 --seed 1 --clients 6");
     assert!(report.operations() > 1000 && report.kinds() > 5, "{report}");
 }
 
@@ -163,6 +163,6 @@ fn three_nodes_under_fire_keep_their_promises() {
 fn nodes_under_fire_that_stop_and_begin_to_vote_keep_their_promises() {
     let report = fire::run(&settings(15, true)).expect("the program runs");
     println!("{report}");
-    let again = "tests/fire/soak --seconds 15 --seed 1 --clients 6 --members";
+    let again = "cargo soak --seconds 15 --seed 1 --clients 6 --members";
     assert!(report.failures().is_empty(), "{report}\nagain: {again}");
 }

@@ -216,19 +216,8 @@ fn options_in_rust(source: &str) -> Vec<String> {
 
 #[test]
 fn every_option_that_a_page_names_belongs_to_some_program() {
-    let places = [
-        "src/bin",
-        "spec/src",
-        "spec/rules",
-        "spec/proof",
-        "tests/harness",
-        "tests/fire",
-        "tests/simulation",
-        "benches",
-        "examples",
-        ".ci",
-        "packaging",
-    ];
+    let places =
+        ["src/bin", "spec/src", "spec/rules", "spec/proof", "tests/harness", "benches", "examples", ".ci", "packaging"];
     let mut known = BTreeSet::new();
     for source in sources(&places) {
         if source.starts_with("#!") || source.contains("argparse") {

@@ -8,8 +8,8 @@
 //!   [`simulation`] record histories for it.
 //!
 //! The programs in `src/bin` run `fire`, `simulation`, `replay` and `judge` for longer than a test
-//! does. The scripts `tests/fire/soak`, `tests/fire/must_fail`, `tests/simulation/run` and
-//! `tests/simulation/roundtrip` build and start these programs.
+//! does: `cargo soak`, `cargo moves`, `cargo simulate`, `cargo roundtrip` and `cargo must-fail`.
+//! These are aliases in `.cargo/config.toml`.
 
 #![allow(missing_docs, reason = "only tests use this crate; comments stand where a name does not say it all")]
 

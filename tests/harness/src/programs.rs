@@ -35,16 +35,20 @@ pub fn program(name: &str) -> PathBuf {
 /// `paxos` are run, so this function does.
 pub fn check() -> PathBuf {
     static BUILT: Once = Once::new();
-    BUILT.call_once(|| {
-        let directory = directory();
-        let profile = directory.file_name().and_then(|name| name.to_str()).expect("a directory for each profile");
-        let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-        cargo.args(["build", "--quiet", "--locked", "--bin", "check", "--profile"]);
-        cargo.arg(if profile == "debug" { "dev" } else { profile });
-        cargo.current_dir(workspace());
-        assert!(cargo.status().expect("cargo runs").success(), "`check` cannot be built");
-    });
+    BUILT.call_once(|| build(&["check"]).expect("`check` can be built"));
     program("check")
+}
+
+/// Builds binaries of the workspace into [`directory`], with the profile of the running one.
+pub fn build(binaries: &[&str]) -> Result<(), String> {
+    let directory = directory();
+    let profile = directory.file_name().and_then(|name| name.to_str()).expect("a directory for each profile");
+    let mut cargo = mutant_patch::cargo();
+    cargo.args(["build", "--quiet", "--locked", "--profile", if profile == "debug" { "dev" } else { profile }]);
+    cargo.arg("--target-dir").arg(directory.parent().expect("a profile's directory is in the target directory"));
+    cargo.args(binaries.iter().flat_map(|binary| ["--bin", binary])).current_dir(workspace());
+    let status = cargo.status().map_err(|error| format!("cannot run cargo: {error}"))?;
+    if status.success() { Ok(()) } else { Err(format!("cannot build {}", binaries.join(", "))) }
 }
 
 /// Runs `kv` against `endpoints`. Returns its exit status, its output, and its error output.

@@ -2,7 +2,7 @@
 //! send requests and nodes are killed. Then it checks all answers that the clients received.
 //!
 //! ```bash
-//! tests/fire/moves --times 100
+//! cargo moves --times 100
 //! ```
 //!
 //! The exit status is 0 if all guarantees held, 1 if one was violated or the run could not be
@@ -36,11 +36,11 @@ struct Cli {
 fn main() -> ExitCode {
     let cli = Cli::parse();
     let seed = cli.seed.unwrap_or_else(|| rand::random::<u32>().into());
-    println!("tests/fire/moves --times {} --seed {seed} --clients {}", cli.times, cli.clients);
+    println!("cargo moves --times {} --seed {seed} --clients {}", cli.times, cli.clients);
     let [node, check] = ["node", "check"].map(|program| programs::directory().join(program));
     let check = (!cli.untraced).then_some(check);
     let settings = Settings { seed, times: cli.times as usize, clients: cli.clients, node, check, tell: !cli.quiet };
-    match moving::run(&settings) {
+    match programs::build(&["node", "check"]).and_then(|()| moving::run(&settings)) {
         Ok(report) => {
             print!("{report}");
             if report.failures().is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }

@@ -4,7 +4,7 @@
 //! ```bash
 //! # If a rule is broken, the check writes target/check/SCOPE-PROPERTY.json.
 //! cargo run --bin check -- one-slot-three-owners
-//! tests/simulation/roundtrip target/check/one-slot-three-owners-promises-kept.json
+//! cargo roundtrip target/check/one-slot-three-owners-promises-kept.json
 //! ```
 //!
 //! The input of each step in the file is given to a node. Then the node's messages, saves, state

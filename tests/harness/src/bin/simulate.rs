@@ -2,8 +2,8 @@
 //! cluster with clients and faults, determined by a seed.
 //!
 //! ```bash
-//! tests/simulation/run --seconds 60
-//! tests/simulation/run --seed 7 --lives 1    # repeats one life; a failure prints its command
+//! cargo simulate --seconds 60
+//! cargo simulate --seed 7 --lives 1    # repeats one life; a failure prints its command
 //! ```
 //!
 //! Prints the number of lives and what happened in them. For a life that fails it prints the seed,

@@ -1,8 +1,8 @@
 //! Puts real nodes under load and faults for a given time, and judges everything that clients saw.
 //!
 //! ```bash
-//! tests/fire/soak --seconds 1800
-//! tests/fire/soak --seconds 60 --seed 7 --nodes 5    # the faults of the run that printed seed 7
+//! cargo soak --seconds 1800
+//! cargo soak --seconds 60 --seed 7 --nodes 5    # the faults of the run that printed seed 7
 //! ```
 //!
 //! Prints each step as it begins. In the end it prints the operations, the faults of each kind, the
@@ -34,8 +34,8 @@ struct Cli {
     nodes: usize,
     #[arg(long, default_value_t = 12)]
     clients: u64,
-    /// The directory with the programs `node`, `logcat` and `check`. By default it is that of this
-    /// program.
+    /// The directory with the programs `node`, `logcat` and `check`. By default they are built,
+    /// with the profile of this one.
     #[arg(long)]
     programs: Option<PathBuf>,
     /// Give each node a network namespace, in place of a proxy on the loopback interface. Only a
@@ -60,6 +60,12 @@ struct Cli {
 
 fn main() -> ExitCode {
     let cli = Cli::parse();
+    if cli.programs.is_none()
+        && let Err(why) = programs::build(&["node", "logcat", "check"])
+    {
+        eprintln!("soak: {why}");
+        return ExitCode::FAILURE;
+    }
     let programs = cli.programs.unwrap_or_else(programs::directory);
     let settings = Settings {
         seed: cli.seed.unwrap_or_else(|| rand::random::<u32>().into()),
@@ -79,13 +85,13 @@ fn main() -> ExitCode {
     let members = if settings.members { " --members" } else { "" };
     let only = if only.is_empty() { String::new() } else { format!(" --only {only:?}") };
     let again = format!(
-        "tests/fire/soak --seconds {seconds} --seed {seed} --nodes {nodes} --clients {clients}{spaces}{members}{only}"
+        "cargo soak --seconds {seconds} --seed {seed} --nodes {nodes} --clients {clients}{spaces}{members}{only}"
     );
     println!("{again}");
     let report = match fire::run(&settings) {
         Ok(report) => report,
         Err(why) => {
-            eprintln!("soak: {why}; are the programs built? tests/fire/soak builds them");
+            eprintln!("soak: {why}");
             return ExitCode::FAILURE;
         }
     };

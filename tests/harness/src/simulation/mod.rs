@@ -128,6 +128,6 @@ impl fmt::Display for Failure {
         writeln!(f, "drawn: {:#018x}; {:#?}", drawn(seed), Plan::draw(&mut Random::new(seed, 0)))?;
         writeln!(f, "the last of {} events:", again.events)?;
         events.iter().try_for_each(|event| writeln!(f, "{event:.400}"))?;
-        write!(f, "again: tests/simulation/run --seed {seed} --lives 1")
+        write!(f, "again: cargo simulate --seed {seed} --lives 1")
     }
 }

@@ -3,10 +3,10 @@
 //! fire"). Each bug must be detected.
 //!
 //! ```bash
-//! tests/fire/must_fail                        # all mutants, in about half an hour
-//! tests/fire/must_fail reply-before-commit    # one mutant, by its name
-//! tests/fire/must_fail --by simulation        # by simulated lives; takes as long
-//! tests/fire/must_fail --by round-trip        # by replaying counterexamples of `check` in a node
+//! cargo must-fail                        # all mutants, in about half an hour
+//! cargo must-fail reply-before-commit    # one mutant, by its name
+//! cargo must-fail --by simulation        # by simulated lives; takes as long
+//! cargo must-fail --by round-trip        # by replaying counterexamples of `check` in a node
 //! ```
 //!
 //! A mutant is a patch. Those in `tests/fire/mutants/` name the check that must catch them. Some of
@@ -49,9 +49,9 @@ struct Cli {
 /// A method that finds mutants.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum By {
-    /// Real processes under fire, as by `tests/fire/soak`.
+    /// Real processes under fire, as by `cargo soak`.
     Fire,
-    /// Simulated lives, as by `tests/simulation/run`.
+    /// Simulated lives, as by `cargo simulate`.
     Simulation,
     /// A counterexample of `check`, which the loop of the mutant repeats.
     RoundTrip,
