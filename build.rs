@@ -23,6 +23,18 @@ fn judged() -> paxos_digest::protocol::Judged {
     protocol::judge(&packages, Path::new(protocol::RECORD), env::var_os("RUSTC"))
 }
 
+/// How many scopes have passed according to the record, and how many there are.
+#[cfg(feature = "checked")]
+fn scopes() -> Option<(usize, usize)> {
+    use paxos_digest::protocol;
+    protocol::scopes(protocol::RECORD.as_ref()).map(|scopes| (scopes.checked, scopes.total))
+}
+
+#[cfg(not(feature = "checked"))]
+fn scopes() -> Option<(usize, usize)> {
+    None
+}
+
 #[cfg(not(feature = "checked"))]
 fn judged() -> Judged {
     let verdict = "NOT checked as far as this program can tell, since it was built without its feature `checked`";
@@ -45,4 +57,8 @@ fn main() {
     println!("cargo::rustc-env=PAXOS_PROTOCOL_CHECKED={}", judged.checked);
     println!("cargo::rustc-env=PAXOS_PROTOCOL_NAME={name}");
     println!("cargo::rustc-env=PAXOS_PROTOCOL_TOLD={name}: {}", judged.verdict);
+    let (checked, total) =
+        scopes().map(|(checked, total)| (checked.to_string(), total.to_string())).unwrap_or_default();
+    println!("cargo::rustc-env=PAXOS_SCOPES_CHECKED={checked}");
+    println!("cargo::rustc-env=PAXOS_SCOPES_TOTAL={total}");
 }

@@ -33,7 +33,12 @@ pub const DIGEST: &str = env!("PAXOS_PROTOCOL_DIGEST");
 /// two conditions: [`DIGEST`] equals the digest in `spec/record.json`, and integer overflow panics.
 /// This guards against a forgotten check, not against an attacker, who could change that file, too.
 pub const CHECKED: bool = RECORDED && matches!(PANICS_AT_OVERFLOW, Some(true));
-/// [`DIGEST`] and [`CHECKED`] as one line of text.
+/// How many scopes of the model checker the protocol has passed: the default ones, and those larger
+/// ones that have run since it changed. `None` unless [`CHECKED`].
+pub const SCOPES_CHECKED: Option<usize> = count(env!("PAXOS_SCOPES_CHECKED"));
+/// How many scopes the model checker has. `None` unless [`CHECKED`].
+pub const SCOPES_TOTAL: Option<usize> = count(env!("PAXOS_SCOPES_TOTAL"));
+/// [`DIGEST`], [`CHECKED`] and the numbers of scopes as one line of text.
 pub const TOLD: &str = told!();
 /// The output of `--version`, after the program's name.
 pub const VERSION: &str = told!(env!("CARGO_PKG_VERSION"), "\n");
@@ -47,6 +52,14 @@ const PANICS_AT_OVERFLOW: Option<bool> = match (OVERFLOW_CHECKS, compiler_flags:
     (Some(model), Some(node)) => Some(model && node),
     _ => None,
 };
+
+/// A number from the record, which is about this build only if that is [`CHECKED`].
+const fn count(recorded: &str) -> Option<usize> {
+    match usize::from_str_radix(recorded, 10) {
+        Ok(count) if CHECKED => Some(count),
+        _ => None,
+    }
+}
 
 /// Returns the error of `--require-checked` if the protocol is not `checked`.
 pub fn require(checked: bool) -> Result<(), String> {

@@ -80,6 +80,19 @@ fn a_tree_is_checked_exactly_if_its_record_is_of_it() {
 }
 
 #[test]
+fn the_verdict_counts_the_scopes_of_the_record() {
+    let (root, directory) =
+        (Path::new(env!("CARGO_MANIFEST_DIR")), tempfile::tempdir().expect("a temporary directory"));
+    let (record, digest) = (directory.path().join("record.json"), judged_here().digest);
+    for (larger, says) in [(json!([]), "checked, 2 of 5 scopes, "), (json!([{}, {}]), "checked, 4 of 5 scopes, ")] {
+        let content = json!({"protocol": digest, "scopes": [{}, {}], "larger": larger, "all_larger": ["a", "b", "c"]});
+        fs::write(&record, content.to_string()).expect("it can be written");
+        let judged = judged(root, &record);
+        assert!(judged.checked && judged.verdict.starts_with(says), "{judged:?}");
+    }
+}
+
+#[test]
 fn another_compiler_is_named_as_the_reason() {
     let (root, directory) =
         (Path::new(env!("CARGO_MANIFEST_DIR")), tempfile::tempdir().expect("a temporary directory"));
@@ -134,14 +147,18 @@ fn run(arguments: &[&str]) -> Output {
 fn the_built_node_says_what_it_is() {
     let here = judged_here();
     let version = String::from_utf8(run(&["--version"]).stdout).expect("it is text");
-    let said = if here.checked { ": checked" } else { "NOT checked" };
-    assert!(version.contains(&here.digest[..16]) && version.contains(said), "{version}");
+    let scopes = protocol::scopes(Path::new(RECORD)).expect("the record names all scopes");
+    let scopes = here.checked.then_some((scopes.checked, scopes.total));
+    let said =
+        scopes.map_or("NOT checked".into(), |(checked, total)| format!(": checked, {checked} of {total} scopes"));
+    assert!(version.contains(&here.digest[..16]) && version.contains(&said), "{version}");
+    assert_eq!(checked_build::SCOPES_CHECKED.zip(checked_build::SCOPES_TOTAL), scopes);
 
     let cluster = Cluster::started(1, &[]);
     let status = until("a status", || cluster.status(0));
     assert_eq!(status["protocol"], json!({"digest": here.digest, "checked": here.checked}));
     let log = fs::read_to_string(cluster.log(0)).expect("it has a log");
-    assert!(here.checked || log.contains("NOT checked"), "one that is not checked warns: {log}");
+    assert!(log.contains(&said), "it says so at its start: {log}");
 }
 
 #[test]

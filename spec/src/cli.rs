@@ -35,6 +35,10 @@ use console::Console;
 use std::{ffi::OsString, io::IsTerminal, path::Path, process::ExitCode};
 
 /// Runs `check` with the arguments, the streams and the working directory of this process.
+///
+/// With `CHECK_RECORD=renew` in the environment, a run without arguments verifies the record, or
+/// writes it if the sources have changed. So CI needs one search for the README's command and the
+/// record.
 pub fn main(catalogue: &dyn Catalogue) -> ExitCode {
     let (mut out, mut err) = (std::io::stdout(), std::io::stderr());
     let manifest = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -47,7 +51,11 @@ pub fn main(catalogue: &dyn Catalogue) -> ExitCode {
         out: &mut out,
         err: &mut err,
     };
-    ExitCode::from(run(catalogue, std::env::args_os(), &mut console))
+    let mut arguments: Vec<OsString> = std::env::args_os().collect();
+    if arguments.len() == 1 && std::env::var_os("CHECK_RECORD").is_some_and(|wanted| wanted == "renew") {
+        arguments.push(check::renewal(console.root).into());
+    }
+    ExitCode::from(run(catalogue, arguments, &mut console))
 }
 
 /// Runs `check` with `arguments`, of which the first is the program's name. Returns the exit

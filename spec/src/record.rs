@@ -6,6 +6,9 @@
 //! record guards against drift, not against tampering: anyone who can change the sources can change
 //! the record.
 //!
+//! A record starts with the default scopes, and grows by one larger scope at a time for as long as
+//! the sources stay the same. It names all larger scopes, so a node can say how many have passed.
+//!
 //! There are two digests ([`Fingerprint`]). One covers everything that a check depends on: the
 //! model, the engine and the rules, their dependencies and features, the build profiles and the
 //! compiler. The other covers the model alone. Comments and layout count in neither.
@@ -59,9 +62,19 @@ pub struct Record {
     pub fingerprint: Fingerprint,
     /// The counts of the default scopes.
     pub scopes: Vec<RecordedScope>,
-    /// The state counts of the scopes that run only with `--full`. Empty if these scopes have not
-    /// run since the sources changed.
+    /// The counts of those larger scopes that have passed since the sources changed. The larger
+    /// scopes run only by name or with `--full`.
     pub larger: Vec<RecordedScope>,
+}
+
+/// A record as it is stored. [`Record`] is released, so it can't gain a field.
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    #[serde(flatten)]
+    record: Record,
+    /// The names of all larger scopes, passed or not; `None` if the writer didn't know them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    all_larger: Option<Vec<String>>,
 }
 
 /// How the present sources and counts compare with the record.
@@ -114,15 +127,50 @@ pub fn write(
     scopes: &[ScopeReport],
     larger: Option<&[ScopeReport]>,
 ) -> Result<(), String> {
-    let larger = match larger {
-        Some(larger) => counts(larger),
-        // An old record that cannot be read is replaced.
-        None => {
-            read(root).ok().flatten().filter(|old| old.fingerprint == *fingerprint).map_or(vec![], |old| old.larger)
-        }
-    };
+    let all_larger = larger.map(|larger| larger.iter().map(|scope| scope.name.clone()).collect());
+    write_with_names(root, fingerprint, scopes, larger, all_larger)
+}
+
+/// Like [`write()`], with the names of all larger scopes. Without them, those of an old record with
+/// the same fingerprint stay.
+pub(crate) fn write_with_names(
+    root: &Path,
+    fingerprint: &Fingerprint,
+    scopes: &[ScopeReport],
+    larger: Option<&[ScopeReport]>,
+    all_larger: Option<Vec<String>>,
+) -> Result<(), String> {
+    // An old record that cannot be read is replaced.
+    let old = read(root).ok().flatten().filter(|old| old.record.fingerprint == *fingerprint);
+    let (old_larger, old_names) = old.map(|old| (old.record.larger, old.all_larger)).unwrap_or_default();
+    let larger = larger.map_or(old_larger, counts);
     let record = Record { fingerprint: fingerprint.clone(), scopes: counts(scopes), larger };
-    let text = serde_json::to_string_pretty(&record).map_err(|error| format!("cannot encode {FILE}: {error}"))?;
+    store(root, &Stored { record, all_larger: all_larger.or(old_names) })
+}
+
+/// Adds the `larger` scopes, which have passed like the default `scopes`. Changes nothing if the
+/// record has another fingerprint, or other counts for one of them: [`verify`] reports both.
+pub(crate) fn add(
+    root: &Path,
+    fingerprint: &Fingerprint,
+    scopes: &[ScopeReport],
+    larger: &[ScopeReport],
+    all_larger: Vec<String>,
+) -> Result<(), String> {
+    let Some(Stored { mut record, .. }) = read(root)? else { return Ok(()) };
+    let is_recorded = |scope: &ScopeReport| record.larger.iter().any(|recorded| recorded.name == scope.name);
+    let (known, new): (Vec<_>, Vec<_>) = larger.iter().cloned().partition(is_recorded);
+    if verify(root, fingerprint, scopes, Some(&known), false)? != Status::Matches {
+        return Ok(());
+    }
+    record.larger.extend(counts(&new));
+    // The file is the same in whichever order its scopes have passed.
+    record.larger.sort_by_key(|scope| all_larger.iter().position(|name| *name == scope.name));
+    store(root, &Stored { record, all_larger: Some(all_larger) })
+}
+
+fn store(root: &Path, stored: &Stored) -> Result<(), String> {
+    let text = serde_json::to_string_pretty(stored).map_err(|error| format!("cannot encode {FILE}: {error}"))?;
     files::write(&root.join(FILE), &(text + "\n"))
 }
 
@@ -130,7 +178,7 @@ pub fn write(
 pub fn status(root: &Path, fingerprint: &Fingerprint) -> Result<Status, String> {
     Ok(match read(root)? {
         None => Status::Missing,
-        Some(record) => judged(differences(&record.fingerprint, fingerprint)),
+        Some(Stored { record, .. }) => judged(differences(&record.fingerprint, fingerprint)),
     })
 }
 
@@ -145,7 +193,7 @@ pub fn verify(
     larger: Option<&[ScopeReport]>,
     whole: bool,
 ) -> Result<Status, String> {
-    let Some(record) = read(root)? else {
+    let Some(Stored { record, .. }) = read(root)? else {
         return Ok(Status::Missing);
     };
     let mut what = differences(&record.fingerprint, fingerprint);
@@ -190,7 +238,7 @@ fn counts(scopes: &[ScopeReport]) -> Vec<RecordedScope> {
     scopes.iter().map(count).collect()
 }
 
-fn read(root: &Path) -> Result<Option<Record>, String> {
+fn read(root: &Path) -> Result<Option<Stored>, String> {
     match fs::read_to_string(root.join(FILE)) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(format!("cannot read {FILE}: {error}")),

@@ -19,8 +19,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use toml::{Table, Value};
 
-/// The record of the last green check. In the workspace this is a link to `spec/record.json`.
-pub const RECORD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/record.json");
+/// The path of the record of the last successful check: `spec/record.json`, or a package's copy.
+pub const RECORD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/", env!("RECORD"));
 
 /// The manifest of this package, with the versions of everything that the model is built from.
 const VERSIONS: &str = include_str!("../Cargo.toml");
@@ -36,6 +36,29 @@ pub struct Judged {
     pub verdict: String,
 }
 
+/// How many of the check's scopes have passed, according to a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Scopes {
+    /// The default scopes, and the larger ones that have passed.
+    pub checked: usize,
+    /// All scopes.
+    pub total: usize,
+}
+
+/// Counts the scopes in the file `record`. `None` if it can't be read or doesn't name all scopes.
+pub fn scopes(record: &Path) -> Option<Scopes> {
+    let record = read(record);
+    let count = |list: &str| record[list].as_array().map(Vec::len);
+    let default = count("scopes")?;
+    Some(Scopes { checked: default + count("larger")?, total: default + count("all_larger")? })
+}
+
+/// A record that can't be read is `null`, which matches no protocol.
+fn read(record: &Path) -> serde_json::Value {
+    serde_json::from_str(&fs::read_to_string(record).unwrap_or_default()).unwrap_or_default()
+}
+
 /// Computes the digest of the protocol's `packages`, given by name and directory, and compares it
 /// with the digest saved in the file `record`. If the sources cannot be read, the protocol is
 /// reported as unchecked.
@@ -47,14 +70,14 @@ pub fn judge(packages: &[(&str, PathBuf)], record: &Path, rustc: Option<OsString
             return Judged { digest: "unknown".into(), checked: false, verdict };
         }
     };
-    let record = fs::read_to_string(record).unwrap_or_default();
-    let record: serde_json::Value = serde_json::from_str(&record).unwrap_or_default();
+    let extent = scopes(record).map(|Scopes { checked, total }| format!("{checked} of {total} scopes, "));
+    let record = read(record);
     let recorded = |digest: &str| record["protocol"].as_str() == Some(digest);
     let by_another_compiler =
         || record["compiler"].as_str().is_some_and(|it| protocol(packages, it).is_ok_and(|digest| recorded(&digest)));
     let checked = recorded(&digest);
     let verdict = if checked {
-        "checked, as spec/record.json records"
+        &format!("checked, {}as spec/record.json records", extent.unwrap_or_default())
     } else if by_another_compiler() {
         "NOT checked with this compiler, but with the one that spec/record.json records"
     } else {

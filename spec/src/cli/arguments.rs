@@ -42,8 +42,9 @@ pub(super) struct CheckArguments {
     /// Write the report to FILE as JSON
     #[arg(long, value_name = "FILE")]
     pub(super) json: Option<PathBuf>,
-    /// Write spec/record.json if every property holds in every scope
-    #[arg(long, conflicts_with_all = ["scopes", "no_reductions", "salt", "list"])]
+    /// Write spec/record.json if every property holds in every scope; with names, add those larger
+    /// scopes to the record of these sources
+    #[arg(long, conflicts_with_all = ["no_reductions", "salt", "list"])]
     pub(super) record: bool,
     /// Fail unless the sources and the numbers of states are those of spec/record.json
     #[arg(long, conflicts_with_all = ["no_reductions", "list", "record"])]

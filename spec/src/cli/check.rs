@@ -86,7 +86,8 @@ pub(super) fn run(
     if let Some(comparison) = comparison.filter(|_| is_whole) {
         let is_default = |report: &ScopeReport| scopes.iter().any(|scope| scope.default && scope.name == report.name);
         let (default, larger) = reports.iter().cloned().partition(is_default);
-        let (text, fails) = comparison.finish(arguments, console.root, exit_status, default, larger);
+        let all_larger = scopes.iter().filter(|scope| !scope.default).map(|scope| scope.name.clone()).collect();
+        let (text, fails) = comparison.finish(arguments, console.root, exit_status, default, larger, all_larger);
         if fails && exit_status == 0 {
             exit_status = 1;
         }
@@ -114,6 +115,13 @@ pub(super) fn run(
         files::write(file, &files::json(&report)?)?;
     }
     Ok(exit_status)
+}
+
+/// The option that keeps the record current: `--verify` if it is that of the sources at `root`, so
+/// that other counts are a failure, and otherwise `--record`.
+pub(super) fn renewal(root: &Path) -> &'static str {
+    let status = record::fingerprint(root).and_then(|fingerprint| record::status(root, &fingerprint));
+    if status == Ok(Status::Matches) { "--verify" } else { "--record" }
 }
 
 /// Says how to make the scopes smaller that did not end.
@@ -158,23 +166,27 @@ struct Comparison {
 impl Comparison {
     /// Computes the digests of the sources before the run. Returns `None` if the run need not be
     /// compared with the last successful check. With `--record`, fails if the digests cannot be
-    /// computed or the record file cannot be written.
+    /// computed, the record file cannot be written, or named scopes have no record to be added to.
     fn prepare(arguments: &CheckArguments, every_default: bool, root: &Path) -> Result<Option<Comparison>, String> {
         let is_plain = every_default && arguments.scopes.is_empty() && !arguments.no_reductions;
-        if !is_plain && !arguments.verify {
+        if !is_plain && !arguments.verify && !arguments.record {
             return Ok(None);
         }
         let before = record::fingerprint(root);
         if arguments.record {
-            before.as_ref().map_err(|error| format!("--record: {error}"))?;
+            let fingerprint = before.as_ref().map_err(|error| format!("--record: {error}"))?;
+            if !arguments.scopes.is_empty() && record::status(root, fingerprint) != Ok(Status::Matches) {
+                let why = format!("{} is not the record of these sources", record::FILE);
+                return Err(format!("--record: {why}, so no scope can be added; run `check --record` first"));
+            }
             files::ensure_writable(&root.join(record::FILE)).map_err(|error| format!("--record: {error}"))?;
         }
         Ok(Some(Comparison { before }))
     }
 
-    /// Compares the run with the record, after writing the record anew if `--record` was given and
-    /// the run passed. Returns a description of the result, and whether that result makes the run
-    /// fail.
+    /// Compares the run with the record, after writing or extending the record if `--record` was
+    /// given and the run passed. Returns a description of the result, and whether that result makes
+    /// the run fail.
     fn finish(
         self,
         arguments: &CheckArguments,
@@ -182,6 +194,7 @@ impl Comparison {
         exit_status: u8,
         default: Vec<ScopeReport>,
         larger: Vec<ScopeReport>,
+        all_larger: Vec<String>,
     ) -> (String, bool) {
         let is_whole = arguments.scopes.is_empty();
         let larger = (arguments.full || !is_whole).then_some(&larger[..]);
@@ -190,7 +203,11 @@ impl Comparison {
                 if record::fingerprint(root)? != fingerprint {
                     return Err("the sources changed during the run: run it again".into());
                 }
-                record::write(root, &fingerprint, &default, larger)?;
+                if is_whole {
+                    record::write_with_names(root, &fingerprint, &default, larger, Some(all_larger))?;
+                } else {
+                    record::add(root, &fingerprint, &default, larger.unwrap_or_default(), all_larger)?;
+                }
             }
             record::verify(root, &fingerprint, &default, larger, is_whole)
         });

@@ -461,8 +461,8 @@ fn counterexamples_go_below_the_working_directory() {
     assert_eq!(fs::read_dir(root.path()).unwrap().count(), 0);
 }
 
-#[test]
-fn a_record_is_written_after_a_green_run_only_and_verified() {
+/// A workspace with the manifests of this one, and no sources.
+fn manifests() -> tempfile::TempDir {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let copy = tempfile::tempdir().unwrap();
     for file in ["Cargo.toml", "Cargo.lock"] {
@@ -473,6 +473,12 @@ fn a_record_is_written_after_a_green_run_only_and_verified() {
         let manifest = Path::new(package).join("Cargo.toml");
         fs::copy(root.join(&manifest), copy.path().join(&manifest)).unwrap();
     }
+    copy
+}
+
+#[test]
+fn a_record_is_written_after_a_green_run_only_and_verified() {
+    let copy = manifests();
     let record = copy.path().join("spec/record.json");
     let fake = Fake::new();
     *fake.exhausted.lock().unwrap() = false;
@@ -497,6 +503,36 @@ fn a_record_is_written_after_a_green_run_only_and_verified() {
     let (status, out, _) = check_in(copy.path(), &fake, &["--verify"]);
     assert!(status == 1 && out.contains("differs in sources, dependencies or features"), "{out}");
     assert_eq!(check_in(copy.path(), &fake, &[]).0, 0, "without --verify it is only said");
+}
+
+#[test]
+fn a_record_grows_by_the_larger_scopes_that_pass_on_its_sources() {
+    let (copy, fake) = (manifests(), Fake::new());
+    let (root, record) = (copy.path(), copy.path().join("spec/record.json"));
+    let counted = || paxos_digest::protocol::scopes(&record).map(|scopes| (scopes.checked, scopes.total));
+    let add = || check_in(root, &fake, &["--record", "two-slots-larger"]);
+    let (status, _, err) = add();
+    assert!(status == 2 && err.contains("run `check --record` first") && fake.names_run().is_empty(), "{err}");
+    assert_eq!((check_in(root, &fake, &["--record"]).0, counted()), (0, Some((2, 3))));
+    assert_eq!((check_in(root, &fake, &["--record", "one-slot"]).0, counted()), (0, Some((2, 3))));
+    *fake.verdict.lock().unwrap() = Verdict::Violated;
+    assert_eq!((add().0, counted()), (1, Some((2, 3))));
+    *fake.verdict.lock().unwrap() = Verdict::Holds;
+    for _ in 0..2 {
+        assert_eq!((add().0, counted()), (0, Some((3, 3))));
+    }
+    assert_eq!(check_in(root, &fake, &["--full", "--verify"]).0, 0);
+
+    let other_counts = fs::read_to_string(&record).unwrap().replace("\"unique_states\": ", "\"unique_states\": 1");
+    fs::write(&record, &other_counts).unwrap();
+    let (status, out, _) = add();
+    assert!(status == 1 && out.contains("differs in the counts of two-slots-larger"), "{out}");
+    assert_eq!(fs::read_to_string(&record).unwrap(), other_counts);
+    assert_eq!(super::check::renewal(root), "--verify", "other counts on the same sources are a failure");
+
+    fs::write(root.join("model/src/new.rs"), "").unwrap();
+    assert_eq!((add().0, super::check::renewal(root)), (2, "--record"));
+    assert_eq!((check_in(root, &fake, &["--record"]).0, counted()), (0, Some((2, 3))));
 }
 
 #[test]
