@@ -67,7 +67,11 @@ impl Workshop {
             // Cargo would give the packages of the copy and of the workspace the same file names, and
             // take a mutant for the original. A workspace wrapper goes into these names, and `env`
             // is one that does nothing.
-            cargo.env("CARGO_BUILD_BUILD_DIR", self.root.join("target")).env("RUSTC_WORKSPACE_WRAPPER", "env");
+            cargo.env("RUSTC_WORKSPACE_WRAPPER", "env");
+            // One build at a time can use a build directory, so CI names another.
+            if std::env::var_os("CARGO_BUILD_BUILD_DIR").is_none() {
+                cargo.env("CARGO_BUILD_BUILD_DIR", self.root.join("target"));
+            }
         }
         let ended = run(&mut cargo, "cargo", BUILD_SECONDS)?;
         if ended.status.success() { Ok(target.join("debug")) } else { Err(ended.said("error")) }
