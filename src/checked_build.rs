@@ -4,7 +4,7 @@
 //! `build.rs` computes a digest of the model's sources, the dependency versions and the compiler. A
 //! build counts as checked if this digest is that of the last successful model check, and if
 //! integer overflow panics, as it does in the model checker. A build profile can set overflow
-//! checks per crate, so this crate and the model each report how they were compiled.
+//! checks per crate, so each crate of a node reports how it was compiled.
 
 use paxos_model::OVERFLOW_CHECKS;
 
@@ -45,13 +45,14 @@ pub const VERSION: &str = told!(env!("CARGO_PKG_VERSION"), "\n");
 
 const RECORDED: bool = matches!(env!("PAXOS_PROTOCOL_CHECKED").as_bytes(), b"true");
 
-/// Whether integer overflow panics both in the model and in this crate; `None` if unknown. This
-/// crate matters too, because generic code of the standard library, such as `sum`, uses the
-/// overflow setting of the crate that calls it.
-const PANICS_AT_OVERFLOW: Option<bool> = match (OVERFLOW_CHECKS, compiler_flags::overflow_checks!()) {
-    (Some(model), Some(node)) => Some(model && node),
-    _ => None,
-};
+/// Whether integer overflow panics in the model, the runtime and this crate; `None` if unknown. All
+/// matter, because generic code of the standard library, such as `sum`, uses the overflow setting
+/// of the crate that calls it.
+const PANICS_AT_OVERFLOW: Option<bool> =
+    match (OVERFLOW_CHECKS, paxos_runtime::OVERFLOW_CHECKS, compiler_flags::overflow_checks!()) {
+        (Some(model), Some(runtime), Some(server)) => Some(model && runtime && server),
+        _ => None,
+    };
 
 /// A number from the record, which is about this build only if that is [`CHECKED`].
 const fn count(recorded: &str) -> Option<usize> {

@@ -8,16 +8,17 @@
 //! exclude them, the node first raises the cluster's feature level, the protocol version that all
 //! members must support.
 
-use crate::http::{hash_of_token, new_token, set_first_token};
-use crate::level::{behind, first_settings};
-use crate::log_throttle;
-use crate::maintenance::submit_apart;
-use crate::node::NodeHandle;
-use crate::private_files::NewFile;
-use crate::strict_json::Object;
-use crate::transport::PeerVersions;
+use crate::http::set_first_token;
 use paxos_model::replica::message::Act;
 use paxos_model::replica::settings::Settings;
+use paxos_runtime::cluster::level::{behind, first_settings};
+use paxos_runtime::cluster::maintenance::submit_apart;
+use paxos_runtime::machine::users::{check_name, hash, new_token};
+use paxos_runtime::node::NodeHandle;
+use paxos_runtime::telemetry::log_throttle;
+use paxos_runtime::transport::PeerVersions;
+use paxos_runtime::util::private_files::NewFile;
+use paxos_runtime::util::strict_json::Object;
 use serde::{Deserialize, Serialize};
 use std::fmt::Display;
 use std::fs;
@@ -29,7 +30,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 /// The name of the file in a node's data directory.
-pub const FILE: &str = crate::storage::NEW_TOKEN_FILE;
+pub const FILE: &str = paxos_runtime::storage::NEW_TOKEN_FILE;
 /// The pause between two looks at the file, and between two attempts.
 const PAUSE: Duration = Duration::from_secs(1);
 
@@ -46,10 +47,10 @@ struct NewToken {
 /// Creates and returns a token for `user`. It becomes valid once the node with this data directory
 /// has committed it to the log.
 pub fn make(data: &Path, user: &str) -> Result<String, String> {
-    crate::http::check_name_of_user(user)?;
+    check_name(user)?;
     let token = new_token();
     let number = format!("{:032x}", rand::random::<u128>());
-    let content = NewToken { user: user.to_owned(), hash: hash_of_token(&token), number };
+    let content = NewToken { user: user.to_owned(), hash: hash(&token), number };
     let write = || -> io::Result<()> {
         let mut file = NewFile::in_data_directory(&data.join(FILE))?;
         file.write_all(&serde_json::to_vec(&content)?)?;

@@ -1,4 +1,4 @@
-//! Starts and stops a node of the key-value store: the common parts in `running.rs`, plus the HTTP
+//! Starts and stops a node of the key-value store: the common parts of the runtime, plus the HTTP
 //! interface.
 //!
 //! A node stops in this order: it accepts no more clients, answers the open requests, hands over
@@ -8,19 +8,19 @@
 //! compiled again in each binary that awaits it.
 
 use crate::Machine;
-use crate::addresses::NodeSockets;
-pub use crate::addresses::sockets::Sockets;
-use crate::config::{Config, NodeConfig, TlsMode};
 use crate::first_token;
-use crate::http::{self, About, Member, Service, token_of_nodes};
-use crate::node::{Ended, Status};
-use crate::running::{Running, Seat};
-pub use crate::running::{limit_store, open_store};
-use crate::storage::Store;
-use crate::trace::Trace;
-use crate::transport::pins::Pins;
+use crate::http::{self, About, Member, Service};
 use futures_util::future::BoxFuture;
 use metrics_exporter_prometheus::PrometheusHandle;
+use paxos_runtime::addresses::NodeSockets;
+pub use paxos_runtime::addresses::sockets::Sockets;
+use paxos_runtime::config::{Config, NodeConfig, TlsMode};
+use paxos_runtime::node::{Ended, Status};
+use paxos_runtime::running::{NodeIdentity, Running};
+pub use paxos_runtime::running::{limit_store, open_store};
+use paxos_runtime::storage::Store;
+use paxos_runtime::telemetry::trace::Trace;
+use paxos_runtime::transport::pins::Pins;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -63,8 +63,9 @@ impl Server {
         trace: Option<Trace>,
     ) -> Result<Server, String> {
         let member = |node: &NodeConfig| Member { rpc: node.rpc.clone(), store: node.store.clone() };
-        let seat = Seat { number: index as u64, file: config.nodes.iter().map(member).collect(), cluster_id: 0 };
-        Server::run((config, index), seat, (Box::new(store), pins), sockets.into(), metrics, trace)
+        let identity =
+            NodeIdentity { number: index as u64, file: config.nodes.iter().map(member).collect(), cluster_id: 0 };
+        Server::run((config, index), identity, (Box::new(store), pins), sockets.into(), metrics, trace)
     }
 
     /// Starts a node that joins a cluster as node `number`. `config` lists only this node.
@@ -78,14 +79,14 @@ impl Server {
         metrics: PrometheusHandle,
         trace: Option<Trace>,
     ) -> Result<Server, String> {
-        let seat = Seat { number, file: Vec::new(), cluster_id };
-        Server::run((config, 0), seat, (Box::new(store), pins), sockets.into(), metrics, trace)
+        let identity = NodeIdentity { number, file: Vec::new(), cluster_id };
+        Server::run((config, 0), identity, (Box::new(store), pins), sockets.into(), metrics, trace)
     }
 
-    /// Starts the node in `seat`, whose options are those of `config.nodes[index]`.
+    /// Starts the node with this `identity`, whose options are those of `config.nodes[index]`.
     fn run(
         (config, index): (&Config, usize),
-        seat: Seat,
+        identity: NodeIdentity,
         (store, pins): (Box<dyn Store>, Pins),
         sockets: NodeSockets,
         metrics: PrometheusHandle,
@@ -93,11 +94,11 @@ impl Server {
     ) -> Result<Server, String> {
         let store_id = store.identity().store;
         let own = &config.nodes[index];
-        let (number, file) = (seat.number, seat.file.clone());
+        let (number, file) = (identity.number, identity.file.clone());
         let is_on_loopback = sockets.are_on_loopback();
         let NodeSockets { peers, datagrams, clients } = sockets;
         let sockets = (peers, datagrams);
-        let mut running = Running::start((config, index), seat, (store, pins), sockets, trace, token_of_nodes)?;
+        let mut running = Running::start((config, index), identity, (store, pins), sockets, trace)?;
         let (node, pins) = (running.node.clone(), running.pins.clone());
         let (nodes, settings, data) = ((file.len() as u64, number), running.settings.clone(), own.data.clone());
         running.spawn(first_token::run(node.clone(), pins.versions.clone(), nodes, settings, data));

@@ -62,7 +62,7 @@
 mod node;
 mod session;
 
-#[cfg(doc)]
-use crate::machine::Hosted;
 pub use node::{Config, Node, StartError};
+#[cfg(doc)]
+use paxos_runtime::machine::Hosted;
 pub use session::{Error, Session};

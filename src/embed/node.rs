@@ -1,13 +1,13 @@
 //! A node in a program of one's own.
 
 use super::session::{Error, Session, ask};
-use crate::addresses::NodeSockets;
-use crate::config::{self, CLUSTER_NAME_MAX, NodeConfig, TlsMode};
-use crate::http::Member;
-use crate::machine::Hosted;
-use crate::node::Status;
-use crate::running::{Running, Seat, cluster_of, limit_store, open_store};
 use paxos_model::replica::message::{Outcome, Request};
+use paxos_runtime::addresses::NodeSockets;
+use paxos_runtime::cluster::Member;
+use paxos_runtime::config::{self, CLUSTER_NAME_MAX, NodeConfig, TlsMode};
+use paxos_runtime::machine::Hosted;
+use paxos_runtime::node::Status;
+use paxos_runtime::running::{NodeIdentity, Running, cluster_of, limit_store, open_store};
 use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -120,10 +120,10 @@ impl<M: Hosted> Node<M> {
         let (store, pins) =
             open_store::<M>(&config, number, (number as u64, false), false).map_err(StartError::Storage)?;
         let file = given.addresses.iter().map(|rpc| Member { rpc: rpc.clone(), store: String::new() }).collect();
-        let seat = Seat { number: number as u64, file, cluster_id: 0 };
+        let identity = NodeIdentity { number: number as u64, file, cluster_id: 0 };
         let store = (Box::new(store) as _, pins);
-        let running = Running::start((&config, number), seat, store, (peers, datagrams), None, |_| None)
-            .map_err(StartError::Launch)?;
+        let running =
+            Running::start((&config, number), identity, store, (peers, datagrams), None).map_err(StartError::Launch)?;
         let timeout = Duration::from_millis(config.request_timeout_ms.into());
         let session_lasts = match config.session_timeout_ms {
             0 => Duration::MAX,

@@ -11,20 +11,19 @@
 
 use super::errors::{ErrorCode, HttpError};
 use super::request::{HttpRequest, SESSION};
-use super::rights::{self, Access, Right, Touched, USERS_KEY, User, Users};
+use super::rights::{self, Access, Touched};
 use super::routes::Route;
 use super::service::Service;
-use crate::maintenance::submit_apart;
-use crate::node::{ClientAnswer, NodeHandle};
-use crate::tls::{Holder, Material, Secured, Shown, Tls};
-use crate::{Command, Machine, Outcome, Request};
+use crate::{Command, Outcome, Request};
 use paxos_model::kv::{Answer, Entry, Put, Query, Reply, Written};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::message::{Act, Done};
-use std::fmt;
+use paxos_runtime::cluster::maintenance::submit_apart;
+use paxos_runtime::machine::users::{NODES, Permission, USERS_KEY, User, Users, hash};
+use paxos_runtime::node::{ClientAnswer, NodeHandle};
+use paxos_runtime::tls::{ClientCertificate, Holder};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, sleep, timeout};
 use warp::http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
 
@@ -36,36 +35,6 @@ const LOCAL_TIMEOUT: Duration = Duration::from_millis(250);
 const CLOCKS_DIFFER: Duration = Duration::from_millis(50);
 /// The time for one attempt to read or write the users for a node itself, in milliseconds.
 const TIMEOUT_MS: u32 = 2000;
-
-/// A client that has shown a certificate.
-#[derive(Clone)]
-pub(super) struct Certified {
-    shown: Arc<Shown>,
-    holder: Holder,
-}
-
-impl Certified {
-    pub(super) fn of<S: AsyncRead + AsyncWrite + Unpin>(tls: &Arc<Tls>, stream: &Secured<S>) -> Option<Certified> {
-        let shown = Shown::of(Some(tls), stream)?;
-        let holder = tls.holder(shown.chain())?;
-        Some(Certified { shown: Arc::new(shown), holder })
-    }
-
-    /// Whom the certificate belongs to, if it still counts.
-    fn holder(&self) -> Option<&Holder> {
-        let check = match self.holder {
-            Holder::Node(_) => Material::check_peer,
-            Holder::User(_) => Material::check_user,
-        };
-        self.shown.check(check).is_ok().then_some(&self.holder)
-    }
-}
-
-impl fmt::Debug for Certified {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Certified").field(&self.holder).finish()
-    }
-}
 
 /// Who asks, where users have rights.
 #[derive(Clone, Debug)]
@@ -141,7 +110,7 @@ impl Service {
         // The state of a node can be seen even if it reaches no other.
         let is_local = route.access.is_of_node() || request.is_read() && request.is_local().unwrap_or(false);
         let users = self.users_now(guard, request, is_local).await?;
-        if !users.need_rights() {
+        if !users.are_enforced() {
             return Ok(());
         }
         let caller = judged(request, users, || Touched::by(request, route.access, rest))?;
@@ -159,7 +128,7 @@ impl Service {
     pub(super) async fn admit_again(&self, request: &HttpRequest, touched: Touched) -> Result<(), HttpError> {
         let Some(guard) = &self.guard else { return Ok(()) };
         let users = self.users_now(guard, request, true).await?;
-        if users.need_rights() { judged(request, users, || Ok(touched)).map(drop) } else { Ok(()) }
+        if users.are_enforced() { judged(request, users, || Ok(touched)).map(drop) } else { Ok(()) }
     }
 
     /// Authorizes a request against the `users` of the state that answers it.
@@ -172,7 +141,7 @@ impl Service {
         };
         drop(known);
         let users = parsed.map_err(|why| HttpError::new(ErrorCode::Internal, why))?;
-        if users.need_rights() { judged(request, users, || Ok(touched)).map(drop) } else { Ok(()) }
+        if users.are_enforced() { judged(request, users, || Ok(touched)).map(drop) } else { Ok(()) }
     }
 
     /// The users by which this node goes now.
@@ -261,7 +230,7 @@ fn write(users: &Users, entry: &Entry) -> Act<Command> {
 }
 
 /// Who sends a request, with the rights of that user.
-fn identify(request: &HttpRequest, users: &Users) -> Result<(String, Vec<Right>), HttpError> {
+fn identify(request: &HttpRequest, users: &Users) -> Result<(String, Vec<Permission>), HttpError> {
     let unknown = |message: &str| {
         let header = Some((WWW_AUTHENTICATE, "Bearer realm=\"paxos\"".to_owned()));
         Err(denied(HttpError { header, ..HttpError::new(ErrorCode::Unauthorized, message) }))
@@ -273,25 +242,19 @@ fn identify(request: &HttpRequest, users: &Users) -> Result<(String, Vec<Right>)
             return Ok((name.clone(), rights.clone()));
         }
         // Hashes are compared, so that the time says nothing about the token.
-        if users.token_of_nodes().is_some_and(|known| rights::hash(&known) == rights::hash(token.trim())) {
-            return Ok((rights::NODES.to_owned(), vec![Right::Health]));
+        if users.token_of_nodes().is_some_and(|known| hash(&known) == hash(token.trim())) {
+            return Ok((NODES.to_owned(), vec![Permission::Health]));
         }
         return unknown("no user has this token");
     }
-    match request.certified.as_ref().and_then(Certified::holder) {
-        Some(Holder::Node(name)) => Ok((format!("node/{name}"), vec![Right::Health])),
+    match request.certified.as_ref().and_then(ClientCertificate::holder) {
+        Some(Holder::Node(name)) => Ok((format!("node/{name}"), vec![Permission::Health])),
         Some(Holder::User(name)) => match users.users.get(name) {
             Some(user) => Ok((name.clone(), user.rights.clone())),
             None => unknown(&format!("the certificate is that of {name:?}, who is no user here")),
         },
         None => unknown("this needs a token, as in `authorization: Bearer TOKEN`, or a certificate"),
     }
-}
-
-/// The token for HTTP requests between nodes, if access control is on. `machine` is this node's
-/// applied state.
-pub(crate) fn token_of_nodes(machine: &Machine) -> Option<String> {
-    Users::parse(&machine.get(&USERS_KEY.into()).val).ok()?.token_of_nodes()
 }
 
 /// Reads the entry of the users for the node itself.
@@ -311,7 +274,7 @@ pub(crate) async fn warn_if_open(node: NodeHandle) {
             None => sleep(VALID).await,
         }
     };
-    if Users::parse(&entry.val).is_ok_and(|users| !users.need_rights()) {
+    if Users::parse(&entry.val).is_ok_and(|users| !users.are_enforced()) {
         tracing::warn!(
             "INSECURE: other hosts reach this node, and whoever does may read and change everything. `node token` makes the first token; \
              from then on everybody needs one"
@@ -332,8 +295,8 @@ pub(crate) async fn set_first_token(node: &NodeHandle, number: &str, of: u64, na
         return true;
     }
     let mut rights = users.users.get(name).map_or_else(Vec::new, |user| user.rights.clone());
-    if !rights.contains(&Right::Admin) {
-        rights.push(Right::Admin);
+    if !rights.contains(&Permission::Admin) {
+        rights.push(Permission::Admin);
     }
     if users.set(name, User { rights, token: Some(hash.to_owned()) }).is_err() {
         return false;

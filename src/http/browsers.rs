@@ -10,9 +10,9 @@
 //! So the host must also be an IP address, `localhost` or a subdomain of it, or the host name of a
 //! cluster member.
 
+use super::Member;
 use super::errors::{ErrorCode, HttpError};
 use super::request::HttpRequest;
-use super::service::Member;
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr};
 

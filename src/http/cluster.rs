@@ -4,11 +4,11 @@ use super::errors::{ErrorCode, HttpError};
 use super::request::HttpRequest;
 use super::response::{HttpResponse, json_of, unexpected};
 use super::service::Service;
-use crate::cluster_settings;
-use crate::level;
-use crate::strict_json::Once;
 use paxos_model::replica::message::{Act, Done};
 use paxos_model::replica::settings::{LEVEL, Settings};
+use paxos_runtime::cluster::level;
+use paxos_runtime::node::cluster_settings;
+use paxos_runtime::util::strict_json::Once;
 use serde_json::{Value, json};
 use stateright::actor::Id;
 use tokio::time::timeout_at;
@@ -131,7 +131,8 @@ impl Service {
         let (this_node, to) = (id(self.about.node), to.map(id));
         loop {
             self.node.hand_over(to);
-            let another = |status: &crate::node::Status| status.leader.is_some_and(|leader| leader != this_node);
+            let another =
+                |status: &paxos_runtime::node::Status| status.leader.is_some_and(|leader| leader != this_node);
             let again = request.deadline.min(tokio::time::Instant::now() + ASK_AGAIN);
             if let Ok(Ok(now)) = timeout_at(again, status.wait_for(another)).await {
                 let now = now.leader.map(usize::from);

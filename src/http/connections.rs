@@ -5,21 +5,21 @@
 //! idle, the client gets one response and is disconnected. That response is an error, except on the
 //! monitoring routes marked `beyond_limit` in [`super::ROUTES`].
 
-use super::access::Certified;
 use super::client_socket::{ClientSocket, WriteTimeout};
 use super::errors::{ErrorCode, HttpError};
 use super::malformed::{self, HEAD_MAX, HEAD_TIMEOUT, Muted};
 use super::places::{Occupied, Places};
 use super::response::HttpResponse;
 use super::routes::{is_served_beyond_limit, outcome};
-use crate::addresses::Listeners;
-use crate::log_throttle;
-use crate::tls::{Secured, Tls, Welcomed, of_io};
 use hyper::body::Incoming;
 use hyper::server::conn::http1::{self, Parts};
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use paxos_runtime::addresses::Listeners;
+use paxos_runtime::telemetry::log_throttle;
+use paxos_runtime::tls::ClientCertificate;
+use paxos_runtime::tls::{Secured, Tls, Welcomed, of_io};
 use std::future::poll_fn;
 use std::io::{self, Write};
 use std::pin::Pin;
@@ -171,7 +171,7 @@ where
                 }
             }
         };
-        let certified = tls.as_ref().and_then(|tls| Certified::of(tls, &stream));
+        let certified = tls.as_ref().and_then(|tls| ClientCertificate::of(tls, &stream));
         let service = TowerToHyperService::new(warp::service(routes));
         // The future is boxed because `poll_without_shutdown` needs one that is `Unpin`.
         let service = service_fn(|mut request: Request<Incoming>| {

@@ -1,24 +1,24 @@
 //! `/members`: who the members are, and how an operator changes them.
 //!
 //! A request describes the membership that should result, not the steps to get there
-//! ([`crate::members::wish`]). So it is always safe to retry a request, at any node.
+//! ([`paxos_runtime::cluster::desired`]). So it is always safe to retry a request, at any node.
 
 use super::errors::{ErrorCode, HttpError};
 use super::request::HttpRequest;
 use super::response::{HttpResponse, json_of};
 use super::service::Service;
 use crate::Command;
-use crate::config::{check_address, split};
 use crate::join_command::join_command;
-use crate::members::promote::can_decide;
-use crate::members::wish::{Step, Wish};
-use crate::node::Common;
-use crate::strict_json::{Object, present};
-use crate::transport;
 use paxos_model::replica::configuration::{Configuration, Role};
 use paxos_model::replica::message::Act;
 use paxos_model::replica::registration::Promotion;
 use paxos_model::replica::settings::Settings;
+use paxos_runtime::cluster::desired::{Desired, Step};
+use paxos_runtime::cluster::promote::can_decide;
+use paxos_runtime::config::{check_address, split};
+use paxos_runtime::node::Common;
+use paxos_runtime::transport;
+use paxos_runtime::util::strict_json::{Object, present};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use stateright::actor::Id;
@@ -170,7 +170,7 @@ impl Service {
             (None, Some(RoleName::Learner)) => Promotion::Never,
             (None, _) => Promotion::Votes,
         };
-        self.grant(request, Wish::Add { rpc: new.rpc, http, is_told, promotion }).await
+        self.grant(request, Desired::Add { rpc: new.rpc, http, is_told, promotion }).await
     }
 
     /// Derives the default client address of a node from its peer address `rpc`, whose port is
@@ -195,10 +195,10 @@ impl Service {
             address.as_deref().map_or(Ok(0), |address| checked(field, address))?;
         }
         let wish = match (changes.role, changes.rpc, changes.http) {
-            (Some(RoleName::Voter), None, None) => Wish::Votes(node),
-            (Some(RoleName::Learner), None, None) => Wish::Learns(node),
+            (Some(RoleName::Voter), None, None) => Desired::Votes(node),
+            (Some(RoleName::Learner), None, None) => Desired::Learns(node),
             (None, None, None) => return Err(bad_body("the body names nothing to change".into())),
-            (None, rpc, http) => Wish::At { node, rpc, http },
+            (None, rpc, http) => Desired::At { node, rpc, http },
             _ => return Err(bad_body("the role and the addresses are changed one after the other".into())),
         };
         self.grant(request, wish).await
@@ -207,11 +207,11 @@ impl Service {
     /// `DELETE /members/N`: node N shall be no member.
     pub(super) async fn remove_member(&self, request: &HttpRequest, node: &str) -> Result<HttpResponse, HttpError> {
         request.allow_parameters(&["dry_run", "force"])?;
-        self.grant(request, Wish::Gone(node_of(node)?)).await
+        self.grant(request, Desired::Gone(node_of(node)?)).await
     }
 
     /// Carries out a wish, and says what it means for the cluster.
-    async fn grant(&self, request: &HttpRequest, wish: Wish) -> Result<HttpResponse, HttpError> {
+    async fn grant(&self, request: &HttpRequest, wish: Desired) -> Result<HttpResponse, HttpError> {
         let (dry_run, force) = (flag(request, "dry_run")?, flag(request, "force")?);
         let applied = self.confirm(request, false).await?;
         let mut before = None;
@@ -260,18 +260,18 @@ impl Service {
     /// being changed, the member must answer at the new address. If a node is being added, nothing
     /// may listen at its address: the node has not been started yet, so a listener is some other
     /// process, perhaps a node of another cluster.
-    async fn probe(&self, wish: &Wish, act: &Act<Command>) -> Result<(), HttpError> {
+    async fn probe(&self, wish: &Desired, act: &Act<Command>) -> Result<(), HttpError> {
         let refuse = |why: String| {
             let message = format!("{why}; nothing was changed, and `force` does it all the same");
             Err(HttpError::new(ErrorCode::WrongAddress, message))
         };
         match (wish, act) {
-            (Wish::At { node, rpc: Some(rpc), .. }, _) => {
+            (Desired::At { node, rpc: Some(rpc), .. }, _) => {
                 let (node, Some((book, pins))) = (usize::from(*node), &self.transport) else { return Ok(()) };
                 let answered = transport::answers(node as u64, rpc.clone(), book, pins).await;
                 answered.or_else(|why| refuse(format!("node {node} does not answer at {rpc}: {why}")))
             }
-            (Wish::Add { rpc, .. }, Act::ChangeMembers { .. }) => {
+            (Desired::Add { rpc, .. }, Act::ChangeMembers { .. }) => {
                 match timeout(PROBE_TIME, TcpStream::connect(rpc)).await {
                     Ok(Ok(_)) => {
                         refuse(format!("something listens at {rpc} already, and the new node is not started yet"))
@@ -286,7 +286,7 @@ impl Service {
     /// Builds the JSON response to a membership request. It gives the number of voters and of
     /// tolerated failures, before and after the change. If the change is complete, it also names
     /// the node and, for a new node, the command that starts it.
-    fn granted(&self, wish: &Wish, before: &Arc<Settings>, done: Option<(Id, &Arc<Settings>)>) -> Value {
+    fn granted(&self, wish: &Desired, before: &Arc<Settings>, done: Option<(Id, &Arc<Settings>)>) -> Value {
         let (voters, then) = wish.voters(before);
         let may_fail = |voters| Configuration::of_voters(voters).may_fail();
         let mut answer = json!({
@@ -303,7 +303,7 @@ impl Service {
             answer["node"] = number.into();
             let registration = settings.registration(node);
             // Once it has registered its store, it was started.
-            if let (Wish::Add { .. }, Some(registration)) = (wish, registration)
+            if let (Desired::Add { .. }, Some(registration)) = (wish, registration)
                 && registration.store.is_empty()
             {
                 let (rpc, http, data) = (&registration.rpc, &registration.http, format!("data/node{number}"));

@@ -57,15 +57,15 @@ mod tests;
 mod users;
 mod watches;
 
-pub(crate) use access::{set_first_token, token_of_nodes, warn_if_open};
+pub(crate) use access::{set_first_token, warn_if_open};
 pub use errors::ErrorCode;
-pub(crate) use rights::{are_users, check_name as check_name_of_user, hash as hash_of_token, new_token};
+pub use paxos_runtime::cluster::Member;
 pub(crate) use routes::counted;
 pub use routes::{ROUTES, Route};
-pub use service::{About, Member, Service};
+pub use service::{About, Service};
 
-use crate::addresses::Listeners;
-use crate::node::NodeHandle;
+use paxos_runtime::addresses::Listeners;
+use paxos_runtime::node::NodeHandle;
 use tokio::sync::Notify;
 use tokio::task::{JoinSet, yield_now};
 

@@ -3,10 +3,10 @@
 use super::errors::{ErrorCode, HttpError};
 use super::request::HttpRequest;
 use super::response::{self, HttpResponse, json_of};
-use super::service::{About, Member, Service};
+use super::{About, Member, Service};
 use crate::checked_build;
-use crate::metrics;
 use paxos_model::replica::settings::LEVEL;
+use paxos_runtime::telemetry::metrics;
 use serde_json::{Value, json};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;

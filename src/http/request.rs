@@ -3,15 +3,16 @@
 //! A mistake in a parameter or in the body is kept as an error in [`HttpRequest`]. The handler
 //! returns it when it asks for that part, so an unknown path is still answered with 404 first.
 
-use super::access::{Caller, Certified};
+use super::access::Caller;
 use super::errors::{ErrorCode, HttpError};
-use super::rights::is_mark;
-use crate::strict_json::{Object, present};
 use crate::{KEY_MAX, TIMEOUT_MS_MAX, VALUE_MAX, text_file};
 use bytes::Buf;
 use futures_util::{Stream, StreamExt};
 use paxos_model::kv::VERSION_MAX;
 use paxos_model::replica::message::{OperationId, SessionId};
+use paxos_runtime::machine::users::is_mark;
+use paxos_runtime::tls::ClientCertificate;
+use paxos_runtime::util::strict_json::{Object, present};
 use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -72,7 +73,7 @@ pub(super) struct HttpRequest {
     /// [`super::idempotency`] must look at. Most requests have none.
     pub(super) has_special_headers: bool,
     /// The certificate that the client has shown.
-    pub(super) certified: Option<Certified>,
+    pub(super) certified: Option<ClientCertificate>,
     /// Who asks. It is set before a handler sees the request, if users need rights.
     pub(super) caller: OnceLock<Caller>,
     query: Result<BTreeMap<String, String>, HttpError>,
@@ -114,7 +115,7 @@ pub(super) fn read_request(
         .and(warp::body::stream())
         .and(warp::ext::optional().map(move |certified| (certified, free_bytes.clone())))
         .then(move |method, path: FullPath, query: String, headers: HeaderMap, body, more| async move {
-            let (certified, free_bytes): (Option<Certified>, Arc<Semaphore>) = more;
+            let (certified, free_bytes): (Option<ClientCertificate>, Arc<Semaphore>) = more;
             let received = Instant::now();
             let path = path.as_str().to_owned();
             let has_key = || query.split('&').any(|pair| pair.split('=').next() == Some(KEY));

@@ -15,13 +15,6 @@ use super::ledger::Ledgers;
 use super::request::HttpRequest;
 use super::response::unexpected;
 use super::watches::Watches;
-use crate::maintenance::apart;
-use crate::members::Members;
-use crate::members::removal::is_credible;
-use crate::node::{ClientAnswer, NodeHandle};
-use crate::tls::Tls;
-use crate::transport::pins::Pins;
-use crate::transport::{AddressBook, PeerVersions, RefusedStores};
 use crate::{Command, Machine, Outcome, Request};
 use futures_util::FutureExt;
 use metrics_exporter_prometheus::PrometheusHandle;
@@ -33,6 +26,13 @@ use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::{Act, Done, OperationId, Uncertainty};
 use paxos_model::replica::settings::Settings;
+use paxos_runtime::cluster::maintenance::apart;
+use paxos_runtime::cluster::removal::is_credible;
+use paxos_runtime::cluster::{Member, Members};
+use paxos_runtime::node::{ClientAnswer, NodeHandle};
+use paxos_runtime::tls::Tls;
+use paxos_runtime::transport::pins::Pins;
+use paxos_runtime::transport::{AddressBook, PeerVersions, RefusedStores};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -102,15 +102,6 @@ pub struct About {
     pub data: PathBuf,
     /// When the node started.
     pub started: Instant,
-}
-
-/// The addresses of a member.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Member {
-    /// Where other nodes reach it.
-    pub rpc: String,
-    /// Where clients reach it.
-    pub store: String,
 }
 
 impl Service {

@@ -4,7 +4,6 @@
 use super::keys::KEYS_PER_TURN;
 use super::routes::routes;
 use super::{About, Service};
-use crate::node::{ClientAnswer, FakeLoop};
 use crate::{Machine, Outcome, Request};
 use hyper::body::Body;
 use hyper::service::Service as _;
@@ -14,6 +13,7 @@ use paxos_model::kv::{Answer, Command, Put, Query, Reply, Written};
 use paxos_model::machine::StateMachine;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::{Done, Uncertainty};
+use paxos_runtime::node::{ClientAnswer, fake::FakeLoop};
 use serde_json::{Value, json};
 use std::future::poll_fn;
 use std::pin::pin;
@@ -70,7 +70,7 @@ fn play(node: &Arc<FakeLoop>, applied: u64, executor: Executor<Machine>) -> Join
 
 #[tokio::test]
 async fn a_late_node_leaves_the_outcome_of_a_write_unknown_and_refuses_a_read() {
-    let node = FakeLoop::new();
+    let node = FakeLoop::default();
     let (status, body) = send(&node, "PUT", "/kvstore/k?timeout_ms=1", r#"{"val": "v"}"#).await;
     assert!(status == 504 && body["error"].to_string().contains("outcome is unknown"), "{status}: {body}");
     let (status, body) = send(&node, "GET", "/kvstore/k?timeout_ms=1", "").await;
@@ -81,7 +81,7 @@ async fn a_late_node_leaves_the_outcome_of_a_write_unknown_and_refuses_a_read() 
 #[tokio::test]
 async fn only_a_client_with_a_session_is_told_that_it_has_ended() {
     for (in_session, code) in [(false, "outcome_unknown"), (true, "session_lost")] {
-        let node = Arc::new(FakeLoop::new());
+        let node = Arc::new(FakeLoop::default());
         let played = node.clone();
         let player = thread::spawn(move || {
             let (number, _) = played.asked.recv().expect("a write");
@@ -103,7 +103,7 @@ async fn only_a_client_with_a_session_is_told_that_it_has_ended() {
 #[tokio::test]
 async fn a_read_never_shows_less_than_an_earlier_one() {
     for path in ["/backup", "/kvstore/", "/kvstore/?consistency=local"] {
-        let node = Arc::new(FakeLoop::new());
+        let node = Arc::new(FakeLoop::default());
         let player = play(&node, 5, Executor { applied: 4, ..Executor::default() });
         let (status, body) = send(&node, "GET", path, "").await;
         assert!(status == 503 && body["error"].to_string().contains("begun anew"), "{path}: {status}: {body}");
@@ -119,7 +119,7 @@ async fn a_read_never_shows_less_than_an_earlier_one() {
 /// and in the backup.
 #[tokio::test]
 async fn a_deleted_key_that_is_forgotten_meanwhile_does_not_stop_a_restore() {
-    let node = Arc::new(FakeLoop::new());
+    let node = Arc::new(FakeLoop::default());
     let played = node.clone();
     let player = thread::spawn(move || {
         let mut executor = Executor::<Machine>::default();
@@ -154,7 +154,7 @@ async fn a_long_listing_is_made_without_the_loop_and_equals_that_of_the_state_ma
     let puts = keys.map(|key| Put { key: key.into(), val: "v".into(), ver: None }).collect();
     machine.apply(&Command::Write { puts, atomic: false });
     for (start, limit) in [("", u64::MAX), ("k1", TURN), ("k", TURN + 1), ("k", 2 * TURN), ("k2", TURN - 1), ("k", 0)] {
-        let node = Arc::new(FakeLoop::new());
+        let node = Arc::new(FakeLoop::default());
         let player = play(&node, 5, Executor { applied: 5, machine: machine.clone(), ..Executor::default() });
         let (status, body) = send(&node, "GET", &format!("/kvstore/?prefix=k&start={start}&limit={limit}"), "").await;
         let query = Query::Keys { prefix: "k".into(), start: start.into(), limit };

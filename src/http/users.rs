@@ -3,9 +3,10 @@
 use super::errors::{ErrorCode, HttpError};
 use super::request::{HttpRequest, decode};
 use super::response::{HttpResponse, json_of};
-use super::rights::{Right, Touched, User, Users, hash, new_token};
+use super::rights::Touched;
 use super::service::Service;
-use crate::strict_json::Object;
+use paxos_runtime::machine::users::{Permission, User, Users, hash, new_token};
+use paxos_runtime::util::strict_json::Object;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -23,7 +24,7 @@ enum Token {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Wanted {
-    rights: Vec<Right>,
+    rights: Vec<Permission>,
     #[serde(default)]
     token: Token,
 }
@@ -35,7 +36,7 @@ fn told(name: &str, user: &User) -> Value {
 /// Rights begin with a first administrator. Through HTTP anybody could become that.
 fn must_exist(users: &Users) -> Result<(), HttpError> {
     let message = "there are no users, so everybody may do everything. `node token` makes the first one";
-    if users.need_rights() { Ok(()) } else { Err(HttpError::new(ErrorCode::Forbidden, message)) }
+    if users.are_enforced() { Ok(()) } else { Err(HttpError::new(ErrorCode::Forbidden, message)) }
 }
 
 fn bad(why: String) -> HttpError {
@@ -53,7 +54,7 @@ impl Service {
         let (users, entry) = self.read_users(request).await?;
         self.admit_by(request, &entry.val, Touched::Cluster)?;
         let list: Vec<Value> = users.users.iter().map(|(name, user)| told(name, user)).collect();
-        Ok(json_of(200, &json!({"needs_rights": users.need_rights(), "users": list})))
+        Ok(json_of(200, &json!({"needs_rights": users.are_enforced(), "users": list})))
     }
 
     /// `PUT /users/{name}`: adds or changes a user. A new one gets a token, which is shown once.

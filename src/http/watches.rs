@@ -5,10 +5,10 @@
 //! watchers the diff is skipped.
 
 use crate::Machine;
-use crate::node::NodeHandle;
 use paxos_model::kv::{Entry, StoreKey};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::executor::Executor;
+use paxos_runtime::node::NodeHandle;
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

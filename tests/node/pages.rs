@@ -108,7 +108,7 @@ fn no_name_in_backquotes_is_broken_over_two_lines() {
 
 #[test]
 fn every_file_that_a_page_names_exists() {
-    let written = sources(&["src"]).concat();
+    let written = sources(&["src", "crates/runtime/src"]).concat();
     for page in pages() {
         let file = &page.file;
         let below = workspace().join(Path::new(file).parent().expect("a file has a directory"));
@@ -165,6 +165,7 @@ fn every_link_leads_somewhere() {
 fn every_identifier_that_a_page_names_is_in_the_sources() {
     let places = [
         "src",
+        "crates",
         "model/src",
         "spec/src",
         "spec/rules",

@@ -6,13 +6,31 @@ use std::io::{self, IsTerminal};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 
-/// Modules that had another name in the first release. A filter may still name them so.
-const RENAMED: [(&str, &str); 5] = [
-    ("paxos::node::core", "paxos::node::driver"),
-    ("paxos::node::room", "paxos::node::disk_space"),
-    ("paxos::notices", "paxos::log_throttle"),
-    ("paxos::storage::found", "paxos::storage::open_check"),
-    ("paxos::upkeep", "paxos::maintenance"),
+/// Modules that have another name in a release, below `paxos::`. A filter may still name them so.
+/// The first entry that matches counts.
+const RENAMED: &[(&str, &[&str])] = &[
+    ("addresses", &["paxos_runtime::addresses"]),
+    ("cluster_settings", &["paxos_runtime::node::cluster_settings"]),
+    ("config", &["paxos_runtime::config"]),
+    ("differing_state", &["paxos_runtime::node::differing_state"]),
+    ("line_queue", &["paxos_runtime::telemetry::line_queue"]),
+    ("log_throttle", &["paxos_runtime::telemetry::log_throttle"]),
+    ("maintenance", &["paxos_runtime::cluster::maintenance"]),
+    ("members", &["paxos_runtime::cluster"]),
+    ("metrics", &["paxos_runtime::telemetry::metrics"]),
+    ("node::core", &["paxos_runtime::node::driver"]),
+    ("node::room", &["paxos_runtime::node::disk_space"]),
+    ("node", &["paxos_runtime::node"]),
+    ("notices", &["paxos_runtime::telemetry::log_throttle"]),
+    ("private_files", &["paxos_runtime::util::private_files"]),
+    ("replacement", &["paxos_runtime::cluster::replacement"]),
+    ("running", &["paxos_runtime::running"]),
+    ("storage::found", &["paxos_runtime::storage::open_check"]),
+    ("storage", &["paxos_runtime::storage"]),
+    ("tls", &["paxos_runtime::tls"]),
+    ("trace", &["paxos_runtime::telemetry::trace"]),
+    ("transport", &["paxos_runtime::transport"]),
+    ("upkeep", &["paxos_runtime::cluster::maintenance"]),
 ];
 
 /// Starts the log. `level` counts unless the environment has a `RUST_LOG`.
@@ -42,7 +60,13 @@ pub(crate) fn start(level: &str, json: bool) -> Result<(), String> {
 }
 
 fn with_present_names(directives: &str) -> String {
-    RENAMED.iter().fold(directives.to_owned(), |text, (before, now)| text.replace(before, now))
+    let present = |directive: &str| {
+        let module = directive.trim_start().strip_prefix("paxos::")?;
+        let (rest, names) = RENAMED.iter().find_map(|(old, names)| Some((module.strip_prefix(old)?, names)))?;
+        Some(names.iter().map(|name| format!("{name}{rest}")).collect::<Vec<_>>().join(","))
+    };
+    let directives = directives.split(',').map(|directive| present(directive).unwrap_or_else(|| directive.into()));
+    directives.collect::<Vec<_>>().join(",")
 }
 
 #[cfg(test)]
@@ -51,11 +75,15 @@ mod tests {
     use std::path::Path;
 
     #[test]
-    fn a_filter_may_name_modules_as_in_the_first_release() {
-        assert_eq!(with_present_names("info,paxos::upkeep=debug"), "info,paxos::maintenance=debug");
-        for (_, now) in RENAMED {
-            let file = now.replacen("paxos", "src", 1).replace("::", "/") + ".rs";
-            assert!(Path::new(env!("CARGO_MANIFEST_DIR")).join(&file).exists(), "there is no {file}");
+    fn a_filter_may_name_modules_as_a_release_does() {
+        assert_eq!(
+            with_present_names("info,paxos::upkeep=debug,paxos::transport::tcp=off,paxos=warn"),
+            "info,paxos_runtime::cluster::maintenance=debug,paxos_runtime::transport::tcp=off,paxos=warn"
+        );
+        for name in RENAMED.iter().flat_map(|(_, names)| *names) {
+            let path = name.replace("paxos_runtime::", "crates/runtime/src/").replace("paxos::", "src/");
+            let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(path.replace("::", "/"));
+            assert!(path.exists() || path.with_extension("rs").exists(), "there is no {name}");
         }
     }
 }

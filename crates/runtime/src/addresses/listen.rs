@@ -1,0 +1,303 @@
+//! Listens at all addresses of a node, and waits until it has some.
+
+use super::listeners::Listeners;
+use super::names::{all_addresses, is_ip_address};
+use super::own_host::{self, Peers};
+use super::sockets::Sockets;
+use crate::config::{Config, split};
+use futures_util::future::BoxFuture;
+use rustix::io::Errno;
+use socket2::{Domain, Socket, Type};
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::{TcpListener, UdpSocket};
+use tokio::time::{Instant, sleep};
+
+/// The first and the longest pause between two attempts to listen.
+const PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+/// How long the node waits for its configured address to appear on this host while the network
+/// starts. The wait is bounded so that a wrong address is reported.
+const MISSING_TIME: Duration = Duration::from_secs(30);
+/// The same reason for waiting is logged again after this time.
+const LOG_AGAIN: Duration = Duration::from_secs(30);
+/// How many connections may wait to be accepted.
+const BACKLOG: i32 = 1024;
+/// How many times the system is asked for a port that is free at all addresses.
+const PORT_TRIES: usize = 16;
+
+/// The sockets at which a node listens: one for each address of its names.
+#[derive(Debug)]
+pub struct NodeSockets {
+    /// For the connections of other nodes.
+    pub peers: Listeners,
+    /// For the datagrams of other nodes, at the same addresses and port.
+    pub datagrams: Vec<Arc<UdpSocket>>,
+    /// For the connections of clients.
+    pub clients: Listeners,
+}
+
+impl From<Sockets> for NodeSockets {
+    fn from(Sockets { tcp, udp, http }: Sockets) -> Self {
+        NodeSockets { peers: tcp.into(), datagrams: vec![Arc::new(udp)], clients: http.into() }
+    }
+}
+
+/// Why the node does not listen yet.
+enum Fault {
+    /// It never will: the configuration is wrong, or a port is in use.
+    Final(String),
+    /// The host does not have the address.
+    Missing(String),
+    /// A name has no address.
+    NoName(String),
+}
+
+impl NodeSockets {
+    /// Whether only this host reaches the node.
+    pub fn are_on_loopback(&self) -> bool {
+        self.peers.are_on_loopback() && self.clients.are_on_loopback()
+    }
+
+    /// Binds the sockets of node `index`. Waits for names that do not resolve yet, as happens when
+    /// a whole site boots. An error names the faulty option.
+    pub fn bind(config: &Config, index: usize) -> BoxFuture<'_, Result<NodeSockets, String>> {
+        let store = config.nodes.get(index).and_then(|node| split(&node.store));
+        if config.nodes.len() > 1 && store.is_some_and(|(_, port)| port == 0) {
+            tracing::warn!(
+                "{}: port 0 stands for any free port, which only the first line of this node tells. `kv status --table` and `node replace` \
+                 at other nodes do not find it",
+                config.field(index, "store")
+            );
+        }
+        NodeSockets::bind_without_warning(config, index)
+    }
+
+    /// The same for a node that need not be found by clients.
+    #[doc(hidden)]
+    pub fn bind_without_warning(config: &Config, index: usize) -> BoxFuture<'_, Result<NodeSockets, String>> {
+        Box::pin(async move {
+            let begun = Instant::now();
+            let mut pause = PAUSE.0;
+            let mut logged: Option<(String, Instant)> = None;
+            loop {
+                let why = match try_bind(config, index).await {
+                    Ok(sockets) => return Ok(sockets),
+                    Err(Fault::Final(why)) => return Err(why),
+                    Err(Fault::Missing(why)) if begun.elapsed() > MISSING_TIME => return Err(why),
+                    Err(Fault::Missing(why) | Fault::NoName(why)) => why,
+                };
+                if logged.as_ref().is_none_or(|(last, at)| *last != why || at.elapsed() > LOG_AGAIN) {
+                    tracing::warn!(%why, "cannot listen yet; trying again");
+                    logged = Some((why, Instant::now()));
+                }
+                sleep(pause).await;
+                pause = (pause * 2).min(PAUSE.1);
+            }
+        })
+    }
+}
+
+/// One of the two addresses of a node.
+struct ListenAddress {
+    /// The option that says where to listen.
+    field: String,
+    /// Its value: `host:port`.
+    text: String,
+    /// Whether it is also the address that others are told.
+    is_told: bool,
+    addresses: Vec<SocketAddr>,
+}
+
+impl ListenAddress {
+    async fn look_up(config: &Config, index: usize, name: &str) -> Result<ListenAddress, Fault> {
+        let node = config.node(index).map_err(|error| Fault::Final(error.to_string()))?;
+        let told = if name == "rpc" { &node.rpc } else { &node.store };
+        let (is_told, (field, text)) = match config.listen(index, name) {
+            Some(listen) => (false, listen),
+            None => (true, (config.field(index, name), told.clone())),
+        };
+        match all_addresses(text.clone()).await {
+            Ok(addresses) => Ok(ListenAddress { field, text, is_told, addresses }),
+            Err(error) if is_ip_address(&text) => {
+                Err(Fault::Final(format!("{field}: cannot listen on {text}: {error}")))
+            }
+            Err(error) => Err(Fault::NoName(format!("{field}: {text} has no address: {error}"))),
+        }
+    }
+
+    /// Whether others are told an address that only this host reaches.
+    fn is_confined(&self) -> bool {
+        self.is_told && own_host::is_loopback(&self.addresses)
+    }
+
+    /// Whether that address comes from a name that does not always mean this host.
+    fn is_misled(&self) -> bool {
+        self.is_confined() && own_host::has_host_name(&self.text)
+    }
+
+    /// Listens on all addresses of this host instead.
+    fn widen(&mut self) {
+        let ListenAddress { field, text, addresses, .. } = self;
+        let Some(loopback) = addresses.first() else { return };
+        tracing::warn!(
+            "{field}: on this host {text} is the loopback address {loopback}, where no other host reaches it (see /etc/hosts). The node \
+             listens on all addresses of the host instead; the option `listen` of the node names a single one"
+        );
+        let port = loopback.port();
+        self.addresses = vec![(Ipv4Addr::UNSPECIFIED, port).into(), (Ipv6Addr::UNSPECIFIED, port).into()];
+    }
+}
+
+async fn try_bind(config: &Config, index: usize) -> Result<NodeSockets, Fault> {
+    let (mut rpc, mut http) =
+        (ListenAddress::look_up(config, index, "rpc").await?, ListenAddress::look_up(config, index, "store").await?);
+    let is_misled = rpc.is_misled() || http.is_misled();
+    if is_misled || rpc.is_confined() {
+        match own_host::peers(config, index).await {
+            Peers::Elsewhere => {
+                if !rpc.is_misled() && rpc.is_confined() {
+                    tracing::warn!("{}: no other host reaches {}, and a peer is on another host", rpc.field, rpc.text);
+                }
+                [&mut rpc, &mut http].into_iter().filter(|listen| listen.is_misled()).for_each(ListenAddress::widen);
+            }
+            Peers::Unknown if is_misled => {
+                let listen = if rpc.is_misled() { rpc } else { http };
+                return Err(Fault::NoName(format!(
+                    "{}: {} is a loopback address of this host, and no name of a peer has an address yet",
+                    listen.field, listen.text
+                )));
+            }
+            Peers::Here | Peers::Unknown => {}
+        }
+    }
+    let (peers, datagrams) = listen_on(&rpc, "peers", true)?;
+    let (clients, _) = listen_on(&http, "clients", false)?;
+    Ok(NodeSockets { peers, datagrams, clients })
+}
+
+type Listening = (Listeners, Vec<Arc<UdpSocket>>);
+
+/// Listens at each address of `listen` that this host has. If the port is 0, it picks one port that
+/// is free at all of these addresses.
+fn listen_on(listen: &ListenAddress, whom: &str, datagrams: bool) -> Result<Listening, Fault> {
+    let mut listening = listen_once(listen, whom, datagrams);
+    if listen.addresses.iter().all(|address| address.port() == 0) {
+        // The system knows only which port is free at the first address.
+        for _ in 1..PORT_TRIES {
+            if listening.is_ok() {
+                break;
+            }
+            listening = listen_once(listen, whom, datagrams);
+        }
+    }
+    listening
+}
+
+fn listen_once(listen: &ListenAddress, whom: &str, datagrams: bool) -> Result<Listening, Fault> {
+    let mut addresses = listen.addresses.clone();
+    // The address `[::]` stands for those of IPv4, too.
+    if let [SocketAddr::V6(only)] = *addresses
+        && only.ip().is_unspecified()
+    {
+        addresses.push((Ipv4Addr::UNSPECIFIED, only.port()).into());
+    }
+    let why = |at, error| format!("{}: cannot listen for {whom} on {at}: {error}", listen.field);
+    let (mut listeners, mut sockets, mut missing) = (Vec::new(), Vec::new(), Vec::new());
+    let mut port = addresses.first().map_or(0, SocketAddr::port);
+    for mut at in addresses {
+        at.set_port(port);
+        match bind(at, datagrams) {
+            Ok((listener, datagrams)) => {
+                port = listener.local_addr().map_err(|error| Fault::Final(why(at, error)))?.port();
+                listeners.push(listener);
+                sockets.extend(datagrams.map(Arc::new));
+            }
+            Err(error) if is_missing(&error) => missing.push(why(at, error)),
+            Err(error) => return Err(Fault::Final(why(at, error))),
+        }
+    }
+    if listeners.is_empty() {
+        return Err(Fault::Missing(missing.join("; ")));
+    }
+    missing.iter().for_each(|why| tracing::info!("{why}; other addresses of that name work"));
+    Ok((listeners.into(), sockets))
+}
+
+/// Whether the host does not have an address, or no IPv6 at all.
+fn is_missing(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::AddrNotAvailable || error.raw_os_error() == Some(Errno::AFNOSUPPORT.raw_os_error())
+}
+
+/// Listens for connections at one address, and also for `datagrams` if they are wanted.
+fn bind(at: SocketAddr, datagrams: bool) -> io::Result<(TcpListener, Option<UdpSocket>)> {
+    let socket = |at: SocketAddr, kind| {
+        let socket = Socket::new(Domain::for_address(at), kind, None)?;
+        if at.is_ipv6() {
+            // Otherwise `[::]` would take the port of `0.0.0.0`, too.
+            socket.set_only_v6(true)?;
+        }
+        // A node that starts again gets its port although old connections still linger there.
+        socket.set_reuse_address(kind == Type::STREAM)?;
+        socket.set_nonblocking(true)?;
+        socket.bind(&at.into())?;
+        Ok::<_, io::Error>(socket)
+    };
+    let listener = socket(at, Type::STREAM)?;
+    listener.listen(BACKLOG)?;
+    let listener = TcpListener::from_std(listener.into())?;
+    if !datagrams {
+        return Ok((listener, None));
+    }
+    let for_udp = |error: io::Error| io::Error::new(error.kind(), format!("{error}, for UDP"));
+    let datagrams = socket(listener.local_addr()?, Type::DGRAM).map_err(for_udp)?;
+    Ok((listener, Some(UdpSocket::from_std(datagrams.into())?)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::net::TcpStream;
+
+    fn config(node: &str) -> Config {
+        Config::parse(&format!(r#"[{{"data": "d", {node}}}]"#)).unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_node_listens_at_each_address_of_its_names() {
+        let told = r#""rpc": "localhost:1", "http": "localhost:2""#;
+        let config = config(&format!(r#"{told}, "listen": {{"rpc": "localhost:0", "http": "localhost:0"}}"#));
+        let sockets = NodeSockets::bind(&config, 0).await.unwrap();
+        let port = sockets.clients.local_addr().unwrap().port();
+        let addresses = all_addresses(format!("localhost:{port}")).await.unwrap();
+        let mut reached = 0;
+        for address in addresses {
+            match TcpStream::connect(address).await {
+                Ok(stream) => {
+                    let (_, from) = sockets.clients.accept().await.unwrap();
+                    assert_eq!(from, stream.local_addr().unwrap());
+                    reached += 1;
+                }
+                // The name may have addresses that this host lacks.
+                Err(error) => assert_eq!(error.kind(), io::ErrorKind::AddrNotAvailable, "{address}"),
+            }
+        }
+        assert!(reached > 0);
+        let port = sockets.peers.local_addr().unwrap().port();
+        assert!(sockets.datagrams.iter().all(|socket| socket.local_addr().unwrap().port() == port));
+    }
+
+    #[tokio::test]
+    async fn a_wrong_address_is_named_as_the_file_calls_it() {
+        let bind = async |node: &str| NodeSockets::bind(&config(node), 0).await.unwrap_err();
+        let why = bind(r#""rpc": "127.0.0.1:0", "http": "256.0.0.1:1""#).await;
+        assert!(why.starts_with("nodes[0].http: cannot listen on 256.0.0.1:1"), "{why}");
+        let held = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let taken = held.local_addr().unwrap().port();
+        let why = bind(&format!(r#""rpc": "127.0.0.1:0", "store": "127.0.0.1:{taken}""#)).await;
+        assert!(why.starts_with("nodes[0].store: cannot listen for clients") && why.contains("in use"), "{why}");
+        let why = bind(&format!(r#""rpc": "h:{taken}", "http": "i:{taken}", "listen": "127.0.0.1""#)).await;
+        assert!(why.starts_with("nodes[0].listen.rpc: cannot listen for peers"), "{why}");
+    }
+}

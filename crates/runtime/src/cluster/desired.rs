@@ -1,0 +1,449 @@
+//! Plans the steps of a membership change that an operator requests.
+//!
+//! The request names the desired membership, not the way there, so anyone can safely repeat it
+//! after an interruption. Each step is a log operation conditional on the current settings. If
+//! the settings change before the step is applied, the step has no effect and is planned again.
+
+use crate::Command;
+use paxos_model::replica::configuration::Role;
+use paxos_model::replica::message::Act;
+use paxos_model::replica::registration::{Promotion, Registration};
+use paxos_model::replica::settings::Settings;
+use stateright::actor::Id;
+use std::collections::BTreeMap;
+
+/// What an operator wants.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(missing_docs, reason = "the variants explain their fields")]
+pub enum Desired {
+    /// There is a node at these addresses, and this becomes of it.
+    Add {
+        rpc: String,
+        http: String,
+        /// Whether the operator has given the address for clients.
+        is_told: bool,
+        promotion: Promotion,
+    },
+    /// The node votes, once it has caught up.
+    Votes(Id),
+    /// The node learns, and does not vote.
+    Learns(Id),
+    /// The node is no member.
+    Gone(Id),
+    /// The node is reached at these addresses; `None` leaves one as it is.
+    At { node: Id, rpc: Option<String>, http: Option<String> },
+}
+
+/// What comes next.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Everything is as desired. The node is the one that the request is about.
+    Done(Id),
+    /// This must be applied.
+    Act(Act<Command>),
+    /// The change before must be complete.
+    Wait,
+    /// The desired membership cannot be reached, for this reason.
+    Refused(String),
+}
+
+type Members = BTreeMap<Id, Role>;
+
+fn members_of(settings: &Settings) -> Members {
+    settings.latest().members.iter().map(|(node, role)| (*node, *role)).collect()
+}
+
+/// Refuses an address that another node has. The caller compares the addresses `rpc`.
+fn in_use(node: Id, known: &Registration, new: &Registration) -> Option<Step> {
+    let is_known = [&known.http, &known.rpc].contains(&&new.http);
+    let address = if is_known { &new.http } else { Some(&new.rpc).filter(|rpc| **rpc == known.http)? };
+    Some(Step::Refused(format!("node {} has {address} already", usize::from(node))))
+}
+
+/// Whether a node with this registration takes the place of `node`. It may then have its addresses.
+fn takes_place(node: Id, known: &Registration) -> bool {
+    known.promotion == Promotion::Replaces(node)
+}
+
+fn register(settings: &Settings, node: Id, registration: Registration) -> Step {
+    Step::Act(Act::Register { based_on: settings.since, node, registration: registration.into() })
+}
+
+impl Desired {
+    /// The next step. `is_complete` says that the latest change of the members is.
+    pub fn next_step(&self, settings: &Settings, is_complete: bool) -> Step {
+        let members = members_of(settings);
+        let registration = |node| settings.registration(node).cloned().unwrap_or_default();
+        let about = match self {
+            Desired::Add { .. } => None,
+            Desired::Votes(node) | Desired::Learns(node) | Desired::Gone(node) | Desired::At { node, .. } => {
+                Some(*node)
+            }
+        };
+        if let Some(node) = about.filter(|node| !members.contains_key(node)) {
+            let number = usize::from(node);
+            return match self {
+                _ if !settings.has_had(node) => Step::Refused(format!("there is no node {number}")),
+                // Until then the others may need what only this node has stored.
+                Desired::Gone(_) if !is_complete => Step::Wait,
+                Desired::Gone(_) => Step::Done(node),
+                _ => Step::Refused(format!("node {number} was removed, and its number is not used again")),
+            };
+        }
+        match self {
+            Desired::Add { rpc, http, is_told, promotion } => {
+                let new = Registration {
+                    rpc: rpc.as_str().into(),
+                    http: http.as_str().into(),
+                    promotion: *promotion,
+                    ..Default::default()
+                };
+                self.add(settings, &members, new, *is_told, is_complete)
+            }
+            Desired::Votes(node) => {
+                let known = registration(*node);
+                if members.get(node) == Some(&Role::Voter) || known.promotion != Promotion::Never {
+                    Step::Done(*node)
+                } else {
+                    register(settings, *node, Registration { promotion: Promotion::Votes, ..known })
+                }
+            }
+            Desired::Learns(node) => {
+                let known = registration(*node);
+                if known.promotion != Promotion::Never {
+                    register(settings, *node, Registration { promotion: Promotion::Never, ..known })
+                } else if members.get(node) == Some(&Role::Learner) {
+                    Step::Done(*node)
+                } else {
+                    self.change(settings, is_complete)
+                }
+            }
+            Desired::Gone(_) => self.change(settings, is_complete),
+            Desired::At { node, rpc, http } => {
+                let known = registration(*node);
+                let or = |new: &Option<String>, old| new.as_deref().map_or(old, Into::into);
+                let moved = Registration {
+                    rpc: or(rpc, known.rpc.clone()),
+                    http: or(http, known.http.clone()),
+                    ..known.clone()
+                };
+                // Whether the node answers at a new `rpc` is found out by asking it.
+                let mut others =
+                    settings.registered.iter().filter(|(other, _)| other != node && members.contains_key(other));
+                let taken = others.find_map(|(other, theirs)| {
+                    let is_theirs = moved.rpc != known.rpc && moved.rpc == theirs.rpc && !takes_place(*node, theirs);
+                    let taken = || Step::Refused(format!("node {} has {} already", usize::from(*other), moved.rpc));
+                    in_use(*other, theirs, &moved).or_else(|| is_theirs.then(taken))
+                });
+                match taken {
+                    _ if moved == known => Step::Done(*node),
+                    Some(taken) => taken,
+                    None => register(settings, *node, moved),
+                }
+            }
+        }
+    }
+
+    /// The next step towards a node at the addresses of `new`.
+    fn add(&self, settings: &Settings, members: &Members, new: Registration, is_told: bool, is_complete: bool) -> Step {
+        let promotion = new.promotion;
+        let votes = |node| Step::Refused(format!("node {} has this address, and votes already", usize::from(node)));
+        let of_members = || settings.registered.iter().filter(|(node, _)| members.contains_key(node));
+        let mut here = of_members().filter(|(_, known)| known.rpc == new.rpc);
+        let old = if let Promotion::Replaces(old) = promotion { Some(old) } else { None };
+        let taken = of_members().find_map(|(node, known)| {
+            // A node that takes the place of another one may also have its addresses.
+            if Some(*node) != old && known.rpc != new.rpc { in_use(*node, known, &new) } else { None }
+        });
+        if let Some((node, known)) = here.clone().find(|(_, known)| known.promotion == promotion) {
+            let is_wrong = is_told && known.store.is_empty() && known.http != new.http;
+            return match (members.get(node), promotion) {
+                // Once it has started, the node itself says where clients reach it.
+                _ if is_wrong => {
+                    taken.unwrap_or_else(|| register(settings, *node, Registration { http: new.http, ..known.clone() }))
+                }
+                (Some(Role::Voter), Promotion::Never) => votes(*node),
+                _ => Step::Done(*node),
+            };
+        }
+        if let Some(old) = old {
+            let number = usize::from(old);
+            if !members.contains_key(&old) {
+                return Step::Refused(format!("there is no node {number}"));
+            }
+            let replaces = |(node, known): &&(Id, Registration)| {
+                known.promotion == promotion && members.get(node) == Some(&Role::Learner)
+            };
+            if let Some((other, _)) = of_members().find(replaces) {
+                let other = usize::from(*other);
+                return Step::Refused(format!(
+                    "node {other} is to take the place of node {number} already; `kv member remove {other}` ends that"
+                ));
+            }
+        }
+        if let Some((node, known)) = here.find(|(node, _)| Some(*node) != old) {
+            return match (members.get(node), old) {
+                (Some(Role::Voter), None) if promotion == Promotion::Votes => Step::Done(*node),
+                (Some(Role::Voter), _) => votes(*node),
+                _ if matches!(known.promotion, Promotion::Replaces(_)) => Step::Refused(format!(
+                    "node {0} has this address, and is to take the place of another one; `kv member remove {0}` ends that",
+                    usize::from(*node)
+                )),
+                _ => register(settings, *node, Registration { promotion, ..known.clone() }),
+            };
+        }
+        if let Some(taken) = taken {
+            return taken;
+        }
+        // An interruption may have left the latest learner without an address.
+        let is_latest = |node: &Id| usize::from(*node) + 1 == settings.next_number;
+        let is_unnamed = |(node, role): &(&Id, &Role)| {
+            **role == Role::Learner && is_latest(node) && settings.registration(**node).is_none()
+        };
+        match members.iter().find(is_unnamed) {
+            Some((node, _)) => register(settings, *node, new),
+            None => self.change(settings, is_complete),
+        }
+    }
+
+    /// Names the members that the desired leads to at once.
+    fn change(&self, settings: &Settings, is_complete: bool) -> Step {
+        let mut members = members_of(settings);
+        match self {
+            Desired::Add { .. } => {
+                members.insert(settings.next_number.into(), Role::Learner);
+            }
+            Desired::Learns(node) => {
+                members.insert(*node, Role::Learner);
+            }
+            Desired::Gone(node) => {
+                members.remove(node);
+            }
+            Desired::Votes(_) | Desired::At { .. } => {}
+        }
+        if !members.values().any(|role| *role == Role::Voter) {
+            return Step::Refused("it is the only node that votes".into());
+        }
+        if !is_complete {
+            return Step::Wait;
+        }
+        Step::Act(Act::ChangeMembers { based_on: settings.since, members: members.into_iter().collect() })
+    }
+
+    /// Returns the learners that await promotion, except the node that this request is about.
+    /// [`Desired::voters`] includes them when it counts the voters after the change.
+    pub fn not_voting_yet(&self, settings: &Settings) -> Vec<u64> {
+        let members = members_of(settings);
+        let about = match self {
+            Desired::Add { .. } => None,
+            Desired::Votes(node) | Desired::Learns(node) | Desired::Gone(node) | Desired::At { node, .. } => {
+                Some(*node)
+            }
+        };
+        let is_pending = |(node, known): &&(Id, Registration)| {
+            members.get(node) == Some(&Role::Learner) && known.promotion != Promotion::Never && about != Some(*node)
+        };
+        settings.registered.iter().filter(is_pending).map(|(node, _)| usize::from(*node) as u64).collect()
+    }
+
+    /// How many nodes vote before and after the desired has come true.
+    pub fn voters(&self, settings: &Settings) -> (usize, usize) {
+        let voters = |members: &Members| members.values().filter(|role| **role == Role::Voter).count();
+        let before = members_of(settings);
+        let mut after = before.clone();
+        // Learners that are to vote do so afterwards.
+        for node in self.not_voting_yet(settings).into_iter().map(|node| Id::from(node as usize)) {
+            after.insert(node, Role::Voter);
+            if let Some(Promotion::Replaces(old)) = settings.registration(node).map(|known| known.promotion) {
+                after.remove(&old);
+            }
+        }
+        match self {
+            Desired::Add { promotion, rpc, .. } => {
+                let is_here = |(node, known): &&(Id, Registration)| {
+                    before.contains_key(node) && *known.rpc == **rpc && *promotion != Promotion::Replaces(*node)
+                };
+                let known = settings.registered.iter().find(is_here).map(|(node, _)| *node);
+                let node = known.unwrap_or(settings.next_number.into());
+                if *promotion != Promotion::Never {
+                    after.insert(node, Role::Voter);
+                }
+                if let Promotion::Replaces(old) = promotion {
+                    after.remove(old);
+                }
+            }
+            Desired::Votes(node) => {
+                after.insert(*node, Role::Voter);
+            }
+            Desired::Learns(node) | Desired::Gone(node) => {
+                after.remove(node);
+            }
+            Desired::At { .. } => {}
+        }
+        (voters(&before), voters(&after))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Machine;
+    use crate::node::Common;
+    use paxos_model::replica::Options;
+    use paxos_model::replica::configuration::Configuration;
+    use paxos_model::replica::executor::Executor;
+    use paxos_model::replica::message::{Entry, Operation, OperationId, SessionId};
+    use std::sync::Arc;
+
+    /// The applied state of a cluster, in which each step of a desired is carried out.
+    struct Cluster(Executor<Machine>);
+
+    impl Cluster {
+        fn new(voters: usize) -> Cluster {
+            let settings = Settings::of_file(&Configuration::of_voters(voters), &Options::default());
+            Cluster(Executor { settings: Some(Arc::new(settings)), ..Executor::default() })
+        }
+
+        fn settings(&self) -> &Settings {
+            self.0.settings.as_ref().expect("it has settings")
+        }
+
+        fn apply(&mut self, act: Option<Act<Command>>) {
+            let slot = self.0.applied;
+            let id = OperationId { session: SessionId { slot, position: 0 }, sequence: 1 };
+            let entry = match act {
+                None => Entry::Noop,
+                Some(act) => {
+                    let node = Id::from(9);
+                    let open = Operation::Open { node, incarnation: slot + 1 };
+                    Entry::Batch([open, Operation::InSession { id, by_node: true, acknowledged_below: 1, act }].into())
+                }
+            };
+            self.0.apply(slot, &entry, &Configuration::of_voters(1));
+        }
+
+        /// Carries out `desired`, and returns the node that it is about.
+        fn grant(&mut self, desired: &Desired) -> Result<usize, String> {
+            for _ in 0..1000 {
+                match desired.next_step(self.settings(), Common::of(&self.0).is_complete) {
+                    Step::Done(node) => return Ok(node.into()),
+                    Step::Refused(why) => return Err(why),
+                    Step::Act(act) => self.apply(Some(act)),
+                    Step::Wait => self.apply(None),
+                }
+            }
+            Err("it never ends".into())
+        }
+
+        fn members(&self) -> Vec<(usize, Role)> {
+            members_of(self.settings()).into_iter().map(|(node, role)| (node.into(), role)).collect()
+        }
+    }
+
+    fn add(rpc: &str, promotion: Promotion) -> Desired {
+        Desired::Add { rpc: rpc.into(), http: format!("http-{rpc}"), is_told: false, promotion }
+    }
+
+    #[test]
+    fn a_wish_comes_true_once_however_often_it_is_given() {
+        let mut cluster = Cluster::new(2);
+        assert_eq!(cluster.grant(&add("a:1", Promotion::Votes)), Ok(2));
+        assert_eq!(cluster.grant(&add("a:1", Promotion::Votes)), Ok(2));
+        assert_eq!(cluster.grant(&add("b:1", Promotion::Never)), Ok(3));
+        let since = cluster.settings().since;
+        assert_eq!(cluster.grant(&Desired::Learns(3.into())), Ok(3));
+        assert_eq!(cluster.settings().since, since, "nothing had to change");
+        assert_eq!(cluster.grant(&Desired::Votes(3.into())), Ok(3));
+        assert_eq!(cluster.settings().registration(3.into()).map(|of| of.promotion), Some(Promotion::Votes));
+        assert_eq!(cluster.grant(&Desired::Learns(1.into())), Ok(1));
+        assert_eq!(cluster.grant(&Desired::Gone(2.into())), Ok(2));
+        assert_eq!(cluster.grant(&Desired::Gone(2.into())), Ok(2));
+        use Role::{Learner, Voter};
+        assert_eq!(cluster.members(), [(0, Voter), (1, Learner), (3, Learner)]);
+        assert_eq!(cluster.grant(&add("a:1", Promotion::Votes)), Ok(4), "the number is not used again");
+        let to = Desired::At { node: 4.into(), rpc: Some("c:1".into()), http: None };
+        assert_eq!((cluster.grant(&to), cluster.grant(&to)), (Ok(4), Ok(4)));
+        let registration = cluster.settings().registration(4.into()).expect("it has registered");
+        assert_eq!((&*registration.rpc, &*registration.http), ("c:1", "http-a:1"));
+        let at = |rpc: &str, http: &str| Desired::Add {
+            rpc: rpc.into(),
+            http: http.into(),
+            is_told: true,
+            promotion: Promotion::Votes,
+        };
+        for wrong in [at("d:1", "http-a:1"), at("d:1", "c:1"), at("http-a:1", "d:1")] {
+            assert!(cluster.grant(&wrong).is_err_and(|why| why.starts_with("node 4 has ")), "{wrong:?}");
+        }
+        let to = Desired::At { node: 3.into(), rpc: None, http: Some("c:1".into()) };
+        assert!(cluster.grant(&to).is_err());
+    }
+
+    #[test]
+    fn a_change_of_the_members_is_complete_once_the_last_slot_before_that_is_applied() {
+        let mut cluster = Cluster::new(1);
+        assert!(Common::of(&cluster.0).is_complete, "nothing was changed");
+        let desired = add("a:1", Promotion::Votes);
+        let Step::Act(act) = desired.next_step(cluster.settings(), true) else { panic!("a member is added") };
+        cluster.apply(Some(act));
+        while !Common::of(&cluster.0).is_complete {
+            cluster.apply(None);
+        }
+        assert_eq!(cluster.0.applied, cluster.settings().complete_at());
+    }
+
+    #[test]
+    fn an_interrupted_addition_is_taken_up_again() {
+        let mut cluster = Cluster::new(1);
+        let desired = add("a:1", Promotion::Votes);
+        let Step::Act(act) = desired.next_step(cluster.settings(), true) else { panic!("a member is added") };
+        cluster.apply(Some(act));
+        assert_eq!(cluster.grant(&desired), Ok(1));
+        assert_eq!(cluster.members().len(), 2);
+    }
+
+    #[test]
+    fn what_cannot_be_is_refused() {
+        let mut cluster = Cluster::new(1);
+        for (desired, why) in [
+            (Desired::Gone(0.into()), "only node that votes"),
+            (Desired::Learns(0.into()), "only node that votes"),
+            (Desired::Gone(1.into()), "no node 1"),
+            (add("a:1", Promotion::Replaces(1.into())), "no node 1"),
+        ] {
+            let refused = cluster.grant(&desired).expect_err("it is refused");
+            assert!(refused.contains(why), "{refused}");
+        }
+        assert_eq!(cluster.grant(&add("a:1", Promotion::Never)), Ok(1));
+        let other = Desired::Add { rpc: "a:1".into(), http: "h:2".into(), is_told: true, promotion: Promotion::Never };
+        assert_eq!(cluster.grant(&other), Ok(1), "a typing error is mended");
+        assert_eq!(cluster.settings().registration(1.into()).map(|of| &*of.http), Some("h:2"));
+        let replace = |rpc, old: usize| add(rpc, Promotion::Replaces(old.into()));
+        assert!(cluster.grant(&replace("a:1", 7)).is_err_and(|why| why.contains("no node 7")), "a known address");
+        assert_eq!(cluster.grant(&add("b:1", Promotion::Never)), Ok(2));
+        assert_eq!(cluster.grant(&replace("b:1", 2)), Ok(3), "the new node has the address of the old one");
+        assert_eq!(cluster.grant(&replace("b:1", 2)), Ok(3));
+        assert!(cluster.grant(&replace("c:1", 2)).is_err_and(|why| why.contains("already")));
+        assert_eq!((cluster.grant(&Desired::Gone(3.into())), cluster.grant(&Desired::Gone(2.into()))), (Ok(3), Ok(2)));
+        assert_eq!(cluster.grant(&Desired::Gone(1.into())), Ok(1));
+        assert!(cluster.grant(&Desired::Votes(1.into())).is_err_and(|why| why.contains("was removed")));
+    }
+
+    #[test]
+    fn a_wish_tells_how_many_nodes_will_vote() {
+        let mut cluster = Cluster::new(3);
+        for (desired, after) in [
+            (add("a:1", Promotion::Votes), 4),
+            (add("a:1", Promotion::Never), 3),
+            (add("a:1", Promotion::Replaces(1.into())), 3),
+            (Desired::Gone(1.into()), 2),
+            (Desired::Learns(1.into()), 2),
+            (Desired::Votes(1.into()), 3),
+        ] {
+            assert_eq!(desired.voters(cluster.settings()), (3, after), "{desired:?}");
+        }
+        // A node that was added votes once it has caught up.
+        assert_eq!(cluster.grant(&add("a:1", Promotion::Votes)), Ok(3));
+        assert_eq!(add("b:1", Promotion::Votes).voters(cluster.settings()), (3, 5));
+        assert_eq!(Desired::Gone(0.into()).not_voting_yet(cluster.settings()), [3]);
+    }
+}

@@ -1,0 +1,236 @@
+//! Maintenance that no client asks for. The leader does three jobs:
+//!
+//! - It ends client sessions that have been unused for longer than the session timeout.
+//! - It makes the cluster forget deleted keys, the lowest versions first, when there are too many.
+//! - If its store is nearly full, it proposes empty operations until the next snapshot is due,
+//!   since the snapshot replaces the log.
+//!
+//! Each job is a command in the log, which the leader submits to its own node as a client would. So
+//! all nodes apply it at the same slot. Only the decision that a session is too old needs a clock;
+//! it is made here, because the replica has none.
+
+pub use crate::config::Limits;
+use crate::machine::Hosted;
+use crate::node::{ClientAnswer, NodeHandle};
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::executor::Executor;
+use paxos_model::replica::message::{Act, Done, OperationId, Outcome, Request};
+use std::collections::VecDeque;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// How often the node looks for work. It looks more often if [`Limits::session_timeout`] is short.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// Sets how precisely unused sessions expire: a higher number ends them closer to their timeout.
+///
+/// A session records the slot of its last use, not the time. To relate slots to time, the node
+/// regularly samples how far it has applied the log. A session is ended if its last use precedes a
+/// sample that is at least one session timeout old.
+///
+/// The minimum time between two samples is the *step*: the session timeout divided by `STEPS`. A
+/// session can outlive its timeout by about one step, plus up to [`INTERVAL`] until the next check.
+const STEPS: u32 = 16;
+/// The shortest step.
+const STEP_MIN: Duration = Duration::from_millis(50);
+/// The most deleted keys that one command forgets. A longer command would delay the heartbeats of
+/// the node that applies it.
+const COLLECT_MAX: usize = 4096;
+/// How many slots must be decided after a snapshot's slot before every node has saved that
+/// snapshot. A node does not save a new snapshot at once, but together with its next votes.
+const SAVED_AFTER: Slot = 2;
+/// How long the leader of an idle cluster waits before it again forces a snapshot with [`fill`] to
+/// free space. A node keeps its log while a peer is receiving a snapshot from it, so an earlier
+/// retry might free nothing. The node releases that log once the transfer has stalled for this
+/// long.
+const FILL_AGAIN: Duration = Duration::from_secs(20);
+/// The time that one command may take, in milliseconds.
+const TIMEOUT_MS: u32 = 5000;
+
+/// Samples of this node's progress: at each instant, everything below the slot was applied.
+#[derive(Debug, Default)]
+struct Samples(VecDeque<(Instant, Slot)>);
+
+impl Samples {
+    /// Adds a sample if the latest one is at least a `step` old.
+    fn note(&mut self, now: Instant, applied: Slot, step: Duration) {
+        if self.0.back().is_none_or(|(at, _)| now.duration_since(*at) >= step) {
+            self.0.push_back((now, applied));
+        }
+    }
+
+    /// How far this node had applied the log `time` ago: the slot of the latest sample that is at
+    /// least that old. `None` if this node has not run for that long.
+    fn ago(&mut self, now: Instant, time: Duration) -> Option<Slot> {
+        let old = |sample: Option<&(Instant, Slot)>| sample.is_some_and(|(at, _)| now.duration_since(*at) >= time);
+        while old(self.0.get(1)) {
+            self.0.pop_front();
+        }
+        self.0.front().filter(|sample| old(Some(sample))).map(|(_, applied)| *applied)
+    }
+}
+
+/// Runs maintenance until the task is aborted.
+pub async fn run<M: Hosted>(node: NodeHandle<M>, limits: Limits) {
+    let step = limits.session_timeout.map(|time| (time / STEPS).max(STEP_MIN));
+    let pause = step.map_or(INTERVAL, |step| step.min(INTERVAL));
+    let mut samples = Samples::default();
+    let mut filled = None;
+    loop {
+        sleep(pause).await;
+        let (applied, leads, tombstones, full) = {
+            let status = node.status();
+            let status = status.borrow();
+            (status.applied, status.role == "leader", status.tombstones, status.full)
+        };
+        let now = Instant::now();
+        // Followers collect samples, too, since each of them may lead next.
+        let unused = limits.session_timeout.zip(step).and_then(|(time, step)| {
+            samples.note(now, applied, step);
+            samples.ago(now, time)
+        });
+        if !leads {
+            continue;
+        }
+        if let Some(since) = unused {
+            expire_unused(&node, since).await;
+        }
+        if tombstones > limits.tombstones_max {
+            collect(&node, limits.tombstones_max).await;
+        }
+        // If the store is nearly full, `fill` forces a snapshot to free log space. If nothing was
+        // applied since the last `fill`, wait `FILL_AGAIN` before repeating it. Until then the node
+        // may be keeping its log for a peer, so another snapshot might free nothing.
+        if full && filled.is_none_or(|(at, slot)| slot != applied || now.duration_since(at) >= FILL_AGAIN) {
+            filled = fill(&node, limits.snapshot_every).await.map(|slot| (now, slot));
+        }
+    }
+}
+
+/// Whether there is a client's session that was last used before slot `since`.
+fn has_unused<M: Hosted>(executor: &Executor<M>, since: Slot) -> bool {
+    executor.sessions.values().any(|session| session.owner.is_none() && session.used < since)
+}
+
+/// Ends the clients' sessions that were last used before slot `since`.
+async fn expire_unused<M: Hosted>(node: &NodeHandle<M>, since: Slot) {
+    if let Ok(executor) = node.applied().await
+        && has_unused(&executor, since)
+    {
+        let before = executor.sessions.len();
+        drop(executor);
+        if submit(node, Act::ExpireUnused(since)).await.is_some() {
+            tracing::info!(since, before, "ended sessions that were not used for long");
+        }
+    }
+}
+
+/// Submits commands that forget deleted keys until only `most` are left. Stops earlier if the rest
+/// cannot be forgotten.
+async fn collect<M: Hosted>(node: &NodeHandle<M>, most: usize) {
+    while let Ok(executor) = node.applied().await {
+        let mut machine = executor.machine;
+        let there = machine.tombstones();
+        let Some(command) = M::collect(there.saturating_sub(COLLECT_MAX).max(most) as u64) else { return };
+        // Try the command on a copy of the machine first. It may change nothing, because deleted
+        // keys with very high versions cannot be forgotten. Such a command is not worth a slot.
+        machine.apply(&command);
+        let left = machine.tombstones();
+        if left >= there || submit(node, Act::Apply(command)).await.is_none() {
+            return;
+        }
+        tracing::debug!(there, left, "forgot deleted keys");
+    }
+}
+
+/// Frees space in a nearly full store by proposing no-ops until the next snapshot is saved.
+///
+/// Only a snapshot lets the node truncate its log, and snapshots are taken at fixed slot intervals
+/// (`every`, unless the cluster's settings give the interval). A few very large entries can fill
+/// the store long before the log reaches the next snapshot slot.
+///
+/// Returns the first unapplied slot, or `None` if a command failed.
+async fn fill<M: Hosted>(node: &NodeHandle<M>, every: Slot) -> Option<Slot> {
+    let settings = node.applied().await.ok()?.settings;
+    let every = settings.map_or(every, |settings| settings.snapshot_every).max(1);
+    let applied = || node.status().borrow().applied;
+    let begin = applied();
+    let end = begin.next_multiple_of(every) + SAVED_AFTER;
+    while applied() < end {
+        // This changes nothing: no session was last used before slot 0.
+        submit(node, Act::ExpireUnused(0)).await?;
+    }
+    tracing::info!(begin, end, "the store is nearly full: filled the slots up to the next snapshot");
+    Some(applied())
+}
+
+/// Submits a command to this node. Returns `None` if it failed or its outcome is unknown; the next
+/// interval tries again.
+#[doc(hidden)]
+pub async fn submit<M: Hosted>(node: &NodeHandle<M>, act: Act<M::Command>) -> Option<Done<M::Reply>> {
+    submit_in(node, None, act).await
+}
+
+/// The same in a session of its own: see [`apart`].
+#[doc(hidden)]
+pub async fn submit_apart<M: Hosted>(node: &NodeHandle<M>, act: Act<M::Command>) -> Option<Done<M::Reply>> {
+    apart(node, act, |session, act| async move { submit_in(node, session, act).await.ok_or(()) }.boxed()).await.ok()
+}
+
+/// An operation in a session, and the number below which that session is acknowledged.
+type InSession = Option<(OperationId, u64)>;
+
+/// Opens a temporary session, performs `act` in it, and ends the session. `perform` is the function
+/// that submits an operation.
+///
+/// The leader delays some kinds of `Act` until its peers respond. Such an `Act` needs its own
+/// session: in the node's shared session, it would block the node's other requests.
+#[doc(hidden)]
+pub async fn apart<'a, M: Hosted, E>(
+    node: &NodeHandle<M>,
+    act: Act<M::Command>,
+    perform: impl Fn(InSession, Act<M::Command>) -> BoxFuture<'a, Result<Done<M::Reply>, E>>,
+) -> Result<Done<M::Reply>, E> {
+    let session = match perform(None, Act::OpenSession).await? {
+        Done::Opened(session) => session,
+        other => return Ok(other),
+    };
+    let done = perform(Some((OperationId { session, sequence: 1 }, 1)), act).await;
+    let node = node.clone();
+    tokio::spawn(async move { submit(&node, Act::ExpireSession(session)).await });
+    done
+}
+
+async fn submit_in<M: Hosted>(
+    node: &NodeHandle<M>,
+    session: InSession,
+    act: Act<M::Command>,
+) -> Option<Done<M::Reply>> {
+    let answer = node.request(Request::Write { session, act }, TIMEOUT_MS).ok()?;
+    match answer.await {
+        Ok(ClientAnswer::Outcome(Outcome::Done(done))) => Some(done),
+        Ok(ClientAnswer::Outcome(Outcome::Answer { .. } | Outcome::Refused(_) | Outcome::Unknown(_)))
+        | Ok(ClientAnswer::Full | ClientAnswer::Interrupted)
+        | Err(_) => None,
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "any moment will do, and there is no other way to have one")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sample_is_never_younger_than_asked_for() {
+        let (begin, second) = (Instant::now(), Duration::from_secs(1));
+        let mut samples = Samples::default();
+        for ms in 0..100_000 {
+            let now = begin + Duration::from_millis(ms);
+            samples.note(now, ms, second);
+            let ago = samples.ago(now, 16 * second);
+            assert_eq!(ago, (ms >= 16_000).then(|| ms / 1000 * 1000 - 16_000), "at {ms}");
+            assert!(samples.0.len() <= 18, "{}", samples.0.len());
+        }
+    }
+}

@@ -1,0 +1,16 @@
+//! What a node does for its cluster in the background: it registers itself, promotes learners,
+//! raises the feature level, expires what is unused, and admits a replaced disk.
+//!
+//! Each task acts through the log, as a client of its own node would. The rules of membership are
+//! in [`paxos_model::replica::members`].
+
+pub mod desired;
+pub mod level;
+pub mod maintenance;
+mod members;
+pub mod promote;
+pub(crate) mod register;
+pub mod removal;
+pub mod replacement;
+
+pub use members::{Member, Members};

@@ -1,0 +1,116 @@
+//! The leader promotes learners to voters once they have caught up, if their registration in the
+//! log asks for promotion.
+//!
+//! It first tries to promote all connected learners in one change. If a lagging learner stalls that
+//! change, it tries them one at a time.
+
+use crate::cluster::maintenance::submit_apart;
+use crate::machine::Hosted;
+use crate::node::{Common, NodeHandle};
+use crate::transport::PeerVersions;
+use paxos_model::replica::configuration::{Configuration, Role};
+use paxos_model::replica::message::{Act, Done};
+use paxos_model::replica::registration::Promotion;
+use paxos_model::replica::settings::Settings;
+use stateright::actor::Id;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// The pause between two attempts.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// The learners that wait to become voters. A learner is listed only after it has registered its
+/// store's ID, because a voter's store must never change.
+fn waiting(settings: &Settings) -> Vec<Id> {
+    let is_learner = |node: &Id| settings.latest().members.get(node) == Some(&Role::Learner);
+    let waits = settings.registered.iter().filter(|(node, registration)| {
+        registration.promotion != Promotion::Never && !registration.store.is_empty() && is_learner(node)
+    });
+    waits.map(|(node, _)| *node).collect()
+}
+
+/// The members once `learners` vote, in the place of those that they replace.
+fn promoted(settings: &Settings, learners: &[Id]) -> Vec<(Id, Role)> {
+    let mut members: BTreeMap<Id, Role> = settings.latest().members.iter().map(|(node, role)| (*node, *role)).collect();
+    for learner in learners {
+        members.insert(*learner, Role::Voter);
+        if let Some(Promotion::Replaces(old)) = settings.registration(*learner).map(|of| of.promotion) {
+            members.remove(&old);
+        }
+    }
+    members.into_iter().collect()
+}
+
+/// Whether most voters among `members` are connected to this node, or this node itself.
+pub fn can_decide(members: &[(Id, Role)], this_node: Id, versions: &PeerVersions) -> bool {
+    let connected = versions.levels().into_keys().map(|node| Id::from(node as usize));
+    let members = members.iter().copied().collect();
+    let configuration = Configuration { members, ..Configuration::of_voters(0) };
+    configuration.is_quorum(&connected.chain([this_node]).collect())
+}
+
+/// Lets learners vote while this node leads, until the task is aborted.
+pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, this_node: Id, versions: Arc<PeerVersions>) {
+    let is_asked = |common: &Common| {
+        common.is_complete && common.settings.as_ref().is_some_and(|settings| !waiting(settings).is_empty())
+    };
+    let (mut common, mut attempts) = (node.common(), 0);
+    while common.wait_for(is_asked).await.is_ok() {
+        let settings = common.borrow().settings.clone();
+        let leads = node.status().borrow().role == "leader";
+        if let Some(settings) = settings.filter(|_| leads) {
+            let connected = versions.levels();
+            let mut ready = waiting(&settings);
+            ready.retain(|learner| connected.contains_key(&(usize::from(*learner) as u64)));
+            if attempts > 0 && !ready.is_empty() {
+                ready = vec![ready[attempts % ready.len()]];
+            }
+            let members = promoted(&settings, &ready);
+            if !ready.is_empty() && can_decide(&members, this_node, &versions) {
+                let done = submit_apart(&node, Act::ChangeMembers { based_on: settings.since, members }).await;
+                let is_done = matches!(done, Some(Done::Set { allowed: true, .. }));
+                attempts = if is_done { 0 } else { attempts + 1 };
+                if is_done {
+                    let nodes: Vec<usize> = ready.into_iter().map(usize::from).collect();
+                    tracing::info!(?nodes, "learners have caught up, and vote from now on");
+                }
+            }
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use paxos_model::replica::Options;
+    use paxos_model::replica::registration::Registration;
+
+    #[test]
+    fn a_learner_that_replaces_a_member_takes_its_place() {
+        let mut configuration = Configuration::of_voters(3);
+        configuration.members.extend([3, 4, 5].map(|node| (Id::from(node), Role::Learner)));
+        let registered = |node: usize, store: &str, promotion| {
+            (Id::from(node), Registration { store: store.into(), promotion, ..Registration::default() })
+        };
+        let settings = Settings {
+            registered: vec![
+                registered(0, "1", Promotion::Votes),
+                registered(3, "1", Promotion::Replaces(1.into())),
+                registered(4, "1", Promotion::Never),
+                registered(5, "", Promotion::Votes),
+            ],
+            ..Settings::of_file(&configuration, &Options::default())
+        };
+        let ready = waiting(&settings);
+        assert_eq!(ready, [Id::from(3)]);
+        let members = promoted(&settings, &ready);
+        let voters: Vec<usize> =
+            members.iter().filter(|(_, role)| *role == Role::Voter).map(|(node, _)| usize::from(*node)).collect();
+        assert_eq!((voters, members.len()), (vec![0, 2, 3], 5));
+        assert!(!can_decide(&members, 0.into(), &PeerVersions::default()), "nobody else is connected");
+        assert!(can_decide(&members[..1], 0.into(), &PeerVersions::default()));
+    }
+}

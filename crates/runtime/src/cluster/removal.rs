@@ -1,0 +1,32 @@
+//! What a node does when its peers say that it was removed. It may lack the entry that says so.
+
+use crate::machine::Hosted;
+use crate::node::NodeHandle;
+use crate::transport::PeerVersions;
+use tokio::sync::watch;
+
+/// Whether to believe a peer's report that this node was removed from the cluster.
+///
+/// If this node has the cluster's settings from the log, it knows the cluster ID and checks peers
+/// against it, so the report is believed. Otherwise the report could come from an unrelated cluster
+/// with the same name. It is then believed only if no peer is connected, since a connected peer
+/// still treats this node as a member.
+pub fn is_credible<M: Hosted>(node: &NodeHandle<M>, versions: &PeerVersions) -> bool {
+    node.common().borrow().settings.is_some() || versions.levels().is_empty()
+}
+
+/// Interrupts pending client requests once peers report this node as removed, since a removed node
+/// will never learn the outcomes of those requests.
+pub(crate) async fn run<M: Hosted>(
+    node: NodeHandle<M>,
+    versions: impl AsRef<PeerVersions>,
+    mut removed: watch::Receiver<bool>,
+) {
+    if removed.wait_for(|removed| *removed).await.is_ok() && is_credible(&node, versions.as_ref()) {
+        // It says so itself if it has applied the entry.
+        if !node.is_removed() {
+            tracing::warn!("this node was removed from the cluster, as others say, and can be switched off");
+        }
+        node.interrupt();
+    }
+}

@@ -1,0 +1,79 @@
+//! Validates address syntax: `host:port`, or just a host. This gives more precise errors than a
+//! failed DNS lookup would.
+
+use std::net::Ipv6Addr;
+
+/// Characters of URLs and lists, which no address has.
+const FOREIGN: &str = "/?#@,;";
+
+/// Splits `host:port`.
+pub fn split(address: &str) -> Option<(&str, u16)> {
+    let (host, port) = address.rsplit_once(':').filter(|(host, _)| !host.is_empty())?;
+    Some((host, port.parse().ok()?))
+}
+
+/// Whether `text` is a host without a port. An IPv6 address may stand in brackets.
+pub(super) fn is_host(text: &str) -> bool {
+    is_ipv6(text) || (!text.is_empty() && !text.contains([':', '[', ']']))
+}
+
+/// Whether `host` is an IPv6 address, perhaps in brackets, and perhaps with a zone as in
+/// `fe80::1%eth0`.
+fn is_ipv6(host: &str) -> bool {
+    let inner = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(host);
+    inner.split('%').next().is_some_and(|address| address.parse::<Ipv6Addr>().is_ok())
+}
+
+/// Refuses a URL, and characters that no address has.
+pub(super) fn check_text(text: &str) -> Result<(), String> {
+    if let Some((_, rest)) = text.split_once("://") {
+        let address = rest.split(['/', '?', '#']).next().unwrap_or_default();
+        let address = if split(address).is_some() { format!("{address:?}") } else { "host:port".into() };
+        return Err(format!("{text:?} is a URL, and an address is needed: write {address}"));
+    }
+    match text.chars().find(|char| char.is_whitespace() || char.is_control() || FOREIGN.contains(*char)) {
+        Some(wrong) => Err(format!("{text:?} is no address: it contains {wrong:?}")),
+        None => Ok(()),
+    }
+}
+
+/// Checks that `address` is `host:port`, and returns the port.
+pub fn check(address: &str) -> Result<u16, String> {
+    check_text(address)?;
+    let (host, port) = split(address).ok_or_else(|| format!("{address:?} is not host:port"))?;
+    if host.contains([':', '[', ']']) && !is_ipv6(host) {
+        return Err(format!(
+            "{address:?} is not host:port. An IPv6 address stands in brackets, and the port after them: [2001:db8::1]:3000"
+        ));
+    }
+    Ok(port)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_is_a_host_and_a_port() {
+        for right in ["db:1", "db_1.example.:1", "10.0.0.1:1", "[::1]:1", "::1:1", "[fe80::1%2]:1", "fe80::1%eth0:1"] {
+            assert_eq!(check(right), Ok(1), "{right}");
+        }
+        for (wrong, words) in [
+            ("http://db:4000", "is a URL, and an address is needed: write \"db:4000\""),
+            ("https://db:4000/kvstore/?x", "write \"db:4000\""),
+            ("http://db", "write host:port"),
+            ("db:4000/kvstore/", "contains '/'"),
+            ("a:1,b:2", "contains ','"),
+            (" db:1", "contains ' '"),
+            ("db", "is not host:port"),
+            ("db:http", "is not host:port"),
+            ("db:65536", "is not host:port"),
+            ("2001:db8::1", "stands in brackets"),
+            ("[2001:db8::1]", "is not host:port"),
+            ("db:3000:4000", "is not host:port"),
+        ] {
+            let why = check(wrong).expect_err(wrong);
+            assert!(why.contains(words) && why.contains(wrong), "{wrong}: {why}");
+        }
+    }
+}

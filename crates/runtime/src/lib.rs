@@ -1,0 +1,57 @@
+//! Runs the replica of `paxos-model` for any state machine, with a clock, a disk and a network.
+//!
+//! This crate holds no rule of the protocol, and serves no client API. [`running::Running`] starts
+//! and stops all its parts. No output of a step leaves before the save of that step is synced:
+//! [`node`] sees to that.
+//!
+//! Programs use this crate through `paxos`, which re-exports what stays stable between releases.
+
+pub mod addresses;
+pub mod cluster;
+mod compat;
+pub mod config;
+pub mod machine;
+pub mod node;
+pub mod running;
+pub mod storage;
+pub mod telemetry;
+pub mod tls;
+pub mod transport;
+pub mod util;
+
+use paxos_model::kv::Kv;
+use paxos_model::machine::StateMachine;
+pub use paxos_model::replica::message::{MessageOf, OutcomeOf};
+use std::sync::Arc;
+
+/// Whether arithmetic in this crate panics at an overflow; `None` if that is unknown.
+pub const OVERFLOW_CHECKS: Option<bool> = compiler_flags::overflow_checks!();
+
+/// The longest key, in bytes.
+pub const KEY_MAX: usize = 511;
+/// The longest value, in bytes.
+pub const VALUE_MAX: usize = 1 << 20;
+/// The most entries in one request that restores keys from a backup. This bounds the size of the
+/// request's result, which the session caches and which includes the current value of every
+/// conflicting key.
+pub const RESTORE_MAX: usize = 32;
+/// The longest time that a request may take, in milliseconds.
+pub const TIMEOUT_MS_MAX: u32 = 600_000;
+
+/// The state machine that the programs replicate. [`machine`] says how a node runs another one.
+pub type Machine = Kv;
+/// A command of the state machine.
+pub type Command = paxos_model::kv::Command;
+/// The state that a replica saves.
+pub type Stored = StoredOf<Machine>;
+/// The state that a replica of machine `M` saves.
+pub type StoredOf<M> = Arc<paxos_model::replica::durable::Durable<M>>;
+/// A message between replicas, or between a replica and its clients.
+pub type Msg = MessageOf<Machine>;
+/// An operation that a client asks for.
+pub type Request = RequestOf<Machine>;
+/// An operation that a client of machine `M` asks for.
+pub type RequestOf<M> =
+    paxos_model::replica::message::Request<<M as StateMachine>::Command, <M as StateMachine>::Query>;
+/// How a client's request ended.
+pub type Outcome = OutcomeOf<Machine>;

@@ -1,0 +1,109 @@
+//! Implements `Hosted` for the key-value store: how a node encodes, sizes and validates its
+//! commands and entries.
+//!
+//! No `match` on a command has a wildcard arm. So a new kind of command does not compile until its
+//! size and its validation are defined here.
+
+use super::users::{Users, are_users};
+use super::{Hosted, PermissionsRecord, in_bytes, of_bytes};
+use crate::{KEY_MAX, VALUE_MAX};
+use paxos_model::kv::{Command, Kv, Put, Query, StoreKey, Versioned};
+use paxos_model::machine::StateMachine;
+use std::borrow::Cow;
+use std::sync::Arc;
+
+/// What one write of a command takes in memory beside its key and value.
+const WRITE_BYTES: usize = 128;
+/// LMDB has no empty keys. No text contains this byte.
+const EMPTY_KEY: &[u8] = b"\xffusers";
+
+/// Whether this entry is valid. The empty key is hidden from clients and may only hold the users.
+fn is_entry(key: &str, val: &str) -> bool {
+    val.len() <= VALUE_MAX && key.len() <= KEY_MAX && (!key.is_empty() || are_users(val))
+}
+
+impl Hosted for Kv {
+    const NAME: &'static str = "kv";
+
+    fn probe() -> Query {
+        Query::Get("".into())
+    }
+
+    fn changes<'a>(&'a self, before: &'a Kv) -> impl Iterator<Item = (StoreKey, Option<Versioned>)> + 'a {
+        Kv::changes(self, before)
+    }
+
+    /// An empty value is a delete, and needs little room.
+    fn brings_values(command: &Command) -> bool {
+        match command {
+            Command::Write { puts, .. } => puts.iter().any(|put| !put.val.is_empty()),
+            Command::Collect { .. } | Command::RaiseFloor { .. } => false,
+        }
+    }
+
+    fn is_allowed(command: &Command) -> bool {
+        match command {
+            Command::Write { puts, .. } => puts.iter().all(|put| is_entry(&put.key, &put.val)),
+            Command::Collect { .. } | Command::RaiseFloor { .. } => true,
+        }
+    }
+
+    fn is_allowed_at(place: &StoreKey, item: Option<&Versioned>) -> bool {
+        match (place, item) {
+            (StoreKey::Key(key), Some(item)) => is_entry(key, &item.val),
+            (StoreKey::Key(key), None) => key.len() <= KEY_MAX,
+            (StoreKey::Floor, item) => item.is_none_or(|item| item.val.len() <= VALUE_MAX),
+        }
+    }
+
+    fn memory(command: &Command) -> usize {
+        let of_put = |put: &Put| put.key.len() + put.val.len() + WRITE_BYTES;
+        match command {
+            Command::Write { puts, .. } => puts.iter().map(of_put).sum(),
+            Command::Collect { .. } | Command::RaiseFloor { .. } => 0,
+        }
+    }
+
+    fn permissions(&self) -> PermissionsRecord {
+        let users = self.get(&Arc::default());
+        // The version of an absent key follows the floor, which has no bearing on permissions.
+        if users.val.is_empty() { PermissionsRecord::default() } else { (users.ver, users.val) }
+    }
+
+    fn token_of_nodes(&self) -> Option<String> {
+        Users::parse(&self.permissions().1).ok()?.token_of_nodes()
+    }
+
+    fn tombstones(&self) -> usize {
+        Kv::tombstones(self)
+    }
+
+    fn collect(keep: u64) -> Option<Command> {
+        Some(Command::Collect { keep })
+    }
+
+    fn floor(&self) -> u64 {
+        Kv::floor(self)
+    }
+
+    fn set_floor(&mut self, floor: u64) {
+        self.put(StoreKey::Floor, Versioned { val: Arc::from(""), ver: floor });
+    }
+
+    fn key(place: &StoreKey) -> Option<Cow<'_, [u8]>> {
+        match place {
+            StoreKey::Floor => None,
+            StoreKey::Key(key) if key.is_empty() => Some(EMPTY_KEY.into()),
+            StoreKey::Key(key) => Some(key.as_bytes().into()),
+        }
+    }
+
+    fn write_item(_: &StoreKey, item: &Versioned, to: Vec<u8>) -> Vec<u8> {
+        in_bytes(item, to)
+    }
+
+    fn read_item(key: &[u8], record: &[u8]) -> Result<(StoreKey, Versioned), String> {
+        let key = if key == EMPTY_KEY { "" } else { str::from_utf8(key).map_err(|_| "its key is no text")? };
+        Ok((StoreKey::Key(key.into()), of_bytes(record)?))
+    }
+}

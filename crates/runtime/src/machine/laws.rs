@@ -1,0 +1,151 @@
+//! The laws of [`Hosted`], on which the disk relies.
+
+use super::Hosted;
+use std::collections::BTreeMap;
+
+/// LMDB takes no longer keys.
+const KEY_MAX: usize = 511;
+/// How many commands are applied.
+const STEPS: usize = 200;
+
+/// Tests the laws of [`Hosted`] on `M` with `commands`, and returns a violated law if it finds one.
+/// `paxos_spec::broken_law` tests the laws of the state machine itself.
+///
+/// ```
+/// use paxos_model::kv::{Command, Kv, Put};
+///
+/// let put = |val: &str| {
+///     let puts = vec![Put { key: "k".into(), val: val.into(), ver: None }];
+///     Command::Write { puts, atomic: false }
+/// };
+/// assert_eq!(paxos_runtime::machine::broken_law::<Kv>(&[put("v"), put("")]), None);
+/// ```
+pub fn broken_law<M: Hosted>(commands: &[M::Command]) -> Option<String> {
+    let mut machine = M::default();
+    // Every second time around, one command is left out, so that each follows different ones.
+    let steps = (0..STEPS).filter(|step| commands.len() < 2 || step % (2 * commands.len() + 1) != 0);
+    for command in steps.filter_map(|step| commands.get(step % commands.len().max(1))) {
+        let before = machine.clone();
+        machine.apply(command);
+        let why = misreported(&before, &machine).or_else(|| miswritten(&machine));
+        if let Some(why) = why {
+            return Some(format!("{why}\nafter {command:?}, in the state {before:?}"));
+        }
+    }
+    None
+}
+
+/// `changes` has exactly the items that differ.
+fn misreported<M: Hosted>(before: &M, after: &M) -> Option<String> {
+    let (old, new): (BTreeMap<_, _>, BTreeMap<_, _>) = (before.items(None).collect(), after.items(None).collect());
+    let mut differ: BTreeMap<_, _> = old.keys().map(|place| (place.clone(), new.get(place).cloned())).collect();
+    differ.extend(new.iter().map(|(place, item)| (place.clone(), Some(item.clone()))));
+    differ.retain(|place, item| old.get(place) != item.as_ref());
+    let told: Vec<_> = after.changes(before).collect();
+    (!told.iter().cloned().eq(differ.clone()))
+        .then(|| format!("`changes` tells {told:?}, and these differ: {differ:?}"))
+}
+
+/// Each item has a record and a key of its own, and all records together make the same machine.
+fn miswritten<M: Hosted>(machine: &M) -> Option<String> {
+    let (mut records, mut again) = (BTreeMap::new(), M::default());
+    again.set_floor(machine.floor());
+    for (place, item) in machine.items(None) {
+        let Some(key) = M::key(&place) else { continue };
+        if key.len() > KEY_MAX {
+            return Some(format!("`key` has {} bytes for {place:?}, and at most {KEY_MAX} are allowed", key.len()));
+        }
+        let record = M::write_item(&place, &item, Vec::new());
+        match M::read_item(&key, &record) {
+            Ok((read, as_written)) if (&read, &as_written) == (&place, &item) => again.put(read, as_written),
+            Ok(read) => return Some(format!("{:?} is written to the disk, and {read:?} is read", (place, item))),
+            Err(why) => return Some(format!("the record of {place:?} cannot be read: {why}")),
+        }
+        if let Some(other) = records.insert(key.into_owned(), place.clone()) {
+            return Some(format!("{other:?} and {place:?} have one `key`"));
+        }
+    }
+    (again != *machine).then(|| format!("read from the disk it is {again:?}, and was {machine:?}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::broken_law;
+    use crate::machine::Hosted;
+    use paxos_model::kv::{Command, Kv, Put};
+    use paxos_model::machine::StateMachine;
+    use std::borrow::Cow;
+
+    #[test]
+    fn the_store_keeps_the_laws() {
+        let put = |key: &str, val: &str| {
+            let puts = vec![Put { key: key.into(), val: val.into(), ver: None }];
+            Command::Write { puts, atomic: false }
+        };
+        let commands = [put("a", "1"), put("b", "2"), put("a", ""), Command::Collect { keep: 0 }];
+        assert_eq!(broken_law::<Kv>(&commands), None);
+    }
+
+    /// A deliberately faulty machine whose state is two numbers. It stores both under one key on
+    /// disk. If `SILENT` is true, it has a second fault: its `changes` method reports nothing.
+    #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+    struct Pair<const SILENT: bool>(u64, u64);
+
+    impl<const SILENT: bool> StateMachine for Pair<SILENT> {
+        type Command = u64;
+        type Reply = ();
+        type Query = ();
+        type Answer = ();
+        type Place = bool;
+        type Item = u64;
+
+        fn apply(&mut self, add: &u64) {
+            *self = Pair(self.0 + add, self.1 + 1);
+        }
+
+        fn size(_: &u64) -> usize {
+            8
+        }
+
+        fn query(&self, (): &()) {}
+
+        fn items(&self, after: Option<&bool>) -> impl Iterator<Item = (bool, u64)> {
+            let after = after.copied();
+            [(false, self.0), (true, self.1)].into_iter().filter(move |(place, _)| after.is_none_or(|it| *place && !it))
+        }
+
+        fn put(&mut self, place: bool, item: u64) {
+            *(if place { &mut self.1 } else { &mut self.0 }) = item;
+        }
+
+        fn reply_size((): &()) -> usize {
+            0
+        }
+
+        fn item_size(_: &bool, _: &u64) -> usize {
+            9
+        }
+    }
+
+    impl<const SILENT: bool> Hosted for Pair<SILENT> {
+        const NAME: &'static str = "pair";
+
+        fn probe() {}
+
+        fn changes<'a>(&'a self, _: &'a Self) -> impl Iterator<Item = (bool, Option<u64>)> + 'a {
+            self.items(None).filter(|_| !SILENT).map(|(place, item)| (place, Some(item)))
+        }
+
+        fn key(_: &bool) -> Option<Cow<'_, [u8]>> {
+            Some(b"both".into())
+        }
+    }
+
+    #[test]
+    fn a_change_that_is_not_told_and_a_key_for_two_items_are_found() {
+        let told = broken_law::<Pair<true>>(&[1]).unwrap_or_default();
+        assert!(told.starts_with("`changes` tells []"), "{told}");
+        let told = broken_law::<Pair<false>>(&[1]).unwrap_or_default();
+        assert!(told.starts_with("false and true have one `key`"), "{told}");
+    }
+}

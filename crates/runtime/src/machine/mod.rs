@@ -1,0 +1,275 @@
+//! The storage and network hooks that a node needs from a state machine.
+//!
+//! [`StateMachine`] is the interface between the log and the machine. [`Hosted`] adds what the disk
+//! and the network need. For a machine of one's own, two lines are enough:
+//!
+//! ```
+//! # use paxos_model::machine::StateMachine;
+//! # use paxos_runtime::machine::Hosted;
+//! # #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+//! # struct Counter(u64);
+//! # impl StateMachine for Counter {
+//! #     type Command = u64;
+//! #     type Reply = u64;
+//! #     type Query = ();
+//! #     type Answer = u64;
+//! #     type Place = ();
+//! #     type Item = u64;
+//! #     fn apply(&mut self, add: &u64) -> u64 { self.0 = self.0.wrapping_add(*add); self.0 }
+//! #     fn size(_: &u64) -> usize { 8 }
+//! #     fn query(&self, _: &()) -> u64 { self.0 }
+//! #     fn items(&self, after: Option<&()>) -> impl Iterator<Item = ((), u64)> {
+//! #         after.is_none().then_some(((), self.0)).into_iter()
+//! #     }
+//! #     fn put(&mut self, _: (), item: u64) { self.0 = item; }
+//! #     fn reply_size(_: &u64) -> usize { 8 }
+//! #     fn item_size(_: &(), _: &u64) -> usize { 8 }
+//! # }
+//! impl Hosted for Counter {
+//!     const NAME: &'static str = "counter";
+//!     fn probe() {}
+//! }
+//! ```
+
+mod kv;
+mod laws;
+#[doc(hidden)]
+pub mod users;
+
+pub use laws::broken_law;
+
+use paxos_model::machine::StateMachine;
+use serde::Serialize;
+use sha2::{Digest, Sha256};
+use std::borrow::Cow;
+use std::cmp::Ordering;
+use std::sync::Arc;
+
+/// The largest command of a machine of one's own, by [`StateMachine::size`], and the largest item.
+pub const COMMAND_MAX: usize = 1 << 20;
+/// A key of a table has at most this many bytes. LMDB allows 511.
+const KEY_BYTES_MAX: usize = 480;
+
+/// The version and the text of a machine's record of permissions. The text is empty if it has none.
+pub type PermissionsRecord = (u64, Arc<str>);
+
+/// A state machine that nodes run.
+///
+/// Only `NAME` and `probe` are required. The defaults for the rest suit a state of up to some ten
+/// thousand items. For a larger state, implement [`Hosted::changes`], because its default compares
+/// all items at every snapshot.
+pub trait Hosted: StateMachine {
+    /// The name of the machine. A node refuses the stores of another machine, and its nodes.
+    const NAME: &'static str;
+
+    /// Any query that is answered quickly. Nodes ask it to find out whether the cluster answers.
+    fn probe() -> Self::Query;
+
+    /// The snapshot items that changed since `before`, ordered by their keys (`Place`). Each key
+    /// comes with the new item, or `None` if the item was removed. The store saves a snapshot by
+    /// writing only these changes.
+    ///
+    /// The default compares all items.
+    fn changes<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = (Self::Place, Option<Self::Item>)> + 'a {
+        let (mut old, mut new) = (before.items(None).peekable(), self.items(None).peekable());
+        std::iter::from_fn(move || {
+            loop {
+                let order = match (old.peek(), new.peek()) {
+                    (None, None) => return None,
+                    (Some(_), None) => Ordering::Less,
+                    (None, Some(_)) => Ordering::Greater,
+                    (Some((old, _)), Some((new, _))) => old.cmp(new),
+                };
+                match order {
+                    Ordering::Less => return old.next().map(|(place, _)| (place, None)),
+                    Ordering::Greater => return new.next().map(|(place, item)| (place, Some(item))),
+                    Ordering::Equal => {
+                        let ((_, before), (place, now)) = old.next().zip(new.next())?;
+                        if before != now {
+                            return Some((place, Some(now)));
+                        }
+                    }
+                }
+            }
+        })
+    }
+
+    /// Whether `command` is refused while the disk is nearly full. Must be false for commands that
+    /// free space.
+    fn brings_values(_command: &Self::Command) -> bool {
+        true
+    }
+
+    /// Whether a client may submit `command`. Commands forwarded by peers are checked too.
+    fn is_allowed(command: &Self::Command) -> bool {
+        Self::size(command) <= COMMAND_MAX
+    }
+
+    /// Whether the snapshot of another node may have this item, or go on after this place.
+    fn is_allowed_at(place: &Self::Place, item: Option<&Self::Item>) -> bool {
+        item.is_none_or(|item| Self::item_size(place, item) <= COMMAND_MAX)
+    }
+
+    /// About how many bytes of memory `command` takes. Queues are bounded by it.
+    fn memory(command: &Self::Command) -> usize {
+        Self::size(command)
+    }
+
+    /// The record that says who may do what, with a version that rises when it changes. A node
+    /// publishes it before any answer leaves, so that a read can be authorized against the state
+    /// that answers it. It is asked for often, so it must be cheap.
+    fn permissions(&self) -> PermissionsRecord {
+        PermissionsRecord::default()
+    }
+
+    /// The token that a node shows when it asks a peer whether it is ready, if it needs one.
+    #[doc(hidden)]
+    fn token_of_nodes(&self) -> Option<String> {
+        None
+    }
+
+    /// The number of deleted items that the machine remembers.
+    fn tombstones(&self) -> usize {
+        0
+    }
+
+    /// The command that makes the machine forget all but `keep` of its tombstones, the records of
+    /// deleted items. `None` if the machine has no such command.
+    fn collect(_keep: u64) -> Option<Self::Command> {
+        None
+    }
+
+    /// Returns a number from the machine's state that the store saves separately from the snapshot
+    /// items. A snapshot item that holds only this number then needs no record on disk. The
+    /// key-value store returns its version floor, the version reported for absent keys.
+    fn floor(&self) -> u64 {
+        0
+    }
+
+    /// Takes over the number that [`Hosted::floor`] gave.
+    fn set_floor(&mut self, _floor: u64) {}
+
+    /// Returns the key under which the snapshot item at `place` is stored on disk. Returns `None`
+    /// if the item is stored through [`Hosted::floor`] instead. Different places must have
+    /// different keys, and a key may be at most 511 bytes long.
+    fn key(place: &Self::Place) -> Option<Cow<'_, [u8]>> {
+        let mut key = in_bytes(place, vec![0]);
+        if key.len() > KEY_BYTES_MAX {
+            let hash = Sha256::digest(&key);
+            key.truncate(KEY_BYTES_MAX - hash.len());
+            key.extend(hash);
+        }
+        Some(key.into())
+    }
+
+    /// Appends the record of an item to `to`.
+    fn write_item(place: &Self::Place, item: &Self::Item, to: Vec<u8>) -> Vec<u8> {
+        in_bytes(&(place, item), to)
+    }
+
+    /// Reads the record that lies under `key`. An error says what is wrong with it.
+    fn read_item(_key: &[u8], record: &[u8]) -> Result<(Self::Place, Self::Item), String> {
+        of_bytes(record)
+    }
+}
+
+/// Appends the form of `value` in bytes to `to`.
+pub(crate) fn in_bytes<T: Serialize + ?Sized>(value: &T, to: Vec<u8>) -> Vec<u8> {
+    postcard::to_extend(value, to).expect("every saved value has a form in bytes")
+}
+
+/// Reads a value that takes all of `bytes`. An error says what is wrong with them.
+pub(crate) fn of_bytes<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    match postcard::take_from_bytes(bytes) {
+        Ok((value, [])) => Ok(value),
+        Ok((_, rest)) => Err(format!("{} bytes too many", rest.len())),
+        Err(error) => Err(format!("cannot be decoded: {error}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Hosted;
+    use paxos_model::kv::{Command, Kv, Put};
+    use paxos_model::machine::StateMachine;
+    use std::collections::BTreeMap;
+
+    /// A machine of somebody else, which has the defaults.
+    #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+    pub(crate) struct Words(BTreeMap<String, u64>);
+
+    impl StateMachine for Words {
+        type Command = (String, u64);
+        type Reply = ();
+        type Query = ();
+        type Answer = u64;
+        type Place = String;
+        type Item = u64;
+
+        fn apply(&mut self, (word, count): &(String, u64)) {
+            if *count == 0 {
+                self.0.remove(word)
+            } else {
+                self.0.insert(word.clone(), *count)
+            };
+        }
+        fn size((word, _): &(String, u64)) -> usize {
+            word.len() + 8
+        }
+        fn query(&self, (): &()) -> u64 {
+            self.0.len() as u64
+        }
+        fn items(&self, after: Option<&String>) -> impl Iterator<Item = (String, u64)> {
+            let later = self.0.iter().filter(move |(word, _)| after.is_none_or(|after| *word > after));
+            later.map(|(word, count)| (word.clone(), *count))
+        }
+        fn put(&mut self, place: String, item: u64) {
+            self.0.insert(place, item);
+        }
+        fn reply_size((): &()) -> usize {
+            0
+        }
+        fn item_size(place: &String, _: &u64) -> usize {
+            place.len() + 8
+        }
+    }
+
+    impl Hosted for Words {
+        const NAME: &'static str = "words";
+        fn probe() {}
+    }
+
+    #[test]
+    fn by_default_the_changes_are_the_items_that_differ() {
+        let words = |all: &[(&str, u64)]| Words(all.iter().map(|(word, count)| ((*word).to_owned(), *count)).collect());
+        let (before, after) = (words(&[("a", 1), ("b", 1), ("d", 1)]), words(&[("a", 2), ("c", 1), ("d", 1)]));
+        let changes: Vec<_> = after.changes(&before).collect();
+        assert_eq!(changes, [("a".to_owned(), Some(2)), ("b".into(), None), ("c".into(), Some(1))]);
+        assert_eq!(after.changes(&after).next(), None);
+    }
+
+    #[test]
+    fn places_of_any_length_have_keys_of_their_own() {
+        let long = "x".repeat(4096);
+        let places = [String::new(), "a".into(), long.clone(), long + "y"];
+        let keys: Vec<_> = places.iter().map(|place| Words::key(place).unwrap().into_owned()).collect();
+        for (number, key) in keys.iter().enumerate() {
+            assert!((1..=511).contains(&key.len()) && !keys[..number].contains(key), "{number}");
+            let record = Words::write_item(&places[number], &7, Vec::new());
+            assert_eq!(Words::read_item(key, &record), Ok((places[number].clone(), 7)));
+        }
+    }
+
+    #[test]
+    fn the_records_of_the_key_value_store_are_those_of_the_first_release() {
+        let mut store = Kv::default();
+        let put = |key: &str, val: &str| Put { key: key.into(), val: val.into(), ver: None };
+        store.apply(&Command::Write { puts: vec![put("k", "v"), put("", "users")], atomic: false });
+        let records: Vec<_> = store
+            .items(None)
+            .map(|(place, item)| (Kv::key(&place).unwrap().into_owned(), Kv::write_item(&place, &item, Vec::new())))
+            .collect();
+        let expected: [(&[u8], &[u8]); 2] = [(b"\xffusers", b"\x05users\x01"), (b"k", b"\x01v\x01")];
+        assert!(records.iter().map(|(key, record)| (&key[..], &record[..])).eq(expected), "{records:?}");
+    }
+}

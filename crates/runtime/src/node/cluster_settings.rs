@@ -1,0 +1,138 @@
+//! Reports the cluster-wide settings, under the names that the configuration file uses.
+//!
+//! At first, each node takes these settings from its own file. Once the cluster is upgraded to
+//! feature level 1, they are replicated through the log. A differing value in a node's file is then
+//! reported but has no effect.
+
+use paxos_model::replica::settings::{Change, Settings};
+use serde_json::{Map, Value};
+use std::collections::BTreeMap;
+
+/// The name of a setting.
+pub(crate) fn name(change: Change) -> &'static str {
+    match change {
+        Change::Window(_) => "window",
+        Change::SnapshotEvery(_) => "snapshot_every",
+        Change::SessionsMax(_) => "sessions_max",
+        Change::RepliesMax(_) => "replies_max",
+    }
+}
+
+/// The settings as fields of a JSON object.
+pub fn fields(settings: &Settings) -> Map<String, Value> {
+    settings.values().into_iter().map(|change| (name(change).into(), change.value().into())).collect()
+}
+
+/// Each setting that differs in `file`, with its value there. A file has no limits on sessions.
+pub fn differences(settings: &Settings, file: &Settings) -> Map<String, Value> {
+    let common = settings.values();
+    let is_in_file = |change: &Change| matches!(change, Change::Window(_) | Change::SnapshotEvery(_));
+    let differ = file.values().into_iter().filter(|change| is_in_file(change) && !common.contains(change));
+    differ.map(|change| (name(change).into(), change.value().into())).collect()
+}
+
+/// Logs in which settings this node's file differs, whenever that changes.
+pub(crate) struct DifferenceLog {
+    file: Settings,
+    /// What was logged last.
+    logged: Map<String, Value>,
+}
+
+impl DifferenceLog {
+    pub(crate) fn new(file: Settings) -> Self {
+        DifferenceLog { file, logged: Map::new() }
+    }
+
+    /// Compares the settings in the log with the file.
+    pub(crate) fn look(&mut self, common: &Settings) {
+        let differ = differences(common, &self.file);
+        if differ == self.logged {
+            return;
+        }
+        self.logged.clone_from(&differ);
+        if !differ.is_empty() {
+            let differ = Value::from(differ);
+            tracing::warn!(%differ, "the configuration file has other settings than the cluster, which goes by its own: see `kv config get`");
+        }
+    }
+}
+
+/// The lowest session limit that an operator may set. The limit must leave room for clients beside
+/// the sessions that nodes and idempotency keys use. Once the limit is reached, each new session
+/// evicts an existing one.
+const SESSIONS_MIN: u64 = 1024;
+
+/// Validates the settings that an operator asks for, and returns them as changes. An error names a
+/// change that cannot be made. `snapshot_every_max` is the largest snapshot interval, in slots, for
+/// which the store has room.
+pub fn parse(
+    wanted: &BTreeMap<String, u64>,
+    present: &Settings,
+    snapshot_every_max: u64,
+) -> Result<Vec<Change>, String> {
+    let known = present.values().map(name).as_slice().join(", ");
+    if wanted.is_empty() {
+        return Err(format!("no setting is named; there are {known}"));
+    }
+    let change = |(wanted, value): (&String, &u64)| {
+        let change = present.values().into_iter().find(|change| name(*change) == wanted);
+        let Some(change) = change.map(|change| change.to(*value)) else {
+            return Err(format!("there is no setting {wanted:?}; there are {known}"));
+        };
+        let range = match change {
+            // A cluster that never takes a snapshot keeps its whole log.
+            Change::SnapshotEvery(_) => 1..=snapshot_every_max.min(*change.range().end()),
+            Change::SessionsMax(_) => SESSIONS_MIN..=*change.range().end(),
+            Change::Window(_) | Change::RepliesMax(_) => change.range(),
+        };
+        if !range.contains(value) {
+            return Err(format!("{wanted} is {value}, and must be between {} and {}", range.start(), range.end()));
+        }
+        if matches!(change, Change::RepliesMax(count) if count < present.latest().replies_max) {
+            let least = present.latest().replies_max;
+            return Err(format!(
+                "{wanted} is {least}, and can only be raised: clients may still ask for that many results"
+            ));
+        }
+        Ok(change)
+    };
+    wanted.iter().map(change).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use paxos_model::replica::Options;
+    use paxos_model::replica::configuration::Configuration;
+
+    #[test]
+    fn a_setting_has_the_same_name_wherever_it_is_read_or_written() {
+        let settings = Settings::of_file(&Configuration::of_voters(3), &Options::default());
+        for change in settings.values() {
+            let wanted = BTreeMap::from([(name(change).to_owned(), change.value())]);
+            assert_eq!(parse(&wanted, &settings, 1 << 20), Ok(vec![change]));
+            assert_eq!(fields(&settings)[name(change)], change.value());
+        }
+        let file = Settings { window: 5, ..settings.clone() };
+        assert_eq!(Value::from(differences(&settings, &file)).to_string(), r#"{"window":5}"#);
+        assert!(differences(&settings, &settings).is_empty());
+    }
+
+    #[test]
+    fn what_cannot_be_set_is_refused_in_words() {
+        let settings = Settings::of_file(&Configuration::of_voters(3), &Options::default());
+        for (setting, value, why) in [
+            ("window", 33, "between 1 and 32"),
+            ("snapshot_every", 0, "between 1 and"),
+            ("snapshot_every", 1025, "between 1 and 1024"),
+            ("sessions_max", 20, "between 1024 and"),
+            ("replies_max", 5, "only be raised"),
+            ("pipeline", 1, "there is no setting"),
+        ] {
+            let refused =
+                parse(&BTreeMap::from([(setting.to_owned(), value)]), &settings, 1024).expect_err("it is refused");
+            assert!(refused.contains(why), "{refused}");
+        }
+        assert!(parse(&BTreeMap::new(), &settings, 1024).is_err());
+    }
+}

@@ -1,0 +1,42 @@
+//! Remembers that this node's applied state was found to differ from that of a majority, so that
+//! the node does not start again with it.
+
+#![allow(clippy::disallowed_types, reason = "this is where a file is")]
+
+use crate::util::private_files::NewFile;
+use paxos_model::replica::ballot::Slot;
+use std::io::{ErrorKind, Write};
+use std::path::Path;
+
+/// The marker file in the data directory. It is deleted with the directory when the node is
+/// replaced.
+const FILE: &str = "state_differs";
+
+/// Why a node with such a state ends.
+pub(crate) fn why(slot: Slot) -> String {
+    format!(
+        "its state at slot {slot} is not that of a majority, as after a fault of its memory or disk. Replace the node as one that lost \
+         its disk"
+    )
+}
+
+/// Keeps the node from starting again with the data in `directory`.
+pub(crate) fn remember(directory: &Path, slot: Slot) {
+    let written = NewFile::in_data_directory(&directory.join(FILE)).and_then(|mut file| {
+        writeln!(file, "{}", why(slot))?;
+        file.finish(true)
+    });
+    if let Err(error) = written {
+        tracing::error!(%error, "cannot write {FILE}: do not start this node again before it is replaced");
+    }
+}
+
+/// Fails if the node with the data in `directory` must be replaced first.
+pub fn refuse(directory: &Path) -> Result<(), String> {
+    match std::fs::read_to_string(directory.join(FILE)) {
+        Ok(why) => Err(format!("this node stopped before, because {}", why.trim_end())),
+        // Whether there is a data directory at all is checked elsewhere.
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(()),
+        Err(error) => Err(format!("{FILE} in its data directory cannot be read: {error}")),
+    }
+}

@@ -1,0 +1,451 @@
+//! The node loop without threads, channels or a clock.
+//!
+//! [`ReplicaDriver`] feeds inputs to the replica and collects the outputs in a [`Batch`]. The
+//! caller tells the driver the time, carries out the driver's orders for the disk, and hands the
+//! reports back. In a running node the caller is the actor thread (`run.rs`), in tests a
+//! simulation. The same seed, inputs, times and reports always give the same outputs.
+
+use super::batch::Batch;
+use super::disk::{Order, Report};
+use super::disk_space::DiskSpace;
+use super::handle::{NumberedRequest, Status};
+use super::leadership::View;
+use super::output_router::OutputRouter;
+use super::pending_requests::ClientAnswer;
+use super::timers::Timers;
+use crate::machine::Hosted;
+use crate::storage::Usage;
+use crate::telemetry::log_throttle::dropped;
+use crate::{Machine, MessageOf, StoredOf};
+use paxos_model::replica::configuration::Configuration;
+use paxos_model::replica::executor::Executor;
+use paxos_model::replica::message::{Message, Request};
+use paxos_model::replica::{Options, Replica, Role, State, Timer};
+use paxos_model::trace::Input;
+use stateright::actor::{Actor, Command as Output, Id, Out};
+use std::borrow::Cow;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// The source of clients' requests, as the replica sees it. No node has this number.
+const CLIENT: usize = u32::MAX as usize;
+/// When this many messages wait for the disk, the driver takes no more inputs until a commit is
+/// done.
+const WAITING_MAX: usize = 16 * 1024;
+/// How long a timer is postponed if the store had no room for the save of its step.
+const FULL_PAUSE: Duration = Duration::from_millis(500);
+
+/// What a node is started with.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// The node's number.
+    pub id: Id,
+    /// The members of the cluster at the first slot.
+    pub configuration: Configuration,
+    /// The options of the replica.
+    pub options: Options,
+    /// The capacity of each input queue: peer messages, client requests and local reads.
+    pub inputs_max: usize,
+}
+
+/// Whether the disk is carrying out an order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Disk {
+    Idle,
+    Busy,
+}
+
+/// Runs a replica: keeps its timers, and holds back its outputs until the state that they depend on
+/// is saved.
+///
+/// The caller repeats four steps:
+///
+/// 1. Deliver the messages that the node sent to itself ([`take_own`](Self::take_own)).
+/// 2. Deliver other inputs.
+/// 3. Fire the timers that have expired ([`run_timers`](Self::run_timers)).
+/// 4. Fetch the next job for the disk, such as a commit ([`next_order`](Self::next_order)).
+pub struct ReplicaDriver<M: Hosted = Machine> {
+    replica: Replica<M>,
+    id: Id,
+    /// The replica's state. It is taken out while a handler runs, so that the handler changes it in
+    /// place instead of cloning it.
+    state: Option<State<M>>,
+    timers: Timers,
+    batch: Batch<M>,
+    /// Messages of this node to itself that are released and not yet handled.
+    to_self: VecDeque<MessageOf<M>>,
+    disk: Disk,
+    space: DiskSpace<M>,
+    router: Arc<OutputRouter<M>>,
+}
+
+enum Step<M: Hosted> {
+    Message(Id, MessageOf<M>),
+    Timer(Timer),
+}
+
+impl<M: Hosted> Step<M> {
+    /// The step's input, as the trace records it.
+    fn input(&self) -> Input<MessageOf<M>, Timer> {
+        match self {
+            Step::Message(src, msg) => Input::Deliver { src: *src, msg: msg.clone() },
+            Step::Timer(timer) => Input::Timeout(timer.clone()),
+        }
+    }
+}
+
+impl<M: Hosted> ReplicaDriver<M> {
+    /// Starts a replica at time `now` from the durable state `stored`. `usage` says how full the
+    /// store is. `seed` seeds the random delays of timers.
+    pub fn new(
+        settings: &Settings,
+        stored: Option<StoredOf<M>>,
+        usage: Usage,
+        router: Arc<OutputRouter<M>>,
+        seed: u64,
+        now: Instant,
+    ) -> ReplicaDriver<M> {
+        let mut driver = ReplicaDriver {
+            replica: Replica::new(settings.configuration.clone(), settings.options.clone()),
+            id: settings.id,
+            state: None,
+            timers: Timers::new(seed),
+            batch: Batch::default(),
+            to_self: VecDeque::new(),
+            disk: Disk::Idle,
+            space: DiskSpace::new(usage),
+            router,
+        };
+        driver.start_replica(&stored, now);
+        driver
+    }
+
+    /// Starts the replica from the value `stored`.
+    fn start_replica(&mut self, stored: &Option<StoredOf<M>>, now: Instant) {
+        self.timers.clear();
+        let mut out = Out::new();
+        let state = self.replica.on_start(self.id, stored, &mut out);
+        if let Some(trace) = self.router.trace() {
+            trace.begin(self.id, &self.replica, stored);
+            trace.step(Input::Start, &out, &state);
+        }
+        self.state = Some(state);
+        self.carry_out(out, now);
+    }
+
+    /// Restarts the replica from `stored` after a commit that found no room. As in a crash, the
+    /// steps since `stored` are lost. This is safe because the messages that depend on their saves
+    /// were held back, and have not left the node.
+    fn restart_from_store(&mut self, stored: &Option<StoredOf<M>>, why: &str, now: Instant) {
+        tracing::warn!(
+            why,
+            "the store is full: the replica restarts from what is stored, and drops inputs whose save does not fit"
+        );
+        self.batch = Batch::default();
+        self.to_self.clear();
+        self.start_replica(stored, now);
+        self.router.clients().interrupt_admitted();
+        // A restarted replica must save a new incarnation number before it answers any request,
+        // even a read. It does so on its first request. Trigger that save now with a dummy read,
+        // while nothing else has changed and the save is small. A later save would also include
+        // everything learned since the restart. It might not fit in the full store, and the replica
+        // could then serve no reads. The dummy read has request number 0, for which no client
+        // waits.
+        let request = Request::Read(M::probe());
+        self.step(Step::Message(Id::from(CLIENT), Message::Request { number: 0, timeout_ms: 1, request }), now);
+    }
+
+    /// Hands one input to the replica, and returns whether the step took effect. If the store has
+    /// no room for what the step would save, undoes the step, drops the input and returns false.
+    fn step(&mut self, step: Step<M>, now: Instant) -> bool {
+        let state = self.state.take().expect("the state is back after every step");
+        let followed = state.following;
+        let before = self.space.is_full().then(|| state.clone());
+        let mut cow = Cow::Owned(state);
+        let mut out = Out::new();
+        let traced = self.router.trace().map(|trace| (trace, step.input()));
+        match step {
+            Step::Message(src, message) => self.replica.on_msg(self.id, &mut cow, src, message, &mut out),
+            Step::Timer(timer) => self.replica.on_timeout(self.id, &mut cow, &timer, &mut out),
+        }
+        let lacks_room = |output: &_| matches!(output, Output::Save(value) if self.space.lacks_room_for(value));
+        if let Some(before) = before
+            && out.iter().any(lacks_room)
+        {
+            self.state = Some(before);
+            dropped("store_full", "an input whose save does not fit into the store");
+            return false;
+        }
+        let state = cow.into_owned();
+        if let Some((trace, input)) = traced {
+            trace.step(input, &out, &state);
+        }
+        let waits = !state.gateway.writes.is_empty() || !state.gateway.reads.is_empty();
+        let asks_again = waits && state.following.is_some() && state.following != followed;
+        self.state = Some(state);
+        self.carry_out(out, now);
+        // The leader has changed, and the previous one may have lost the requests that this node
+        // forwarded to it. Resend them to the new leader without waiting for the timer.
+        if asks_again && self.timers.cancel(&Timer::Resend) {
+            self.timers.set(Timer::Resend, Duration::ZERO..Duration::ZERO, now);
+        }
+        true
+    }
+
+    /// Sets the timers of a step at once, and puts its save and its messages into the batch. The
+    /// save goes first, because no message of the step may leave before it is synced.
+    fn carry_out(&mut self, out: Out<Replica<M>>, now: Instant) {
+        let mut sends = Vec::new();
+        for output in out {
+            match output {
+                Output::SetTimer(timer, range) => self.timers.set(timer, range, now),
+                Output::CancelTimer(timer) => {
+                    self.timers.cancel(&timer);
+                }
+                Output::Save(value) => self.batch.save(value),
+                Output::Send(dst, message) => sends.push((dst, message)),
+                Output::ChooseRandom(..) => unreachable!("a replica makes no random choice"),
+            }
+        }
+        for (dst, message) in sends {
+            self.batch.send(dst, message);
+        }
+    }
+
+    /// Whether too many messages are waiting for the disk. The driver then takes no inputs except
+    /// the disk's reports.
+    pub fn is_stalled(&self) -> bool {
+        self.batch.len() >= WAITING_MAX
+    }
+
+    /// Whether the driver takes another request of a client now. Local reads are always taken.
+    pub fn admits(&self) -> bool {
+        self.router.clients().admits()
+    }
+
+    /// Handles the next message that this node sent to itself, and returns true. Returns false if
+    /// there is none, or if the driver is stalled because too many messages wait for the disk.
+    pub fn take_own(&mut self, now: Instant) -> bool {
+        if self.is_stalled() {
+            return false;
+        }
+        let Some(message) = self.to_self.pop_front() else { return false };
+        self.step(Step::Message(self.id, message), now);
+        true
+    }
+
+    /// Whether a message of this node to itself waits to be handled.
+    pub fn has_own(&self) -> bool {
+        !self.to_self.is_empty()
+    }
+
+    /// The messages of this node to itself that wait to be handled, in order.
+    pub fn own(&self) -> impl Iterator<Item = &MessageOf<M>> {
+        self.to_self.iter()
+    }
+
+    /// Drops the node's messages to itself, since the node is stopping.
+    pub(super) fn drop_own(&mut self) {
+        self.to_self.clear();
+    }
+
+    /// Handles a message from node `src`.
+    pub fn take_message(&mut self, src: Id, message: MessageOf<M>, now: Instant) {
+        self.router.round_trips().received::<M>(src, &message, now);
+        self.step(Step::Message(src, message), now);
+    }
+
+    /// Hands a client's request to the replica. Refuses the request if its deadline has passed, or
+    /// if it writes values while the store is full or nearly full.
+    pub fn take_request(&mut self, (number, request): NumberedRequest<M>, now: Instant) {
+        let Some(left) = self.router.clients().admit(number, now) else { return };
+        if self.space.refuses(&request) {
+            self.router.clients().answer(number, ClientAnswer::Full);
+            return;
+        }
+        // Rounded up, so that the replica's deadline is never earlier than the client's.
+        let timeout_ms = u32::try_from(left.as_millis() + 1).unwrap_or(u32::MAX);
+        let message = Message::Request { number, timeout_ms, request };
+        if !self.step(Step::Message(Id::from(CLIENT), message), now) {
+            self.router.clients().answer(number, ClientAnswer::Full);
+        }
+    }
+
+    /// Asks the replica to let another node lead: `to`, or any other voter.
+    pub fn hand_over(&mut self, to: Option<Id>, now: Instant) {
+        self.step(Step::Message(Id::from(CLIENT), Message::HandOver { to }), now);
+    }
+
+    /// Handles the timers that have run out by `now`, and answers the client requests that have
+    /// timed out. Timers that are set during this call wait for the next call, even those without a
+    /// delay.
+    pub fn run_timers(&mut self, now: Instant) {
+        for (at, timer) in self.timers.due(now) {
+            if self.is_stalled() {
+                break;
+            }
+            // An earlier step of this loop may have cancelled the timer, or set it anew.
+            if self.timers.is_set(&timer, at) {
+                self.run_out(&timer, now);
+            }
+        }
+        self.router.clients().end_overdue(now);
+    }
+
+    /// All timers that are set, whether they have run out or not.
+    pub fn timers(&self) -> impl Iterator<Item = &Timer> {
+        self.timers.active()
+    }
+
+    /// Lets `timer` run out at `now`, even if it is not due yet. Returns false if it is not set.
+    pub fn run_out(&mut self, timer: &Timer, now: Instant) -> bool {
+        if !self.timers.cancel(timer) {
+            return false;
+        }
+        if !self.step(Step::Timer(timer.clone()), now) {
+            self.timers.set(timer.clone(), FULL_PAUSE..FULL_PAUSE, now);
+        }
+        true
+    }
+
+    /// Returns the next job for the disk, if any: a commit, or a probe for free space. Also sends
+    /// the pending messages that do not depend on unsaved state.
+    ///
+    /// While the disk is busy, this returns `None` and sends nothing, because any pending message
+    /// may depend on a commit that is still in progress.
+    pub fn next_order(&mut self, now: Instant) -> Option<Order<M>> {
+        if self.disk == Disk::Busy {
+            return None;
+        }
+        let released = std::mem::take(&mut self.batch.before_save);
+        self.to_self.extend(self.router.release(released));
+        // A probe goes before a commit. Otherwise a steady load of small saves would never let the
+        // disk look for room.
+        let order = if self.space.next_probe().is_some_and(|at| at <= now) {
+            Order::Probe
+        } else if self.batch.save.is_some() {
+            if let Some(trace) = self.router.trace() {
+                trace.hands_over();
+            }
+            Order::Commit(std::mem::take(&mut self.batch))
+        } else {
+            return None;
+        };
+        self.disk = Disk::Busy;
+        Some(order)
+    }
+
+    /// Whether the disk is carrying out an order.
+    pub fn awaits_disk(&self) -> bool {
+        self.disk == Disk::Busy
+    }
+
+    /// Takes the result of the order that the disk was given. An error says why the node must stop.
+    pub fn take_report(&mut self, report: Report<M>, now: Instant) -> Result<(), String> {
+        assert_eq!(self.disk, Disk::Busy, "there is one report for each order");
+        self.disk = Disk::Idle;
+        match report {
+            Report::Committed(to_self, stored, usage) => {
+                self.to_self.extend(to_self);
+                self.space.committed(stored, usage);
+            }
+            Report::Full { why, failed, stored } => {
+                self.space.found_full(stored.as_ref(), &failed, now);
+                self.restart_from_store(&stored, &why, now);
+            }
+            Report::Room(has_room, usage) => self.space.probed(has_room, usage, now),
+            Report::Failed(why) => return Err(why),
+        }
+        Ok(())
+    }
+
+    /// The time at which the driver has something to do, unless an input arrives earlier.
+    pub fn next_wake(&self) -> Option<Instant> {
+        let timer = if self.is_stalled() { None } else { self.timers.next() };
+        let probe = if self.disk == Disk::Idle { self.space.next_probe() } else { None };
+        [timer, probe, self.router.clients().next_due()].into_iter().flatten().min()
+    }
+
+    fn state(&self) -> &State<M> {
+        self.state.as_ref().expect("the state is back after every step")
+    }
+
+    /// The applied state. It holds decided entries only, and a decision is never undone, so it may
+    /// be shown even before this node has saved it.
+    pub fn applied(&self) -> &Executor<M> {
+        &self.state().executor
+    }
+
+    /// What the replica says about its leader.
+    pub(super) fn leadership(&self) -> View {
+        let state = self.state();
+        View { following: state.following, promised: state.durable.promised }
+    }
+
+    /// What the node reports about itself.
+    pub fn status(&self) -> Status {
+        let state = self.state();
+        let role = match state.role {
+            Role::Leading(_) => "leader",
+            Role::Following => "follower",
+            Role::Polling { .. } | Role::Preparing(_) => "candidate",
+        };
+        Status {
+            role,
+            leader: state.following.map(|ballot| ballot.node),
+            ballot: state.durable.promised,
+            decided: state.durable.decided,
+            applied: state.executor.applied,
+            level: state.executor.level(),
+            snapshot: state.durable.snapshot.applied,
+            first: state.durable.first(),
+            log_slots: state.durable.log.len(),
+            sessions: state.executor.sessions.len(),
+            tombstones: state.executor.machine.tombstones(),
+            requests: state.gateway.writes.len() + state.gateway.reads.len(),
+            differs: state.differs,
+            removed: state.has_left(self.id),
+            full: self.space.refuses_values(),
+        }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "any moment will do, and there is no other way to have one")]
+mod tests {
+    use super::*;
+    use crate::node::Peers;
+    use crate::{Msg, Stored};
+    use paxos_model::replica::durable::Durable;
+    use paxos_model::replica::message::Entry;
+
+    struct NoPeers;
+
+    impl Peers for NoPeers {
+        fn send(&self, _: Id, _: Msg) {}
+    }
+
+    /// Small saves still fit into a full store. If commits had priority over the probe for free
+    /// space, a steady stream of small commits would keep the node from noticing that there is
+    /// room. So a probe that is due must go first.
+    #[test]
+    fn a_full_store_is_probed_in_time_even_if_there_is_something_to_commit() {
+        let begin = Instant::now();
+        let id = Id::from(0);
+        let (configuration, options) = (Configuration::of_voters(1), Options::default());
+        let settings = Settings { id, configuration, options, inputs_max: 1 };
+        let router = Arc::new(OutputRouter::new(id, Arc::new(NoPeers), None));
+        let mut driver = ReplicaDriver::new(&settings, None, Usage { used: 0, limit: 100 }, router, 1, begin);
+        driver.disk = Disk::Busy;
+        let mut failed = Durable::default();
+        failed.log.insert(0, Entry::Noop);
+        let report = Report::Full { why: "full".into(), failed: failed.into(), stored: Some(Stored::default()) };
+        driver.take_report(report, begin).expect("it goes on");
+        assert!(driver.batch.save.is_some(), "the replica saves its new incarnation, which needs little room");
+        let due = driver.space.next_probe().expect("it is full");
+        assert!(matches!(driver.next_order(due), Some(Order::Probe)));
+        driver.take_report(Report::Room(false, Usage { used: 100, limit: 100 }), due).expect("it goes on");
+        assert!(matches!(driver.next_order(due), Some(Order::Commit(_))), "after the probe comes the commit");
+    }
+}

@@ -1,0 +1,53 @@
+//! A stand-in for the node loop, for tests of the layers above it.
+
+use super::handle::{Delivered, StateRequest};
+use super::{ClientAnswer, Common, NodeHandle, NumberedRequest, Status};
+use crate::machine::PermissionsRecord;
+use crossbeam_channel::{Receiver, bounded};
+use tokio::sync::watch;
+
+/// A handle whose queues end in a test: the test plays the loop.
+pub struct FakeLoop {
+    pub handle: NodeHandle,
+    pub inbox: Receiver<Delivered>,
+    pub asked: Receiver<NumberedRequest>,
+    pub woken: Receiver<()>,
+    pub state_asked: Receiver<StateRequest>,
+}
+
+impl Default for FakeLoop {
+    fn default() -> FakeLoop {
+        let (peers, inbox) = bounded(10);
+        let (requests, asked) = bounded(10);
+        let (wake, woken) = bounded(1);
+        let (state_requests, state_asked) = bounded(1);
+        let (stop, _) = bounded(1);
+        let (hand_overs, _) = bounded(1);
+        let (_, status) = watch::channel(Status::default());
+        let (_, common) = watch::channel(Common::default());
+        let (_, permissions) = watch::channel(Some(PermissionsRecord::default()));
+        let (inbox_bytes, clients) = Default::default();
+        let handle = NodeHandle {
+            peers,
+            inbox_bytes,
+            local_reads: requests.clone(),
+            requests,
+            wake,
+            state_requests,
+            hand_overs,
+            stop,
+            clients,
+            status,
+            common,
+            permissions,
+        };
+        FakeLoop { handle, inbox, asked, woken, state_asked }
+    }
+}
+
+impl FakeLoop {
+    /// Answers request `number`.
+    pub fn answer(&self, number: u64, answer: ClientAnswer) {
+        self.handle.clients.answer(number, answer);
+    }
+}

@@ -1,0 +1,70 @@
+//! The node loop: it runs the replica of `paxos-model` with a clock, a disk and a network.
+//!
+//! The replica handles one input in each *step*, and may ask for a *save* of its durable state. The
+//! loop holds no rule of Paxos. It keeps one rule of its own: **no output of a step leaves before
+//! the save of that step, and of every earlier step, is synced to disk.** The loop bounds every
+//! queue, and never waits for a client or a peer. Storing is left to [`crate::storage`], and sending to
+//! [`crate::transport`].
+//!
+//! # The way of a request
+//!
+//! 1. `pending_requests.rs` numbers the request and keeps its client waiting; `handle.rs` queues
+//!    the request for the actor thread.
+//! 2. `run.rs`: the actor thread takes the request from the queue.
+//! 3. `driver.rs` hands it to the replica, as it does with messages and timers, and puts the
+//!    outputs of each step into the present batch.
+//! 4. `batch.rs` holds each message back until the saves before it are synced.
+//! 5. `disk.rs`: the disk thread commits the batch's save, and then releases the messages after it.
+//! 6. `output_router.rs` sends released messages to other nodes, back to this replica, or to the
+//!    waiting client.
+//!
+//! # When may a PUT be answered?
+//!
+//! As soon as its entry is decided and applied here, and all that this node saved up to then is
+//! synced. An entry is decided once a majority has voted for it, and a vote is an output, too: it
+//! leaves its node only after it is synced there. So the write survives any crash. `batch.rs` holds
+//! the answer back until then.
+//!
+//! # Where to look
+//!
+//! | question | file |
+//! |---|---|
+//! | What does the node do on a full disk? | `disk_space.rs`; the restart is in `driver.rs` |
+//! | Who answers if the disk hangs, or the time of a request is up? | `pending_requests.rs` |
+//! | How are the two threads woken and stopped? | `run.rs` |
+//! | What bounds a queue, and how large is a message? | `handle.rs`, `sizes.rs` |
+//! | When does a timer run out? | `timers.rs` |
+//! | What does the log say about leaders and silent peers? | `leadership.rs`, `peer_contact.rs` |
+//!
+//! Neither the driver nor the code that carries out its orders to the disk depends on threads or a
+//! clock. So tests run the same loop with a simulated time, network and disk.
+
+mod batch;
+#[doc(hidden)]
+pub mod cluster_settings;
+#[doc(hidden)]
+pub mod differing_state;
+mod disk;
+mod disk_space;
+mod driver;
+#[doc(hidden)]
+pub mod fake;
+mod handle;
+mod leadership;
+mod output_router;
+mod peer_contact;
+mod pending_requests;
+mod round_trips;
+mod run;
+mod sizes;
+mod timers;
+
+pub use disk::{Order, Report};
+pub use driver::{ReplicaDriver, Settings};
+pub use handle::{Common, NodeHandle, NumberedRequest, Status};
+pub use output_router::{OutputRouter, Peers};
+pub use pending_requests::{ClientAnswer, Overloaded, PendingRequests};
+pub(crate) use run::start_boxed;
+pub use run::{Ended, start};
+
+pub use crate::compat::node::{Answered, Ask, Clients, Core, Outlet};

@@ -1,0 +1,87 @@
+//! Routes the replica's outgoing messages: to clients, to other nodes, or back to this node.
+//!
+//! A message may be sent only after all state saved before it is synced to disk. This file does not
+//! check that: `batch.rs` and `disk.rs` hold each message back until then.
+
+use super::pending_requests::{ClientAnswer, PendingRequests};
+use super::round_trips::RoundTrips;
+use crate::machine::Hosted;
+use crate::telemetry::trace::Trace;
+use crate::{Machine, MessageOf};
+use paxos_model::replica::message::Message;
+use stateright::actor::Id;
+use std::sync::Arc;
+
+/// Sends messages to other nodes. Sending never blocks: a message that cannot be sent is dropped
+/// and counted.
+pub trait Peers<M: Hosted = Machine>: Send + Sync + 'static {
+    /// Sends `message` to node `dst`. It may arrive late, or not at all.
+    fn send(&self, dst: Id, message: MessageOf<M>);
+
+    /// Sends each message to each node of its list, in this order.
+    fn send_all(&self, messages: Vec<(Vec<Id>, MessageOf<M>)>) {
+        for (to, message) in messages {
+            to.iter().for_each(|dst| self.send(*dst, message.clone()));
+        }
+    }
+}
+
+/// Where released messages go.
+pub struct OutputRouter<M: Hosted = Machine> {
+    id: Id,
+    peers: Arc<dyn Peers<M>>,
+    clients: Arc<PendingRequests<M>>,
+    trace: Option<Trace<M>>,
+    round_trips: RoundTrips,
+}
+
+impl<M: Hosted> OutputRouter<M> {
+    /// Creates a router for node `id` that reaches other nodes through `peers`. If `trace` is
+    /// given, the node's actions are recorded in it.
+    pub fn new(id: Id, peers: Arc<dyn Peers<M>>, trace: Option<Trace<M>>) -> Self {
+        OutputRouter { id, peers, clients: Arc::default(), trace, round_trips: RoundTrips::new(id) }
+    }
+
+    /// How long peers take to answer.
+    pub(super) fn round_trips(&self) -> &RoundTrips {
+        &self.round_trips
+    }
+
+    /// The trace, if the node writes one.
+    pub(super) fn trace(&self) -> Option<&Trace<M>> {
+        self.trace.as_ref()
+    }
+
+    /// The clients that wait for an answer of this node.
+    pub fn clients(&self) -> &Arc<PendingRequests<M>> {
+        &self.clients
+    }
+
+    /// Releases `messages` in order. Returns those that the node sent to itself.
+    pub(super) fn release(&self, messages: Vec<(Id, MessageOf<M>)>) -> Vec<MessageOf<M>> {
+        if let Some(trace) = self.trace.as_ref().filter(|_| !messages.is_empty()) {
+            trace.releases(messages.len());
+        }
+        let (mut mine, mut answers) = (Vec::new(), Vec::new());
+        // Equal messages to several nodes are joined, so that they are encoded once.
+        let mut others: Vec<(Vec<Id>, MessageOf<M>)> = Vec::new();
+        for (dst, message) in messages {
+            match message {
+                Message::Reply { number, outcome } => answers.push((number, ClientAnswer::Outcome(outcome))),
+                message if dst == self.id => mine.push(message),
+                message => {
+                    self.round_trips.sent::<M>(dst, &message);
+                    match others.last_mut() {
+                        Some((to, same)) if *same == message => to.push(dst),
+                        _ => others.push((vec![dst], message)),
+                    }
+                }
+            }
+        }
+        self.peers.send_all(others);
+        // Answer the clients after sending to the peers. Waking many clients takes time, and the
+        // messages to the peers can travel meanwhile.
+        self.clients.answer_all(answers);
+        mine
+    }
+}

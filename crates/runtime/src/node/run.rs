@@ -1,0 +1,404 @@
+//! The two threads of a running node.
+//!
+//! The *actor* thread takes inputs from the queues of [`NodeHandle`] and hands them to the
+//! [`ReplicaDriver`]. The *disk* thread does the driver's storage work: mainly, it commits the
+//! replica's state changes in batches. While the disk thread commits one batch, the actor thread
+//! fills the next.
+
+use super::disk::{self, Order, Report};
+use super::driver::{ReplicaDriver, Settings};
+use super::handle::{Common, Delivered, NodeHandle, NumberedRequest, StateRequest, Status};
+use super::leadership::Leadership;
+use super::output_router::{OutputRouter, Peers};
+use super::peer_contact::PeerContact;
+use super::pending_requests::PendingRequests;
+use super::timers::now;
+use crate::StoredOf;
+use crate::machine::{Hosted, PermissionsRecord};
+use crate::node::cluster_settings::DifferenceLog;
+use crate::node::differing_state;
+use crate::storage::identity::Identity;
+use crate::storage::{CommitError, OpenError, Store, Usage};
+use crate::telemetry::trace::Trace;
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, never, select};
+use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::configuration::Configurations;
+use paxos_model::replica::settings::Settings as CommonSettings;
+use stateright::actor::Id;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// The most rounds of inputs between two checks of the timers. A round takes at most one input from
+/// each queue.
+const DRAIN_MAX: usize = 1024;
+/// The most requests for the applied state that may wait.
+const STATE_REQUESTS_MAX: usize = 64;
+/// The loop checks deadlines at least this often. While too many messages wait for the disk, new
+/// requests do not wake the loop, but they must still be answered in time.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a node that stops waits for its last commits.
+const STOP_TIME: Duration = Duration::from_secs(5);
+
+/// How a node ended: an error says why it had to stop.
+pub type Ended = Result<(), String>;
+
+/// Starts a node on `store`, with two threads. The node runs until it is told to stop, or fails.
+/// Join the returned thread to learn how it ended.
+pub fn start<M: Hosted, S: Store<M>>(
+    settings: Settings,
+    store: S,
+    peers: Arc<dyn Peers<M>>,
+    trace: Option<Trace<M>>,
+) -> Result<(NodeHandle<M>, JoinHandle<Ended>), String> {
+    start_boxed(settings, Box::new(store), peers, trace)
+}
+
+/// [`start`] without a type parameter, so that it is compiled once, and not with each program.
+pub(crate) fn start_boxed<M: Hosted>(
+    settings: Settings,
+    store: Box<dyn Store<M>>,
+    peers: Arc<dyn Peers<M>>,
+    trace: Option<Trace<M>>,
+) -> Result<(NodeHandle<M>, JoinHandle<Ended>), String> {
+    settings.options.validate()?;
+    let mut store = Begun(store);
+    let stored = store.load().map_err(|error| error.to_string())?;
+    let differences = DifferenceLog::new(CommonSettings::of_file(&settings.configuration, &settings.options));
+    // A replay of the traces demands that each start begins with exactly what was saved.
+    if trace.is_none() {
+        store.allow_compaction(Configurations::new(settings.configuration.clone()));
+    }
+    let usage = store.usage();
+    let router = Arc::new(OutputRouter::new(settings.id, peers, trace));
+    let clients = router.clients().clone();
+    let (orders, for_disk) = bounded(1);
+    let (done, reports) = bounded(1);
+    let disk_router = router.clone();
+    let disk = thread::Builder::new().name("disk".into());
+    let disk = disk.spawn(move || disk::work(&mut store, &disk_router, &for_disk, &done));
+    let disk = disk.map_err(|error| no_thread(&error))?;
+    let (peer_sender, peers) = bounded(settings.inputs_max);
+    let (request_sender, requests) = bounded(settings.inputs_max);
+    let (local_read_sender, local_reads) = bounded(settings.inputs_max);
+    let (wake, woken) = bounded(1);
+    let (state_request_sender, state_requests) = bounded(STATE_REQUESTS_MAX);
+    let (hand_over_sender, hand_overs) = bounded(1);
+    let (stop, stopping) = bounded(1);
+    let (publish, status) = watch::channel(Status::default());
+    let (publish_common, common) = watch::channel(Common::default());
+    let (publish_permissions, permissions) = watch::channel(None);
+    let inbox_bytes = Arc::new(AtomicUsize::new(0));
+    let handle = NodeHandle {
+        peers: peer_sender,
+        inbox_bytes: inbox_bytes.clone(),
+        requests: request_sender,
+        local_reads: local_read_sender,
+        wake,
+        state_requests: state_request_sender,
+        hand_overs: hand_over_sender,
+        stop,
+        clients: clients.clone(),
+        status,
+        common,
+        permissions,
+    };
+    let (id, members, begin) = (settings.id, settings.configuration.members.keys().copied(), now());
+    let leadership = Leadership::new(id, begin);
+    let contact = PeerContact::new(id, members, settings.options.election.end, begin);
+    let actor = thread::Builder::new().name("actor".into());
+    let actor = actor.spawn(move || {
+        let _closing = CloseOnDrop(clients.clone());
+        let driver = ReplicaDriver::new(&settings, stored, usage, router, rand::random(), now());
+        let mut running = ActorThread {
+            driver,
+            clients,
+            orders,
+            reports,
+            peers,
+            inbox_bytes,
+            requests,
+            local_reads,
+            woken,
+            state_requests,
+            hand_overs,
+            stopping,
+            publish,
+            publish_common,
+            publish_permissions,
+            leadership,
+            contact,
+            differences,
+        };
+        let ended = running.run();
+        let hangs = running.driver.awaits_disk() && ended.is_err();
+        drop(running);
+        if !hangs {
+            let _ = disk.join();
+        }
+        ended
+    });
+    let actor = actor.map_err(|error| no_thread(&error))?;
+    Ok((handle, actor))
+}
+
+/// A store that has a value from the beginning: the one with which a replica starts on a new disk.
+struct Begun<M: Hosted>(Box<dyn Store<M>>);
+
+impl<M: Hosted> Store<M> for Begun<M> {
+    fn identity(&self) -> Identity {
+        self.0.identity()
+    }
+
+    fn load(&mut self) -> Result<Option<StoredOf<M>>, OpenError> {
+        Ok(Some(self.0.load()?.unwrap_or_else(|| self.0.identity().first_value_of())))
+    }
+
+    fn commit(&mut self, value: &StoredOf<M>) -> Result<(), CommitError> {
+        self.0.commit(value)
+    }
+
+    fn usage(&self) -> Usage {
+        self.0.usage()
+    }
+
+    fn has_room(&mut self) -> bool {
+        self.0.has_room()
+    }
+
+    fn allow_compaction(&mut self, configurations: Configurations) {
+        self.0.allow_compaction(configurations);
+    }
+}
+
+fn no_thread(error: &std::io::Error) -> String {
+    format!(
+        "cannot start a thread: {error}. Allow this user more processes (`ulimit -u`, or `TasksMax` of systemd), or this \
+         process more address space (`ulimit -v`)"
+    )
+}
+
+/// Answers all waiting clients when the actor thread ends, even if it panics.
+struct CloseOnDrop<M: Hosted>(Arc<PendingRequests<M>>);
+
+impl<M: Hosted> Drop for CloseOnDrop<M> {
+    fn drop(&mut self) {
+        self.0.close();
+    }
+}
+
+struct ActorThread<M: Hosted> {
+    driver: ReplicaDriver<M>,
+    clients: Arc<PendingRequests<M>>,
+    orders: Sender<Order<M>>,
+    reports: Receiver<Report<M>>,
+    peers: Receiver<Delivered<M>>,
+    inbox_bytes: Arc<AtomicUsize>,
+    requests: Receiver<NumberedRequest<M>>,
+    /// Taken even when the driver admits no further request.
+    local_reads: Receiver<NumberedRequest<M>>,
+    woken: Receiver<()>,
+    state_requests: Receiver<StateRequest<M>>,
+    hand_overs: Receiver<Option<Id>>,
+    stopping: Receiver<()>,
+    publish: watch::Sender<Status>,
+    publish_common: watch::Sender<Common>,
+    publish_permissions: watch::Sender<Option<PermissionsRecord>>,
+    leadership: Leadership,
+    contact: PeerContact,
+    differences: DifferenceLog,
+}
+
+impl<M: Hosted> ActorThread<M> {
+    fn run(&mut self) -> Ended {
+        loop {
+            while let Ok(report) = self.reports.try_recv() {
+                self.take_report(report)?;
+            }
+            if self.stopping.try_recv().is_ok() {
+                return self.finish();
+            }
+            while let Ok(state_request) = self.state_requests.try_recv() {
+                self.send_state(state_request);
+            }
+            while let Ok(to) = self.hand_overs.try_recv() {
+                self.driver.hand_over(to, now());
+            }
+            // Consume the wake-up signal before reading the queues. A request that is queued
+            // afterwards then leaves a new signal, and is not missed.
+            let _ = self.woken.try_recv();
+            self.drain();
+            self.driver.run_timers(now());
+            self.order_disk();
+            if let Some(slot) = self.publish_status() {
+                return Err(differing_state::why(slot));
+            }
+            self.log_changes();
+            if !self.has_more() && !self.wait()? {
+                return self.finish();
+            }
+        }
+    }
+
+    /// Whether there is an input that no signal will announce again.
+    fn has_more(&self) -> bool {
+        let asked = || !self.local_reads.is_empty() || self.driver.admits() && !self.requests.is_empty();
+        !self.driver.is_stalled() && (self.driver.has_own() || asked())
+    }
+
+    /// Hands the waiting inputs to the driver.
+    fn drain(&mut self) {
+        while self.driver.take_own(now()) {}
+        for _ in 0..DRAIN_MAX {
+            if self.driver.is_stalled() {
+                return;
+            }
+            let peer = self.peers.try_recv();
+            let local_read = self.local_reads.try_recv();
+            let request = if self.driver.admits() { self.requests.try_recv().ok() } else { None };
+            if peer.is_err() && local_read.is_err() && request.is_none() {
+                return;
+            }
+            if let Ok(delivered) = peer {
+                self.take_delivered(delivered);
+            }
+            for request in local_read.into_iter().chain(request) {
+                self.driver.take_request(request, now());
+            }
+        }
+    }
+
+    fn take_delivered(&mut self, (src, message, bytes): Delivered<M>) {
+        self.inbox_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        let now = now();
+        self.contact.heard(src, now);
+        self.driver.take_message(src, message, now);
+    }
+
+    fn take_report(&mut self, report: Report<M>) -> Result<(), String> {
+        if matches!(report, Report::Full { .. }) {
+            self.leadership.restarted();
+        }
+        self.driver.take_report(report, now())
+    }
+
+    fn send_state(&self, state_request: StateRequest<M>) {
+        let _ = state_request.send(self.driver.applied().clone());
+    }
+
+    /// Gives the disk thread its next order, if it is idle and there is one.
+    fn order_disk(&mut self) {
+        // Answers leave from here on: see `NodeHandle::permissions`.
+        let permissions = self.driver.applied().machine.permissions();
+        if self.publish_permissions.borrow().as_ref().is_none_or(|(version, _)| *version != permissions.0) {
+            self.publish_permissions.send_replace(Some(permissions));
+        }
+        if let Some(order) = self.driver.next_order(now()) {
+            self.orders.send(order).expect("the disk thread lives as long as this one");
+        }
+    }
+
+    /// Sleeps until there is something to do. Returns false when the node is told to stop.
+    fn wait(&mut self) -> Result<bool, String> {
+        let stalled = self.driver.is_stalled();
+        let pause = self
+            .driver
+            .next_wake()
+            .map_or(CHECK_INTERVAL, |at| at.saturating_duration_since(now()).min(CHECK_INTERVAL));
+        let (no_peers, no_wake) = (never(), never());
+        let peers = if stalled { &no_peers } else { &self.peers };
+        let woken = if stalled { &no_wake } else { &self.woken };
+        select! {
+            recv(self.reports) -> report => match report {
+                Ok(report) => self.take_report(report)?,
+                Err(_) => return Err("the disk thread ended".into()),
+            },
+            recv(peers) -> delivered => if let Ok(delivered) = delivered {
+                self.take_delivered(delivered);
+            },
+            recv(woken) -> _ => {}
+            recv(self.state_requests) -> state_request => if let Ok(state_request) = state_request {
+                self.send_state(state_request);
+            },
+            recv(self.hand_overs) -> to => if let Ok(to) = to {
+                self.driver.hand_over(to, now());
+            },
+            recv(self.stopping) -> _ => return Ok(false),
+            default(pause) => {}
+        }
+        Ok(true)
+    }
+
+    /// Commits and releases the outputs of all steps so far, and ends.
+    fn finish(&mut self) -> Ended {
+        let end = now() + STOP_TIME;
+        loop {
+            self.order_disk();
+            self.driver.drop_own();
+            if !self.driver.awaits_disk() {
+                return Ok(());
+            }
+            // Requests that arrive meanwhile do not wake this thread, but have deadlines, too.
+            let next = end.min(now() + CHECK_INTERVAL);
+            match self.reports.recv_deadline(next) {
+                // The store had no room for the last batch, so its messages are never sent. A
+                // running node would now restart its replica, but this node is stopping anyway.
+                Ok(Report::Full { .. }) => return Ok(()),
+                Ok(report) => self.driver.take_report(report, now())?,
+                Err(RecvTimeoutError::Disconnected) => return Err("the disk thread ended".into()),
+                Err(RecvTimeoutError::Timeout) if now() >= end => {
+                    return Err(format!(
+                        "the disk did not answer for {STOP_TIME:?}, and the node ended without it; no answered write is lost"
+                    ));
+                }
+                Err(RecvTimeoutError::Timeout) => self.clients.end_overdue(now()),
+            }
+        }
+    }
+
+    /// Logs a change of the leader, and peers that have fallen silent.
+    fn log_changes(&mut self) {
+        let now = now();
+        self.leadership.observe(self.driver.leadership(), now);
+        self.contact.look(self.leadership.hears_all(), now);
+    }
+
+    /// Publishes what all nodes have in common, if it has changed.
+    fn publish_common(&mut self) {
+        let common = Common::of(self.driver.applied());
+        if *self.publish_common.borrow() == common {
+            return;
+        }
+        if let Some(settings) = &common.settings {
+            let before = self.publish_common.borrow().settings.as_ref().map_or(0, |before| before.level);
+            if before < settings.level {
+                tracing::info!(level = settings.level, "the cluster has this feature level");
+            }
+            self.differences.look(settings);
+            self.contact.follow(settings.latest().members.keys().copied(), now());
+        }
+        self.publish_common.send_replace(common);
+    }
+
+    /// Publishes the node's status, if it has changed. If this node's state was found to differ
+    /// from that of a majority, returns the slot at which the states were compared.
+    fn publish_status(&mut self) -> Option<Slot> {
+        self.publish_common();
+        let node = self.driver.status();
+        let differs = node.differs;
+        if node.removed && !self.publish.borrow().removed {
+            tracing::warn!("this node was removed from the cluster, and can be switched off");
+            self.clients.interrupt_admitted();
+        }
+        self.publish.send_if_modified(|known| {
+            let changed = *known != node;
+            if changed {
+                *known = node;
+            }
+            changed
+        });
+        differs
+    }
+}

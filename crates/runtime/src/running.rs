@@ -1,0 +1,300 @@
+//! Starts and stops the parts of a node that are independent of its state machine: the store, the
+//! node loop, peer connections and background tasks.
+//!
+//! What serves clients is left to the caller.
+
+use crate::Machine;
+use crate::addresses::Listeners;
+use crate::cluster::Member;
+use crate::cluster::level;
+use crate::cluster::maintenance;
+use crate::cluster::replacement;
+use crate::cluster::{Members, promote, register, removal};
+use crate::config::{Config, TlsMode};
+use crate::machine::Hosted;
+use crate::node::differing_state;
+use crate::node::{self, Ended, NodeHandle, Peers, Settings, Status};
+use crate::storage::disk::DiskStore;
+use crate::storage::process_limits::{SmallerStore, store_mib_max};
+use crate::storage::{Store, refuse_network};
+use crate::telemetry::trace::Trace;
+use crate::tls::{self, Tls};
+use crate::transport::codec::{Hello, PROTOCOL};
+use crate::transport::pins::Pins;
+use crate::transport::{self, AddressBook, Network, Own, Roster, tcp, udp};
+use paxos_model::replica::configuration::Configuration;
+use paxos_model::replica::registration::{Promotion, Registration};
+use paxos_model::replica::settings::Settings as CommonSettings;
+use stateright::actor::Id;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
+use tokio::net::UdpSocket;
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle as Task;
+use tokio::time::timeout;
+
+/// How long a leader that stops waits for another node to take over.
+const HAND_OVER_TIMEOUT: Duration = Duration::from_millis(200);
+/// How long the node loop may take to finish its last commit and to close the store.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The most messages of peers that wait for the node loop, and the most requests of clients.
+const INPUTS_MAX: usize = 16 * 1024;
+
+/// Who a node is, and in which cluster.
+pub struct NodeIdentity {
+    /// The node's number.
+    pub number: u64,
+    /// The members of the configuration file; none if the node joins a cluster.
+    pub file: Vec<Member>,
+    /// The number of the cluster that it joins, or 0 if that is not known.
+    pub cluster_id: u64,
+}
+
+/// Returns the cluster name that a node sends when it connects to a peer, and records in its store.
+/// A custom state machine's name is appended, so that its nodes and stores are never mistaken for
+/// those of the key-value store.
+pub fn cluster_of<M: Hosted>(config: &Config) -> String {
+    if M::NAME == Machine::NAME { config.cluster.clone() } else { format!("{}/{}", config.cluster, M::NAME) }
+}
+
+/// Opens the store of node `number`, and the file in which the node records its peers' store IDs.
+/// The options come from `config.nodes[index]`. `joins` is true for a node that joins an existing
+/// cluster: its membership comes from the log instead of the configuration.
+pub fn open_store<M: Hosted>(
+    config: &Config,
+    index: usize,
+    (number, joins): (u64, bool),
+    allow_network_disk: bool,
+) -> Result<(DiskStore<M>, Pins), String> {
+    let data = &config.nodes[index].data;
+    let open = || {
+        differing_state::refuse(data)?;
+        refuse_network(data, allow_network_disk)?;
+        let bytes_max = config.store_max_mib << 20;
+        let store = DiskStore::of_machine(data, &cluster_of::<M>(config), number, bytes_max);
+        let store = store.map_err(|error| error.to_string())?;
+        let used = store.is_used().map_err(|error| error.to_string())?;
+        if joins {
+            return Ok((store, Pins::open_in_log(data, used)?));
+        }
+        let pins = match Pins::open(Some(data), config.nodes.len() as u64, used) {
+            // The file may have been changed since the log names the members.
+            Err(_) if store.names_members().map_err(|error| error.to_string())? => Pins::open_in_log(data, used)?,
+            pins => pins?,
+        };
+        Ok((store, pins))
+    };
+    open().map_err(|error: String| format!("{}: {error}", config.field(index, "data")))
+}
+
+/// Lowers `store_max_mib` if `nodes` stores of that size would exceed the process's resource
+/// limits.
+pub fn limit_store(config: &mut Config, nodes: usize) -> Result<(), String> {
+    let Some(SmallerStore { mib, limit }) = store_mib_max(nodes).filter(|smaller| smaller.mib < config.store_max_mib)
+    else {
+        return Ok(());
+    };
+    config.store_max_mib = mib;
+    let too_little =
+        |why| format!("{limit} of this process is limited: allow it more. With the store that fits, {why}");
+    config.validate().map_err(too_little)?;
+    tracing::warn!(store_max_mib = mib, "store_max_mib is lowered: {limit} of this process is limited");
+    Ok(())
+}
+
+/// A running node.
+pub struct Running<M: Hosted> {
+    /// The way to its loop.
+    pub node: NodeHandle<M>,
+    /// The members with their addresses.
+    pub members: Members,
+    /// How it names itself to its peers, and where they are.
+    pub book: Arc<AddressBook>,
+    /// What it knows of the stores and versions of its peers.
+    pub pins: Arc<Pins>,
+    /// Its certificates, if it uses TLS.
+    pub tls: Option<Arc<Tls>>,
+    /// The settings in the configuration file.
+    pub settings: Arc<CommonSettings>,
+    /// Receives the result of the node loop when its thread ends.
+    ended: oneshot::Receiver<Ended>,
+    /// The result, once it was received.
+    result: Option<Ended>,
+    /// The node's data directory.
+    data: PathBuf,
+    /// The tasks that receive messages of other nodes, and maintenance.
+    background: Vec<Task<()>>,
+}
+
+impl<M: Hosted> Running<M> {
+    /// Starts a node from the state in `store`, with the options in `config.nodes[index]`.
+    pub fn start(
+        (config, index): (&Config, usize),
+        identity: NodeIdentity,
+        (store, mut pins): (Box<dyn Store<M>>, Pins),
+        (listeners, datagrams): (Listeners, Vec<Arc<UdpSocket>>),
+        trace: Option<Trace<M>>,
+    ) -> Result<Running<M>, String> {
+        let NodeIdentity { number, file, cluster_id } = identity;
+        let store_id = store.identity().store;
+        let own = &config.nodes[index];
+        let tls = match &config.tls {
+            Some(options) => Some(Arc::new(tls::open(config, options, number, &own.rpc)?)),
+            None => None,
+        };
+        pins.tls.clone_from(&tls);
+        let hello = Hello {
+            protocol: PROTOCOL,
+            cluster: cluster_of::<M>(config),
+            nodes: file.len() as u64,
+            from: number,
+            to: number,
+            store: store_id,
+        };
+        let others = (0..).zip(&file).filter(|(node, _)| *node != number);
+        let told = others.map(|(node, member)| (node, member.rpc.clone()));
+        let addresses = told.chain(config.details(index).peers).collect();
+        pins.roster = Roster::new(Own {
+            joins: file.is_empty(),
+            cluster_id,
+            number,
+            address: own.rpc.clone(),
+            snapshot_every_max: config.snapshot_every_max(),
+        });
+        pins.versions.note_snapshot_every_max(number, config.snapshot_every_max());
+        let (book, pins) = (Arc::new(AddressBook { me: hello, addresses }), Arc::new(pins));
+        let kind = own.transport.unwrap_or(config.transport);
+        let queues = [tcp::connect(&book, &pins), udp::connect(&book, &datagrams)];
+        let [by_tcp, by_udp] = queues.clone();
+        let network = Network::of_machine(kind, by_tcp, by_udp).with_versions(pins.versions.clone());
+        let peers: Arc<dyn Peers<M>> = Arc::new(network);
+        let (configuration, options) = (Configuration::of_voters(file.len()), config.options());
+        let in_file = Arc::new(CommonSettings::of_file(&configuration, &options));
+        let id = Id::from(number as usize);
+        let settings = Settings { id, configuration, options, inputs_max: INPUTS_MAX };
+        let (node, thread) = node::start_boxed(settings, store, peers, trace)?;
+        let members = Members::new(&file, &node);
+        // A machine that no client reaches over HTTP has no address for them.
+        let http = file.get(index).map_or(&own.store, |member| &member.store);
+        let registration = Registration {
+            rpc: own.rpc.as_str().into(),
+            http: http.as_str().into(),
+            store: store_id.to_string().into(),
+            promotion: Promotion::default(),
+        };
+        let of_roster = pins.clone();
+        let mut background = vec![
+            tokio::spawn(transport::follow_log(book.clone(), pins.clone(), queues, node.common())),
+            tokio::spawn(register::run(node.clone(), id, registration, move || of_roster.roster.registered())),
+            tokio::spawn(promote::run(node.clone(), id, pins.versions.clone())),
+            tokio::spawn(removal::run(node.clone(), pins.versions.clone(), pins.refused.removed())),
+            tokio::spawn(replacement::run(pins.clone(), node.clone(), members.clone())),
+            tokio::spawn(tcp::listen(listeners, book.clone(), pins.clone(), node.clone())),
+            tokio::spawn(maintenance::run(node.clone(), config.limits())),
+        ];
+        if let Some(tls) = tls.clone() {
+            background.push(tokio::spawn(tls::follow_files(tls)));
+        }
+        if config.raise_level_after_ms > 0 {
+            let time = Duration::from_millis(config.raise_level_after_ms);
+            let nodes = (file.len() as u64, number);
+            background.push(tokio::spawn(level::run(
+                node.clone(),
+                pins.versions.clone(),
+                nodes,
+                in_file.clone(),
+                time,
+            )));
+        }
+        let takes_datagrams = tls.as_ref().is_none_or(|tls| tls.peers() != TlsMode::Required);
+        for socket in datagrams.into_iter().filter(|_| takes_datagrams) {
+            background.push(tokio::spawn(udp::listen(socket, book.clone(), pins.clone(), node.clone())));
+        }
+        let (ended, data) = (end_of(thread), own.data.clone());
+        Ok(Running { node, members, book, pins, tls, settings: in_file, ended, result: None, data, background })
+    }
+
+    /// Runs `task` until the node stops.
+    pub fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
+        self.background.push(tokio::spawn(task));
+    }
+
+    /// Waits for the end of the node loop.
+    async fn result(&mut self) -> Ended {
+        if self.result.is_none() {
+            let ended = (&mut self.ended).await;
+            self.result = Some(ended.unwrap_or_else(|_| Err("the node's thread was lost".into())));
+        }
+        self.result.clone().unwrap_or(Ok(()))
+    }
+
+    /// Waits until the node stops with a fatal error, and returns the reason.
+    pub async fn failed(&mut self) -> String {
+        let why = self.result().await.err().unwrap_or_else(|| "the node ended".into());
+        match self.node.status().borrow().differs {
+            Some(slot) => {
+                differing_state::remember(&self.data, slot);
+                why
+            }
+            None => format!("{why}. No answered write is lost: mend the cause, and start the node again"),
+        }
+    }
+
+    /// Hands the leadership over before this node stops, so that clients of the other nodes need
+    /// not wait for an election timeout.
+    async fn hand_over(&self) {
+        let mut status = self.node.status();
+        let leads = |status: &Status| status.role == "leader";
+        let can_hand_over = self.members.all().len() > 1 && status.borrow().level > 0;
+        if can_hand_over && leads(&status.borrow()) {
+            self.node.hand_over(None);
+            // The successor may still need entries that only this node knows to be decided.
+            let follows = |status: &Status| status.leader.is_some() && !leads(status);
+            let _ = timeout(HAND_OVER_TIMEOUT, status.wait_for(follows)).await;
+        }
+    }
+
+    /// Ends the node without waiting for anything.
+    pub fn end(&self) {
+        for task in &self.background {
+            task.abort();
+        }
+        self.node.stop();
+    }
+
+    /// Hands over the leadership if the node leads, ends the node loop, and closes the store.
+    pub async fn stop(&mut self) -> Ended {
+        self.hand_over().await;
+        self.end();
+        match timeout(CLOSE_TIMEOUT, self.result()).await {
+            Ok(ended) => ended,
+            Err(_) => {
+                Err(format!("the store was not closed within {CLOSE_TIMEOUT:?}; it has every write that was answered"))
+            }
+        }
+    }
+}
+
+/// Waits for the end of a thread, without blocking the caller.
+fn end_of(thread: JoinHandle<Ended>) -> oneshot::Receiver<Ended> {
+    let (sender, receiver) = oneshot::channel();
+    std::thread::spawn(move || {
+        let ended = thread.join().unwrap_or_else(|_| Err("the node's thread panicked".into()));
+        let _ = sender.send(ended);
+    });
+    receiver
+}
+
+/// Makes this crate compile the node for the key-value store. Builds without link-time optimisation
+/// then share that code, so an edit in an API does not compile the runtime again.
+#[doc(hidden)]
+#[inline(never)]
+pub fn instantiate_for_kv() {
+    use std::hint::black_box;
+
+    black_box(Running::<Machine>::start as fn(_, _, _, _, _) -> _);
+    black_box(open_store::<Machine> as fn(_, _, _, _) -> _);
+    black_box((|store: DiskStore| Box::new(store) as Box<dyn Store>) as fn(_) -> _);
+}

@@ -1,0 +1,106 @@
+//! The directory of a store: its creation, and the lock of the one process that may write there.
+
+#![allow(clippy::disallowed_types, reason = "this is where files are")]
+
+use super::{OpenError, journal, lmdb_files, reserve};
+use crate::util::private_files;
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::Path;
+use std::thread;
+use std::time::Duration;
+
+/// The name of the lock file.
+pub(super) const LOCK: &str = "lock";
+/// The name of the file in which `node token` leaves the hash of a new token.
+pub const NEW_TOKEN_FILE: &str = "new-token.json";
+
+/// The files in the directory of a store. The last one belongs to the connections with other nodes.
+const FILES: [&str; 7] =
+    [LOCK, lmdb_files::FILE, lmdb_files::READERS, journal::FILE, reserve::FILE, NEW_TOKEN_FILE, "peers.json"];
+
+/// Sees to it that nobody but the owner of the directory `path` can use the files in it.
+pub(super) fn make_private(path: &Path) -> io::Result<()> {
+    private_files::adopt(path, |name| FILES.contains(&name))
+}
+
+/// Creates the directory `path` with its missing parents, and syncs the entry of each in the
+/// directory above it.
+///
+/// The entry of `path` itself is synced even if the directory exists: the process that created it
+/// may have died before its own sync.
+pub(super) fn create(path: &Path) -> io::Result<()> {
+    const FORGIVEN: [ErrorKind; 3] =
+        [ErrorKind::PermissionDenied, ErrorKind::ReadOnlyFilesystem, ErrorKind::InvalidInput];
+    let is_missing = |part: &&Path| !part.as_os_str().is_empty() && !part.exists();
+    let missing = path.ancestors().take_while(is_missing).count();
+    private_files::create_directory(path)?;
+    sync(path)?;
+    for parent in path.canonicalize()?.ancestors().skip(1).take(missing.max(1)) {
+        match sync(parent) {
+            // Tolerate a parent that cannot be synced. It may be unreadable for this process or on
+            // a read-only file system, and some file systems cannot sync directories.
+            Err(error) if FORGIVEN.contains(&error.kind()) => {}
+            synced => synced?,
+        }
+    }
+    Ok(())
+}
+
+/// Syncs a file, or the list of files in a directory.
+pub(super) fn sync(path: &Path) -> io::Result<()> {
+    fs::File::open(path)?.sync_all()
+}
+
+/// Whether a process holds the lock of the directory `path`, and so may write there.
+///
+/// To find out, this function briefly takes a shared lock. A concurrent call of [`lock`] waits for
+/// the shared lock to be released, and does not mistake it for a writer.
+pub(super) fn is_in_use(path: &Path) -> bool {
+    let Ok(file) = fs::File::open(path.join(LOCK)) else { return false };
+    let asked = file.try_lock_shared();
+    if asked.is_ok() {
+        let _ = file.unlock();
+    }
+    matches!(asked, Err(fs::TryLockError::WouldBlock))
+}
+
+/// The lock of the one process that may write in a directory.
+///
+/// Dropping it unlocks the file explicitly. Closing the file would not be enough: a child process
+/// that was just forked still has the file open.
+pub(super) struct Lock(fs::File);
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        let _ = self.0.unlock();
+    }
+}
+
+/// Locks the directory `path` for this process.
+pub(super) fn lock(path: &Path) -> Result<Lock, OpenError> {
+    const TRIES: usize = 1000;
+    const PAUSE: Duration = Duration::from_millis(1);
+    let unusable = |error| OpenError::from_io(path, &error);
+    let mut options = fs::File::options();
+    options.create(true).write(true).truncate(false);
+    let file = private_files::open(&mut options, &path.join(LOCK)).map_err(unusable)?;
+    for _ in 0..TRIES {
+        match file.try_lock() {
+            Ok(()) => return Ok(Lock(file)),
+            Err(fs::TryLockError::Error(error)) => return Err(unusable(error)),
+            // Only processes in `is_in_use` share the lock, each for a moment.
+            Err(fs::TryLockError::WouldBlock) if file.try_lock_shared().is_ok() => {
+                file.unlock().map_err(unusable)?;
+                pause(PAUSE);
+            }
+            Err(fs::TryLockError::WouldBlock) => break,
+        }
+    }
+    Err(OpenError::InUse(path.into()))
+}
+
+#[allow(clippy::disallowed_methods, reason = "a file lock cannot be awaited for a bounded time")]
+fn pause(time: Duration) {
+    thread::sleep(time);
+}

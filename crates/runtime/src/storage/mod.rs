@@ -1,0 +1,136 @@
+//! Keeps the durable state of a replica: its votes, its log and its snapshot.
+//!
+//! The replica saves its whole durable state as one *value*. A [`Store`] finds what changed since
+//! the last commit, and writes only that. Once [`Store::commit`] has returned `Ok`, the value
+//! survives a crash of the process and of the machine. A crash during a commit leaves either the
+//! old value or the new one, never a mix.
+//!
+//! A commit that runs out of space fails with [`CommitError::Full`]. The store then usually holds
+//! the old state, but after some failed syncs it holds the new one. [`Store::load`] tells which.
+//! Any other failed commit stops the node, because the contents of the disk are then unknown.
+//!
+//! A store that reaches its configured limit, or has nearly filled its disk, refuses log entries
+//! that write client data. It still accepts deletes and snapshots, because they free space. Where
+//! the disk has little room, the store shortens the log step by step, by applying decided entries
+//! to the stored snapshot. If other programs fill the disk, the store deletes its *reserve*, a file
+//! whose only purpose is to hold disk space. This frees room for small commits, such as promises
+//! and deletes.
+//!
+//! | question | files |
+//! |---|---|
+//! | What survives a crash? | `disk.rs` says where a commit goes: to `journal.rs` or to `lmdb.rs` |
+//! | Which commits still succeed on a full disk? | `space_budget.rs` |
+//! | What else happens on a full disk? | `compaction.rs`, `reserve.rs`, `full_disk.rs` |
+//! | How is damage found? | `open_check.rs`, `lmdb_verify.rs`, `journal.rs` |
+//! | Who may open a store? | `identity.rs`, `directory.rs` |
+//! | What is stored? | `schema.rs`, `state_tables.rs`, `split_table.rs`, `codec.rs` |
+//! | How does a store begin, and how is it upgraded? | `lmdb_create.rs`, `upgrade.rs` |
+//! | On which file systems may a store lie? | `file_system.rs` |
+//! | How large can a store be in this process? | `process_limits.rs` |
+//! | How can the store of a running node be read? | `lmdb_peek.rs`, `journal_replay.rs` |
+//!
+//! This module decides nothing about the protocol. The node decides what to refuse while a store is
+//! full.
+
+mod codec;
+mod compaction;
+mod delta;
+mod directory;
+pub mod disk;
+mod errors;
+mod file_system;
+mod full_disk;
+pub mod identity;
+mod journal;
+mod journal_replay;
+mod lmdb;
+mod lmdb_create;
+mod lmdb_files;
+mod lmdb_layout;
+mod lmdb_map;
+mod lmdb_peek;
+mod lmdb_verify;
+pub mod memory;
+mod open_check;
+pub mod process_limits;
+mod reserve;
+mod schema;
+mod space_budget;
+mod space_class;
+mod split_table;
+mod state_tables;
+#[cfg(test)]
+mod tests;
+mod upgrade;
+
+use crate::machine::Hosted;
+use crate::{Machine, StoredOf};
+#[doc(hidden)]
+pub use directory::NEW_TOKEN_FILE;
+pub use errors::{CommitError, OpenError};
+pub use file_system::refuse_network;
+use identity::Identity;
+use paxos_model::replica::configuration::Configurations;
+pub(crate) use space_class::{SpaceClass, brings_values};
+use std::path::Path;
+
+/// The highest limit that can be configured for a store, in MiB. The memory map of such a store
+/// fits well within the address space.
+pub const STORE_MIB_MAX: usize = 4 << 20;
+
+/// Keeps the durable value of one replica.
+pub trait Store<M: Hosted = Machine>: Send + 'static {
+    /// The owner of the store, and the number of the store itself.
+    fn identity(&self) -> Identity;
+
+    /// Reads the durable state that was last committed. Returns `None` if nothing was ever
+    /// committed. The node calls this when it starts, and after a commit that found no room.
+    fn load(&mut self) -> Result<Option<StoredOf<M>>, OpenError>;
+
+    /// Atomically commits `value`, the replica's whole durable state. A store that is too full for
+    /// new client data still accepts other commits, such as promises and deletes, if the disk has
+    /// room for them.
+    fn commit(&mut self, value: &StoredOf<M>) -> Result<(), CommitError>;
+
+    /// How full the store is.
+    fn usage(&self) -> Usage;
+
+    /// Whether a commit like the last one that found no room may succeed now.
+    fn has_room(&mut self) -> bool;
+
+    /// Allows the store to compact its log by itself, by applying decided entries to the stored
+    /// snapshot.
+    ///
+    /// The snapshot and log that [`Store::load`] returns may then differ from the committed ones. A
+    /// replica reaches the same state from the returned snapshot and log as from the committed
+    /// ones, once it has applied the decided entries.
+    fn allow_compaction(&mut self, _configurations: Configurations) {}
+}
+
+/// Whose store there is in the directory `path`. This only reads.
+pub fn identity_in(path: &Path) -> Result<Identity, OpenError> {
+    open_check::verify(path).map(|(identity, _)| identity)
+}
+
+/// How full a store is, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Usage {
+    /// The bytes that the stored value takes, with the tables that hold it.
+    pub used: u64,
+    /// The configured limit for these bytes.
+    pub limit: u64,
+}
+
+impl Usage {
+    /// The limit for commits that add client data, in bytes: 95% of `limit`. The rest is kept for
+    /// deletes, and for the snapshots that free space.
+    fn limit_of_values(self) -> u64 {
+        self.limit - self.limit / 20
+    }
+
+    /// Whether at least 90% of `limit` is used. The node then refuses client writes that add data.
+    /// The remaining 10% is kept for deletes, and for requests that are already in flight.
+    pub fn is_nearly_full(self) -> bool {
+        self.used >= self.limit - self.limit / 10
+    }
+}

@@ -1,0 +1,79 @@
+//! The reserve: a file that occupies room on the disk and is deleted when the disk is full.
+//!
+//! Deleting it frees enough space for small commits: changes of ballots and counters, log entries
+//! that write no values (such as deletes), and moving an entry from the log into the snapshot (see
+//! [`super::compaction`]). The last kind frees space for further commits. So the node still accepts
+//! deletes on a disk that other programs have filled.
+
+#![allow(clippy::disallowed_types, reason = "this is where files are")]
+
+use super::full_disk::incompressible;
+use super::{OpenError, journal};
+use crate::util::private_files;
+use rustix::fs::FallocateFlags;
+use rustix::io::Errno;
+use std::fs;
+use std::io::{self, Write};
+use std::path::Path;
+
+pub(super) const FILE: &str = "reserve";
+/// A commit of a few pages takes no more room than this.
+pub(super) const SMALL_COMMIT_BYTES: usize = 256 << 10;
+/// How many bytes of the reserve file are filled with data, so that deleting the file frees space
+/// even on a thin-provisioned volume. The rest is only allocated with `fallocate`, which reserves
+/// nothing on such a volume. (Where `fallocate` is unsupported, the whole file is filled.)
+///
+/// The filled part must make room for one small commit that also moves a full journal into LMDB.
+/// The journal's records may take twice as many bytes in LMDB, hence the factor 2.
+const WRITTEN_BYTES: usize = 2 * journal::BYTES + SMALL_COMMIT_BYTES;
+/// Room to move two log entries of the largest size into the snapshot. Moving an entry frees its
+/// pages in the log, but LMDB reuses them only two commits later. So the second move needs room of
+/// its own. Each entry takes 1 MiB in the snapshot, and another 1 MiB for its result, which the
+/// client's session caches.
+const ENTRIES_BYTES: usize = 4 << 20;
+pub(super) const BYTES: usize = WRITTEN_BYTES + ENTRIES_BYTES;
+
+/// Creates the reserve file in the directory `path`, or extends it if it is too small. If the disk
+/// lacks the room, fails and restores the file's previous size.
+pub(super) fn take(path: &Path) -> io::Result<()> {
+    let file = path.join(FILE);
+    let before = fs::metadata(&file).map_or(0, |metadata| metadata.len());
+    if before >= BYTES as u64 {
+        return Ok(());
+    }
+    let mut options = fs::File::options();
+    let mut opened = private_files::open(options.create(true).write(true).truncate(false), &file)?;
+    let taken = occupy(&mut opened);
+    if taken.is_err() {
+        let _ = if before == 0 { fs::remove_file(&file) } else { opened.set_len(before) };
+    }
+    taken
+}
+
+fn occupy(file: &mut fs::File) -> io::Result<()> {
+    let written = match rustix::fs::fallocate(&*file, FallocateFlags::empty(), 0, BYTES as u64) {
+        Err(Errno::OPNOTSUPP) => BYTES,
+        allocated => allocated.map(|()| WRITTEN_BYTES)?,
+    };
+    file.write_all(&incompressible(written))?;
+    file.sync_all()
+}
+
+/// Deletes the reserve. Returns whether there was one.
+pub(super) fn give_up(path: &Path) -> bool {
+    fs::remove_file(path.join(FILE)).is_ok()
+}
+
+/// Does `work`. If it finds no room, deletes the reserve and does `work` once more.
+pub(super) fn with_reserve<T>(path: &Path, mut work: impl FnMut() -> Result<T, OpenError>) -> Result<T, OpenError> {
+    match work() {
+        Err(OpenError::NoRoom(..)) if give_up(path) => {
+            let done = work();
+            if done.is_err() {
+                let _ = take(path);
+            }
+            done
+        }
+        done => done,
+    }
+}

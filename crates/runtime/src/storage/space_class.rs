@@ -1,0 +1,127 @@
+//! Classifies commits by how much space they need.
+//!
+//! While a store is full, [`super::space_budget`] and the node still accept the less demanding
+//! classes, and refuse the others.
+
+use super::delta::changes_arriving;
+use crate::machine::Hosted;
+use imbl::ordmap::DiffItem;
+use paxos_model::replica::durable::Durable;
+use paxos_model::replica::message::{Act, Entry, Operation};
+
+/// Classifies a commit by its most demanding change. The variants are ordered from least to most
+/// demanding: a store that has no room for one class may still accept the earlier ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum SpaceClass {
+    /// Only ballots, slot numbers and counts change.
+    Marks,
+    /// The log gets entries without values: deletes, operations on sessions, or no-ops.
+    Entries,
+    /// The snapshot changes, or an incoming snapshot grows. A newer snapshot frees space by
+    /// replacing part of the log.
+    Snapshot,
+    /// The log gets entries with values.
+    Values,
+}
+
+impl SpaceClass {
+    /// The class of a commit of `value` to a store that holds `before`.
+    ///
+    /// After compaction (see `compaction.rs`), `value` may have log entries that the store has
+    /// already dropped, and an older snapshot than the stored one. The store writes neither, so
+    /// these differences do not affect the class.
+    pub(crate) fn of<M: Hosted>(before: &Durable<M>, value: &Durable<M>) -> SpaceClass {
+        let first = before.first();
+        let entries = || {
+            before.log.diff(&value.log).filter_map(move |change| match change {
+                DiffItem::Add(slot, entry) | DiffItem::Update { new: (slot, entry), .. } => {
+                    (*slot >= first).then_some(Some(entry))
+                }
+                DiffItem::Remove(..) => Some(None),
+            })
+        };
+        if entries().flatten().any(has_values::<M>) {
+            SpaceClass::Values
+        } else if value.snapshot.applied > before.snapshot.applied || changes_arriving(before, value) {
+            SpaceClass::Snapshot
+        } else if entries().next().is_some() {
+            SpaceClass::Entries
+        } else {
+            SpaceClass::Marks
+        }
+    }
+}
+
+/// Whether an operation writes values.
+pub(crate) fn brings_values<M: Hosted>(act: &Act<M::Command>) -> bool {
+    match act {
+        Act::Apply(command) => M::brings_values(command),
+        Act::OpenSession
+        | Act::ExpireSession(_)
+        | Act::ExpireUnused(_)
+        | Act::RaiseLevel(_)
+        | Act::ChangeSettings(_)
+        | Act::ChangeMembers { .. }
+        | Act::Register { .. } => false,
+    }
+}
+
+fn has_values<M: Hosted>(entry: &Entry<M::Command>) -> bool {
+    entry.operations().iter().any(|operation| match operation {
+        Operation::InSession { act, .. } => brings_values::<M>(act),
+        Operation::Open { .. } => false,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Command, Machine};
+    use paxos_model::kv::Put;
+    use paxos_model::replica::executor::Executor;
+    use paxos_model::replica::message::{OperationId, SessionId};
+    use paxos_model::replica::snapshot::Arriving;
+
+    #[test]
+    fn what_a_compacted_store_has_dropped_does_not_count() {
+        let mut value = Durable::<Machine> { decided: 9, ..Durable::default() };
+        value.log.extend((0..9u64).map(|slot| (slot, Entry::Noop)));
+        let mut compacted = Durable { log: value.log.clone().skip(5), ..value.clone() };
+        compacted.snapshot.applied = 5;
+        assert_eq!(SpaceClass::of(&compacted, &value), SpaceClass::Marks);
+        value.log.insert(9, Entry::Noop);
+        assert_eq!(SpaceClass::of(&compacted, &value), SpaceClass::Entries);
+    }
+
+    #[test]
+    fn a_commit_has_the_class_of_its_most_demanding_change() {
+        let mut before = Durable::default();
+        before.log.insert(0, Entry::Noop);
+        let with_value = |val: &str| {
+            let put = Put { key: "k".into(), val: val.into(), ver: None };
+            let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence: 1 };
+            let act = Act::Apply(Command::Write { puts: vec![put], atomic: false });
+            Entry::Batch(vec![Operation::InSession { id, by_node: true, acknowledged_below: 1, act }].into())
+        };
+        let mut value = before.clone();
+        let mut expect = |needs, change: &dyn Fn(&mut Durable<Machine>)| {
+            change(&mut value);
+            assert_eq!(SpaceClass::of(&before, &value), needs);
+            assert_eq!(SpaceClass::of(&value, &value), SpaceClass::Marks);
+        };
+        expect(SpaceClass::Marks, &|value| value.incarnation += 1);
+        // Entries that were read again from the disk lie elsewhere in memory, and are equal.
+        expect(SpaceClass::Marks, &|value| {
+            value.log = value.log.iter().map(|(slot, entry)| (*slot, entry.clone())).collect()
+        });
+        expect(SpaceClass::Entries, &|value| drop(value.log.insert(1, with_value(""))));
+        expect(SpaceClass::Snapshot, &|value| {
+            value.arriving = Some(Arriving { executor: Executor::default(), after: None })
+        });
+        expect(SpaceClass::Snapshot, &|value| {
+            value.arriving = None;
+            value.snapshot.applied = 1;
+        });
+        expect(SpaceClass::Values, &|value| drop(value.log.insert(2, with_value("v"))));
+    }
+}

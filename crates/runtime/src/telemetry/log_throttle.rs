@@ -1,0 +1,204 @@
+//! Rate-limits warnings, so that garbage sent to a node cannot fill its disk with log lines. Each
+//! kind of warning is logged at most once in ten seconds, with the number of suppressed repeats.
+//!
+//! A state that changes back and forth needs a different limit, because the log must show how it
+//! ended up. [`ChangeLimit`] suppresses frequent changes, but the final state is always logged.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+/// The time between two log lines with the same reason.
+const QUIET: Duration = Duration::from_secs(10);
+
+/// For each reason: when it was logged last, and how many times it has been left out since.
+#[derive(Debug, Default)]
+struct Throttle(BTreeMap<&'static str, (Instant, u64)>);
+
+impl Throttle {
+    const fn new() -> Self {
+        Throttle(BTreeMap::new())
+    }
+
+    /// Records a warning for `reason`. Returns `None` if the warning must be suppressed. Otherwise
+    /// returns how many warnings for `reason` were suppressed since the last one that was logged.
+    fn note(&mut self, reason: &'static str, now: Instant) -> Option<u64> {
+        match self.0.get_mut(reason) {
+            Some((last, left_out)) if now < *last + QUIET => {
+                *left_out += 1;
+                None
+            }
+            _ => Some(self.0.insert(reason, (now, 0)).map_or(0, |(_, left_out)| left_out)),
+        }
+    }
+}
+
+/// The changes of a state that are logged within a [`MINUTE`].
+const CHANGES_MAX: u64 = 10;
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// Limits the log lines about a state that keeps changing to `CHANGES_MAX` a minute. If changes
+/// were suppressed, the caller logs the current state once more at the end of the minute.
+#[derive(Debug, Default)]
+pub(crate) struct ChangeLimit {
+    /// When the present minute began, and the changes since then.
+    minute: Option<(Instant, u64)>,
+}
+
+impl ChangeLimit {
+    /// Counts a change. Returns whether to log it.
+    pub(crate) fn admits(&mut self, now: Instant) -> bool {
+        let (_, changes) = self.minute.get_or_insert((now, 0));
+        *changes += 1;
+        *changes <= CHANGES_MAX
+    }
+
+    /// Ends the minute if it is over. Returns how many changes were left out in it, if any was.
+    pub(crate) fn left_out(&mut self, now: Instant) -> Option<u64> {
+        let (_, changes) = self.minute.take_if(|(began, _)| now >= *began + MINUTE)?;
+        changes.checked_sub(CHANGES_MAX).filter(|left_out| *left_out > 0)
+    }
+}
+
+/// The most reasons that are logged while a peer is not connected.
+const REASONS_MAX: usize = 16;
+
+/// Remembers which reasons for failing to reach a peer were logged, so that each is logged once.
+/// Attempts to reach a powered-off host can alternate between timeouts and "no route" for hours.
+#[derive(Debug, Default)]
+pub(crate) struct LossReasons {
+    last: String,
+    logged: BTreeSet<String>,
+}
+
+impl LossReasons {
+    /// Returns whether to log `why`.
+    pub(crate) fn admits(&mut self, why: &str) -> bool {
+        if why == self.last {
+            return false;
+        }
+        self.last = why.to_owned();
+        self.logged.len() < REASONS_MAX && self.logged.insert(why.to_owned())
+    }
+
+    /// Records that the peer is connected, so that earlier reasons for losing it may be logged
+    /// again. The most recent reason stays suppressed: a peer that keeps accepting and closing
+    /// connections would otherwise cause a log line each time.
+    pub(crate) fn connected(&mut self) {
+        self.logged.clear();
+    }
+
+    /// Notes that the connection lasted, so that its end is news whatever the reason is.
+    pub(crate) fn lasted(&mut self) {
+        self.last.clear();
+    }
+}
+
+/// The values of the label `reason` of the metric `paxos_dropped_total`, each with its meaning. A
+/// reason that is missing from this table is still counted, but is not documented.
+pub const DROP_REASONS: &[(&str, &str)] = &[
+    ("not_connected", "the peer could not be reached, and what waited for it was old"),
+    ("unreachable", "the system could not send a datagram to the peer"),
+    ("queue_full", "too much waits for a peer that is slow"),
+    ("too_large", "a message has more bytes than a peer takes"),
+    ("unknown_peer", "a message was for a node that is no member, or no longer"),
+    ("inputs_full", "the node gets more messages than it can handle"),
+    ("store_full", "the store has no room for what the message would save"),
+    ("receive", "the system could not take a connection or a datagram"),
+    ("introduction", "a connection did not begin as that of a node: a stranger came to the port for peers"),
+    ("strangers", "too many connections without an introduction were open"),
+    ("frame", "bytes were altered on the way, or a stranger sent them"),
+    ("undecodable", "bytes are no message of this version"),
+    ("replaced", "a peer connected again while it was connected"),
+    ("protocol", "a node speaks another version of the protocol"),
+    ("certificate", "a connection was not encrypted as it must be, or a certificate was refused"),
+    ("cluster", "a node belongs to another cluster"),
+    ("members", "a node's configuration has another number of nodes"),
+    ("recipient", "a node took this one for another: the addresses in its configuration are wrong"),
+    ("sender", "a node has a number that the configuration does not have"),
+    ("level", "a peer runs a version that does not support the feature level of the cluster"),
+    ("removed", "a node that was removed from the cluster still sent messages, or connected again"),
+    ("store", "a peer has another store than before: see *A lost disk* in the page about operating"),
+];
+
+/// Counts a dropped message or connection in the metrics. `reason` becomes a metrics label, so keep
+/// the set of reasons small, and list each one in [`DROP_REASONS`].
+pub(crate) fn count_dropped(reason: &'static str) {
+    metrics::counter!("paxos_dropped_total", "reason" => reason).increment(1);
+}
+
+/// Counts a dropped message or connection in the metrics, and logs a throttled warning. `why`
+/// describes this one case.
+pub(crate) fn dropped(reason: &'static str, why: impl Display) {
+    count_dropped(reason);
+    warn("dropped", reason, why);
+}
+
+/// Logs the warning `what`, at most once in ten seconds for each `reason`.
+#[allow(clippy::disallowed_methods, reason = "only what is logged depends on it")]
+pub fn warn(what: &'static str, reason: &'static str, why: impl Display) {
+    static THROTTLE: Mutex<Throttle> = Mutex::new(Throttle::new());
+    let noted = THROTTLE.lock().unwrap_or_else(PoisonError::into_inner).note(reason, Instant::now());
+    if let Some(left_out) = noted {
+        tracing::warn!(reason, %why, left_out, "{what}");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[allow(clippy::disallowed_methods, reason = "any moment will do, and there is no other way to have one")]
+    fn each_reason_is_logged_once_in_an_interval() {
+        let now = Instant::now();
+        let mut throttle = Throttle::default();
+        assert_eq!(throttle.note("a", now), Some(0));
+        assert_eq!(throttle.note("b", now), Some(0));
+        assert_eq!((throttle.note("a", now), throttle.note("a", now + QUIET / 2)), (None, None));
+        assert_eq!(throttle.note("a", now + QUIET), Some(2));
+        assert_eq!(throttle.note("a", now + QUIET), None);
+    }
+
+    #[test]
+    #[allow(clippy::disallowed_methods, reason = "any moment will do, and there is no other way to have one")]
+    fn changes_beyond_the_limit_are_told_at_the_end_of_the_minute() {
+        let now = Instant::now();
+        let mut limit = ChangeLimit::default();
+        assert_eq!((0..12).filter(|_| limit.admits(now)).count(), 10);
+        assert_eq!(limit.left_out(now + MINUTE / 2), None);
+        assert_eq!((limit.left_out(now + MINUTE), limit.left_out(now + MINUTE)), (Some(2), None));
+        assert!(limit.admits(now + MINUTE));
+        assert_eq!(limit.left_out(now + 3 * MINUTE), None);
+    }
+
+    #[test]
+    fn reasons_that_take_turns_are_logged_once_until_the_peer_is_connected() {
+        let mut reasons = LossReasons::default();
+        let admitted = |reasons: &mut LossReasons, all: &[&str]| all.iter().filter(|why| reasons.admits(why)).count();
+        assert_eq!(admitted(&mut reasons, &["silent", "no route", "silent", "no route", "refused", "silent"]), 3);
+        reasons.connected();
+        assert_eq!(admitted(&mut reasons, &["silent", "refused", "silent"]), 2, "the same reason ended both");
+        reasons.connected();
+        reasons.lasted();
+        assert_eq!(admitted(&mut reasons, &["silent", "silent"]), 1);
+        let many: Vec<String> = (0..100).map(|n| n.to_string()).collect();
+        assert_eq!(many.iter().filter(|why| reasons.admits(why)).count(), REASONS_MAX - 1);
+    }
+
+    /// The reasons that stand at a call. Those of rejected introductions are names of their own.
+    #[test]
+    fn the_table_has_the_reason_of_each_call() {
+        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/src");
+        let folders = ["node", "transport"].map(|folder| std::fs::read_dir(format!("{source}/{folder}")));
+        for file in folders.into_iter().flat_map(|folder| folder.expect("the sources are there")) {
+            let text = std::fs::read_to_string(file.expect("a file").path()).expect("text");
+            for call in text.split("dropped(").skip(1) {
+                let Some(reason) = call.trim_start().strip_prefix('"') else { continue };
+                let reason = reason.split('"').next().expect("a string ends");
+                assert!(DROP_REASONS.iter().any(|(known, _)| *known == reason), "{reason:?} is not in DROP_REASONS");
+            }
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! Sets the gauges of a node and of its process. Whoever installs a recorder describes them.
+
+use crate::node::Status;
+use metrics::gauge;
+
+/// Sets the metrics of this process. They have the names that all programs use for them.
+pub fn tell_process() {
+    if let Ok(files_max) = rlimit::Resource::NOFILE.get_soft() {
+        gauge!("process_max_fds").set(files_max as f64);
+    }
+    #[cfg(target_os = "linux")]
+    if let Err(error) = tell_linux_process() {
+        tracing::debug!(%error, "the system does not say how this process is");
+    }
+}
+
+#[cfg(target_os = "linux")]
+fn tell_linux_process() -> procfs::ProcResult<()> {
+    use procfs::WithCurrentSystemInfo;
+
+    let process = procfs::process::Process::myself()?;
+    let stat = process.stat()?;
+    let ticks = procfs::ticks_per_second();
+    gauge!("process_start_time_seconds").set((procfs::boot_time_secs()? + stat.starttime / ticks) as f64);
+    metrics::counter!("process_cpu_seconds_total").absolute((stat.utime + stat.stime) / ticks);
+    gauge!("process_resident_memory_bytes").set(stat.rss_bytes().get() as f64);
+    gauge!("process_open_fds").set(process.fd_count()? as f64);
+    Ok(())
+}
+
+/// The gauge for the bytes that wait at `node` to be sent to `peer`.
+pub(crate) fn peer_queue_bytes(node: u64, peer: u64) -> metrics::Gauge {
+    gauge!("paxos_peer_queue_bytes", "node" => node.to_string(), "peer" => peer.to_string())
+}
+
+/// Sets the gauge that tells whether `node` refuses the store of `peer`.
+pub fn tell_refused(node: u64, peer: u64, is_refused: bool) {
+    let gauge = gauge!("paxos_peer_store_refused", "node" => node.to_string(), "peer" => peer.to_string());
+    gauge.set(f64::from(u8::from(is_refused)));
+}
+
+/// Sets the gauge of a certificate of `node`. `None` stands for one that is gone.
+pub(crate) fn tell_certificate(node: u64, file: &'static str, subject: &str, days: Option<u64>) {
+    let labels = [("node", node.to_string()), ("file", file.to_owned()), ("subject", subject.to_owned())];
+    gauge!("paxos_certificate_days", &labels).set(days.map_or(f64::NAN, |days| days as f64));
+}
+
+/// Sets the gauges of a node from its status, from the lengths of its queues, and from the size of
+/// its data directory.
+pub fn tell_node(node: u64, status: &Status, queued: [(&'static str, usize); 2], store_bytes: Option<u64>) {
+    let leader = status.leader.map_or(-1.0, |leader| usize::from(leader) as f64);
+    for (name, value) in [
+        ("paxos_ballot_round", status.ballot.round as f64),
+        ("paxos_ballot_node", usize::from(status.ballot.node) as f64),
+        ("paxos_leader", leader),
+        ("paxos_leading", f64::from(u8::from(status.role == "leader"))),
+        ("paxos_slots_decided", status.decided as f64),
+        ("paxos_slots_applied", status.applied as f64),
+        ("paxos_feature_level", f64::from(status.level)),
+        ("paxos_snapshot_slot", status.snapshot as f64),
+        ("paxos_sessions", status.sessions as f64),
+        ("paxos_tombstones", status.tombstones as f64),
+        ("paxos_log_slots", status.log_slots as f64),
+        ("paxos_requests_waiting", status.requests as f64),
+        ("paxos_store_full", f64::from(u8::from(status.full))),
+        ("paxos_store_bytes", store_bytes.map_or(f64::NAN, |bytes| bytes as f64)),
+    ] {
+        gauge!(name, "node" => node.to_string()).set(value);
+    }
+    for (queue, length) in queued {
+        gauge!("paxos_queue_length", "node" => node.to_string(), "queue" => queue).set(length as f64);
+    }
+}

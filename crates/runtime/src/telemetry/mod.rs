@@ -1,0 +1,6 @@
+//! What a node says about itself: its log, its metrics and its traces.
+
+pub mod line_queue;
+pub mod log_throttle;
+pub mod metrics;
+pub mod trace;

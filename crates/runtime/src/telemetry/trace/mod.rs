@@ -1,0 +1,259 @@
+//! Writes the trace of a node (`--trace`) for `check replay`: every step of its replica, every
+//! commit, and every release of messages. The module [`paxos_model::trace::line`] describes the
+//! lines.
+//!
+//! Each event is written to the trace before its effects become visible. A step is written before
+//! the state that it saved goes to disk. A commit, and the release of the messages that waited for
+//! it, are written before those messages are sent. So the trace of a killed node covers everything
+//! that others observed. The trace is not synced, so a power failure may lose more.
+//!
+//! The node waits until a line is written. If its trace cannot be written, the node goes on without
+//! one.
+
+mod files;
+
+use crate::machine::Hosted;
+use crate::{Machine, MessageOf, StoredOf};
+use files::Files;
+use paxos_model::replica::configuration::Configuration;
+use paxos_model::replica::{Replica, State, Timer};
+use paxos_model::trace::line::{At, Begin, FORMAT, Line, Outputs, Taken};
+use paxos_model::trace::{Input, OutputOf};
+use serde::Serialize;
+use stateright::actor::{Command as Output, Id};
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
+
+/// Buffered lines are written out once they take this many bytes. The first line of a file holds
+/// the replica's state, and may be longer than this.
+const BUFFER_BYTES: usize = 256 << 10;
+
+/// The trace of one node, shared by its threads.
+#[derive(Debug)]
+pub struct Trace<M: Hosted = Machine>(Mutex<Writer<M>>);
+
+#[derive(Debug)]
+struct Writer<M: Hosted> {
+    files: Files,
+    cluster: String,
+    /// The header line of the current trace file. In the file the header also holds the replica's
+    /// state, which this copy leaves out. Each *life* of the replica, the time from one of its
+    /// starts to the next, begins a new file. `None` before the first start, and after an error.
+    begin: Option<Begin<M>>,
+    since: Instant,
+    /// The same by the clock of the machine, in microseconds since 1970.
+    began: u64,
+    buffer: Vec<u8>,
+    /// The number of the next step.
+    step: u64,
+    /// How many messages the replica has sent in this life.
+    sent: u64,
+    /// How many of these messages have left the node.
+    released: u64,
+    /// The value that the replica saved last.
+    saved: Option<StoredOf<M>>,
+    /// The last step whose save was given to the disk.
+    handed_over: u64,
+}
+
+impl Trace {
+    /// Opens a trace in `directory`, which is created if it is missing. The oldest trace files are
+    /// deleted to keep the total size within about `mib` MiB.
+    pub fn create(directory: &Path, cluster: &str, node: u64, mib: u64) -> Result<Trace, String> {
+        let files = Files::open(directory, node, mib << 20)
+            .map_err(|error| format!("--trace: cannot use {}: {error}", directory.display()))?;
+        Ok(Trace(Mutex::new(Writer {
+            files,
+            cluster: cluster.into(),
+            begin: None,
+            since: now(),
+            began: clock(),
+            buffer: Vec::new(),
+            step: 0,
+            sent: 0,
+            released: 0,
+            saved: None,
+            handed_over: 0,
+        })))
+    }
+}
+
+impl<M: Hosted> Trace<M> {
+    fn writer(&self) -> MutexGuard<'_, Writer<M>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records that the replica starts, or restarts, from the durable state `stored`. The caller
+    /// then passes the outputs of this start to [`Trace::step`].
+    pub(crate) fn begin(&self, id: Id, replica: &Replica<M>, stored: &Option<StoredOf<M>>) {
+        let mut writer = self.writer();
+        writer.flush();
+        let life = writer.files.next_life();
+        let begin = Begin {
+            format: FORMAT,
+            protocol: env!("PAXOS_PROTOCOL_DIGEST").into(),
+            cluster: writer.cluster.clone(),
+            node: id,
+            life,
+            file: 0,
+            after: writer.files.latest(),
+            configuration: first_configuration(replica),
+            options: replica.options.clone(),
+            at: At::Start(stored.clone()),
+        };
+        (writer.step, writer.sent, writer.released, writer.handed_over) = (0, 0, 0, 0);
+        writer.saved = stored.clone();
+        writer.open(begin);
+    }
+
+    /// Writes a step of the replica, which left it in `state`.
+    pub(crate) fn step(&self, input: Input<MessageOf<M>, Timer>, outputs: &[OutputOf<Replica<M>>], state: &State<M>) {
+        self.writer().step(input, outputs, state);
+    }
+
+    /// Notes that all saves so far now go to the disk.
+    pub(crate) fn hands_over(&self) {
+        let mut writer = self.writer();
+        writer.handed_over = writer.step.saturating_sub(1);
+        writer.flush();
+    }
+
+    /// Writes that these saves are durable.
+    pub(crate) fn committed(&self) {
+        let mut writer = self.writer();
+        let line = Line::Committed { step: writer.handed_over, us: writer.elapsed_us() };
+        writer.line(&line);
+    }
+
+    /// Writes that `count` more messages are about to leave the node.
+    pub(crate) fn releases(&self, count: usize) {
+        let mut writer = self.writer();
+        writer.released += count as u64;
+        let line = Line::Released { messages: writer.released, us: writer.elapsed_us() };
+        writer.line(&line);
+        writer.flush();
+    }
+}
+
+impl<M: Hosted> Drop for Trace<M> {
+    fn drop(&mut self) {
+        self.writer().flush();
+    }
+}
+
+/// The members that decide slot 0.
+fn first_configuration<M: Hosted>(replica: &Replica<M>) -> Configuration {
+    replica.configurations.at(0).clone()
+}
+
+#[allow(clippy::disallowed_methods, reason = "the time is shown; nothing depends on it")]
+fn now() -> Instant {
+    Instant::now()
+}
+
+/// The time by the clock of the machine, in microseconds since 1970.
+#[allow(clippy::disallowed_methods, reason = "people look for it; nothing depends on it")]
+fn clock() -> u64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
+}
+
+/// The first line of a file, with the time at which the node began its trace.
+#[derive(Serialize)]
+#[serde(bound = "")]
+struct Dated<'a, M: Hosted> {
+    #[serde(flatten)]
+    begin: &'a Begin<M>,
+    began: u64,
+}
+
+impl<M: Hosted> Writer<M> {
+    /// The time since the trace was opened, in microseconds.
+    fn elapsed_us(&self) -> u64 {
+        u64::try_from(self.since.elapsed().as_micros()).unwrap_or(u64::MAX)
+    }
+
+    /// Goes on in a new file, whose first line is `begin`.
+    fn open(&mut self, begin: Begin<M>) {
+        let opened = self.files.next(begin.life, begin.file);
+        self.write(&BTreeMap::from([("begin", Dated { begin: &begin, began: self.began })]));
+        // The line holds the state already. The copy serves as a pattern for the next file.
+        self.begin = Some(Begin { at: At::Start(None), ..begin });
+        self.stop_on_error(opened);
+        let length = self.buffer.len() as u64;
+        self.flush();
+        self.buffer.shrink_to(BUFFER_BYTES);
+        self.files.set_first_line(length);
+    }
+
+    fn step(&mut self, input: Input<MessageOf<M>, Timer>, outputs: &[OutputOf<Replica<M>>], state: &State<M>) {
+        if self.begin.is_none() {
+            return;
+        }
+        let out = Outputs::of(outputs, self.saved.as_deref());
+        self.sent += out.sends.len() as u64;
+        if let Some(value) = outputs.iter().rev().find_map(saved) {
+            self.saved = Some(value.clone());
+        }
+        let taken = Taken { n: self.step, us: self.elapsed_us(), input, out };
+        self.step += 1;
+        self.line(&Line::Step(taken));
+        if self.buffer.len() >= BUFFER_BYTES || self.files.is_full() {
+            self.flush();
+        }
+        if self.files.is_full()
+            && let Some(begin) = &self.begin
+        {
+            let after = self.files.latest();
+            let at = At::Middle {
+                step: self.step,
+                sent: self.sent,
+                saved: self.saved.clone(),
+                state: Box::new(state.clone()),
+            };
+            self.open(Begin { file: begin.file + 1, after, at, ..begin.clone() });
+        }
+    }
+
+    fn line(&mut self, line: &Line<M>) {
+        if self.begin.is_some() {
+            self.write(line);
+        }
+    }
+
+    fn write(&mut self, line: &impl Serialize) {
+        serde_json::to_writer(&mut self.buffer, line).expect("every line has a form in JSON");
+        self.buffer.push(b'\n');
+    }
+
+    fn flush(&mut self) {
+        if self.buffer.is_empty() {
+            return;
+        }
+        let written = self.files.append(&self.buffer);
+        self.buffer.clear();
+        self.stop_on_error(written);
+    }
+
+    /// Stops tracing this life after an error, and marks the last file as incomplete.
+    fn stop_on_error(&mut self, result: io::Result<()>) {
+        if let Err(error) = result
+            && self.begin.take().is_some()
+        {
+            self.buffer.clear();
+            self.files.cut_off();
+            let directory = self.files.directory().display();
+            tracing::error!(%directory, %error, "the trace cannot be written: the node goes on without one until its replica starts anew");
+        }
+    }
+}
+
+fn saved<M: Hosted>(output: &OutputOf<Replica<M>>) -> Option<&StoredOf<M>> {
+    match output {
+        Output::Save(value) => Some(value),
+        Output::Send(..) | Output::SetTimer(..) | Output::CancelTimer(_) | Output::ChooseRandom(..) => None,
+    }
+}

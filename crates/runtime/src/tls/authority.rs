@@ -1,0 +1,399 @@
+//! Creates a certificate authority (CA) and certificates for a cluster that has none.
+//!
+//! All files are in one directory. `ca.pem` lists the trusted CAs, newest first, and `ca.key` is
+//! the newest one's key. During a rotation both CAs are trusted until the old one is dropped, so
+//! nodes can switch certificates one at a time.
+
+use super::names;
+use crate::util::private_files::{NewFile, create_directory};
+use paxos_client::pem;
+use rcgen::{
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, ExtendedKeyUsagePurpose, IsCa,
+    Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, RevocationReason, RevokedCertParams, SerialNumber,
+};
+use std::fmt::{self, Display};
+use std::fs::{self, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+use x509_cert::crl::CertificateList;
+use x509_cert::der::Decode;
+use x509_cert::name::Name;
+
+/// How long an authority is valid, in days.
+const AUTHORITY_DAYS: u32 = 3650;
+/// Certificates are backdated by this much, since some hosts' clocks are off by days.
+const EARLIER: Duration = Duration::from_secs(30 * 24 * 3600);
+const DAY: Duration = Duration::from_secs(24 * 3600);
+/// The file with the authorities.
+const AUTHORITIES: &str = "ca.pem";
+const AUTHORITY_KEY: &str = "ca.key";
+/// The file with the revoked certificates.
+const REVOKED: &str = "revoked.pem";
+/// The end of each list in it.
+const LIST_END: &str = "-----END X509 CRL-----";
+/// The end of each certificate.
+const CERTIFICATE_END: &str = "-----END CERTIFICATE-----";
+/// The file with the certificates that were replaced.
+const REPLACED: &str = "replaced.pem";
+
+/// A certificate to be made.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Wanted {
+    /// For a node: its number, and the hosts in its addresses.
+    Node(u64, Vec<String>),
+    /// For the user with this name.
+    User(String),
+}
+
+impl Display for Wanted {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Wanted::Node(number, _) => write!(f, "node {number}"),
+            Wanted::User(name) => write!(f, "user {name}"),
+        }
+    }
+}
+
+impl Wanted {
+    /// The name of its file, without an ending.
+    fn file(&self) -> String {
+        match self {
+            Wanted::Node(number, _) => format!("node{number}"),
+            Wanted::User(name) => format!("user-{name}"),
+        }
+    }
+}
+
+/// An authority whose key lies in a directory.
+#[derive(Debug)]
+pub struct Authority {
+    directory: PathBuf,
+    cluster: String,
+    /// The authorities that are believed, as text.
+    believed: String,
+    issuer: Issuer<'static, KeyPair>,
+}
+
+impl Authority {
+    /// Opens the authority in `directory`, or makes one if there is none.
+    pub fn open(directory: &Path, cluster: &str) -> Result<Authority, String> {
+        let file = directory.join(AUTHORITIES);
+        if !file.exists() {
+            return Authority::make(directory, cluster, "");
+        }
+        let believed = pem::read_pem(&file)?;
+        let key_file = directory.join(AUTHORITY_KEY);
+        let wrong = |why: String| format!("{}: {why}", key_file.display());
+        let key = KeyPair::from_pem(&pem::read_pem(&key_file)?).map_err(|error| wrong(error.to_string()))?;
+        let certificates = pem::certificates(&believed).map_err(|why| format!("{}: {why}", file.display()))?;
+        let name = certificates.first().map(names::Content::of).transpose()?.map(|content| content.subject);
+        let issuer = Issuer::new(authority_params(&name.unwrap_or_default()), key);
+        Authority { directory: directory.into(), cluster: cluster.into(), believed, issuer }.with_list()
+    }
+
+    /// Makes a new authority. Those in the text `before` are believed beside it.
+    fn make(directory: &Path, cluster: &str, before: &str) -> Result<Authority, String> {
+        let failed = |error: rcgen::Error| format!("cannot make an authority: {error}");
+        // Two authorities of a cluster must not have one name.
+        let name = format!("{cluster} authority {:08x}", rand::random::<u32>());
+        let (params, key) = (authority_params(&name), KeyPair::generate().map_err(failed)?);
+        let own = params.self_signed(&key).map_err(failed)?.pem();
+        let believed = own + before;
+        create_directory(directory).map_err(|error| format!("{}: {error}", directory.display()))?;
+        write(directory, AUTHORITY_KEY, &key.serialize_pem())?;
+        write(directory, AUTHORITIES, &believed)?;
+        let issuer = Issuer::new(params, key);
+        Authority { directory: directory.into(), cluster: cluster.into(), believed, issuer }.with_list()
+    }
+
+    /// Creates an empty revocation list if there is none, so that nodes can be configured with it
+    /// before anything is revoked.
+    fn with_list(self) -> Result<Authority, String> {
+        if !self.directory.join(REVOKED).exists() {
+            self.write_list(&[], "")?;
+        }
+        Ok(self)
+    }
+
+    /// Makes another authority, which signs from now on. The present ones are still believed.
+    pub fn renew(self) -> Result<Authority, String> {
+        Authority::make(&self.directory, &self.cluster, &self.believed)
+    }
+
+    /// Stops trusting all but the newest CA. Fails if certificates signed by an older CA are still
+    /// present, and lists them in the error.
+    pub fn forget_others(&mut self) -> Result<(), String> {
+        let issuer = self.name()?;
+        let old = self.present()?.into_iter().filter(|present| present.issuer != issuer);
+        let old: Vec<String> = old.map(|present| present.file.display().to_string()).collect();
+        if !old.is_empty() {
+            return Err(format!(
+                "signed by an earlier authority: {}. Make new ones with --renew, and copy them to their hosts. Delete those that \
+                 nobody needs",
+                old.join(", ")
+            ));
+        }
+        let end = self.believed.find(CERTIFICATE_END).map_or(self.believed.len(), |at| at + CERTIFICATE_END.len());
+        self.believed.truncate(end);
+        self.believed.push('\n');
+        write(&self.directory, AUTHORITIES, &self.believed)
+    }
+
+    /// The name of the newest authority.
+    fn name(&self) -> Result<Name, String> {
+        Ok(parsed(&self.believed)?.tbs_certificate().subject().clone())
+    }
+
+    /// The certificates in the directory, without those that were revoked.
+    fn present(&self) -> Result<Vec<Present>, String> {
+        let mut revoked = Vec::new();
+        for text in self.lists()? {
+            let (by, serials) = revoked_in(&text).map_err(|why| format!("{REVOKED}: {why}"))?;
+            revoked.extend(serials.into_iter().map(|serial| (by.clone(), serial)));
+        }
+        let unreadable = |error: io::Error| format!("{}: {error}", self.directory.display());
+        let mut all = Vec::new();
+        for entry in fs::read_dir(&self.directory).map_err(unreadable)? {
+            let file = entry.map_err(unreadable)?.path();
+            let name = file.file_name().and_then(|name| name.to_str()).and_then(|name| name.strip_suffix(".pem"));
+            let Some(name) = name else { continue };
+            let number = name.strip_prefix("node").and_then(|number| number.parse().ok());
+            let user = name.strip_prefix("user-");
+            if number.is_none() && user.is_none() {
+                continue;
+            }
+            let wrong = |why: String| format!("{}: {why}", file.display());
+            let text = pem::read_pem(&file)?;
+            let certificate = parsed(&text).map_err(wrong)?;
+            let content = certificate.tbs_certificate();
+            let issuer = content.issuer().clone();
+            if revoked.contains(&(issuer.clone(), content.serial_number().as_bytes().to_vec())) {
+                continue;
+            }
+            let wanted = match (number, user) {
+                (Some(number), _) => {
+                    let first = pem::certificates(&text).map_err(wrong)?.remove(0);
+                    Wanted::Node(number, names::Content::of(&first).map_err(wrong)?.hosts())
+                }
+                (None, user) => Wanted::User(user.unwrap_or_default().to_owned()),
+            };
+            all.push(Present { file, issuer, wanted, has_ended: has_ended(&certificate) });
+        }
+        all.sort_by(|a, b| a.file.cmp(&b.file));
+        Ok(all)
+    }
+
+    /// Whom the certificates in the directory were made for, without those that were revoked.
+    pub fn holders(&self) -> Result<Vec<Wanted>, String> {
+        Ok(self.present()?.into_iter().map(|present| present.wanted).collect())
+    }
+
+    /// Issues a key and a certificate valid for `days` days. An existing certificate is kept unless
+    /// `may_replace` is set. Returns the path if one was written.
+    pub fn certify(&self, wanted: &Wanted, days: u32, may_replace: bool) -> Result<Option<PathBuf>, String> {
+        let name = wanted.file();
+        if name.contains('/') {
+            return Err(format!("{name:?} cannot be the name of a file"));
+        }
+        let file = self.directory.join(format!("{name}.pem"));
+        if file.exists() {
+            // One that was revoked or has ended is of no use to anybody.
+            if !may_replace && self.present()?.iter().any(|present| present.file == file && !present.has_ended) {
+                return Ok(None);
+            }
+            self.keep_replaced(&file)?;
+        }
+        let failed = |error: rcgen::Error| format!("cannot make a certificate for {name}: {error}");
+        let mut params = match wanted {
+            Wanted::Node(number, hosts) => {
+                let mut all = vec![names::of_node(&self.cluster, *number)];
+                all.extend(hosts.iter().flat_map(|host| all_names(host)));
+                all.sort();
+                all.dedup();
+                let mut params = CertificateParams::new(all).map_err(failed)?;
+                params.distinguished_name = Default::default();
+                params.distinguished_name.push(DnType::CommonName, format!("node {number}"));
+                params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+                params
+            }
+            Wanted::User(name) => {
+                let mut params = CertificateParams::default();
+                params.distinguished_name = Default::default();
+                params.distinguished_name.push(DnType::CommonName, name.as_str());
+                params
+            }
+        };
+        params.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth);
+        (params.not_before, params.not_after) = ((moment(0) - EARLIER).into(), moment(days).into());
+        self.sign(&name, params).map(Some)
+    }
+
+    /// Archives a replaced certificate, without its key, so that it can still be revoked. Expired
+    /// certificates are discarded.
+    fn keep_replaced(&self, file: &Path) -> Result<(), String> {
+        let replaced = self.replaced()? + &pem::read_pem(file)?;
+        let mut kept = String::new();
+        for text in replaced.split_inclusive(CERTIFICATE_END).filter(|text| text.contains(CERTIFICATE_END)) {
+            if !has_ended(&parsed(text).map_err(|why| format!("{REPLACED}: {why}"))?) {
+                kept += text.trim_start();
+                kept.push('\n');
+            }
+        }
+        write(&self.directory, REPLACED, &kept)
+    }
+
+    /// The certificates that were replaced, as text.
+    fn replaced(&self) -> Result<String, String> {
+        let file = self.directory.join(REPLACED);
+        match fs::metadata(&file) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
+            // All of them have ended.
+            Ok(about) if about.len() == 0 => Ok(String::new()),
+            _ => pem::read_pem(&file),
+        }
+    }
+
+    /// Makes a key and a certificate with these `params`. Returns the file of the certificate.
+    pub(super) fn sign(&self, name: &str, mut params: CertificateParams) -> Result<PathBuf, String> {
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.use_authority_key_identifier_extension = true;
+        let failed = |error: rcgen::Error| format!("cannot make a certificate for {name}: {error}");
+        let key = KeyPair::generate().map_err(failed)?;
+        let certificate = params.signed_by(&key, &self.issuer).map_err(failed)?;
+        write(&self.directory, &format!("{name}.key"), &key.serialize_pem())?;
+        write(&self.directory, &format!("{name}.pem"), &certificate.pem())?;
+        Ok(self.directory.join(format!("{name}.pem")))
+    }
+
+    /// Revokes the certificate in `file`, and the earlier certificates of the same subject that it
+    /// replaced. Only certificates issued by the newest CA can be revoked. Other CAs' revocation
+    /// lists are unchanged. Returns the path of the file that holds the lists.
+    pub fn revoke(&self, file: &Path) -> Result<PathBuf, String> {
+        let wrong = |why: String| format!("{}: {why}", file.display());
+        let certificate = parsed(&pem::read_pem(file)?).map_err(wrong)?;
+        let (certificate, issuer) = (certificate.tbs_certificate(), self.name()?);
+        if certificate.subject() == certificate.issuer() {
+            return Err(wrong("it is an authority. Make another one with --new-authority, and forget this one".into()));
+        }
+        if *certificate.issuer() != issuer {
+            let why = "it was signed by an earlier authority. Make new certificates with --renew, and then believe the \
+                       newest authority alone";
+            return Err(wrong(why.into()));
+        }
+        let (mut serials, mut others) = (vec![certificate.serial_number().as_bytes().to_vec()], String::new());
+        for replaced in self.replaced()?.split_inclusive(CERTIFICATE_END).filter(|text| !text.trim().is_empty()) {
+            let replaced = parsed(replaced).map_err(|why| format!("{REPLACED}: {why}"))?;
+            let replaced = replaced.tbs_certificate();
+            if (replaced.subject(), replaced.issuer()) == (certificate.subject(), &issuer) {
+                serials.push(replaced.serial_number().as_bytes().to_vec());
+            }
+        }
+        for text in self.lists()? {
+            let (by, revoked) = revoked_in(&text).map_err(|why| format!("{REVOKED}: {why}"))?;
+            if by == issuer { serials.extend(revoked) } else { others += &text }
+        }
+        serials.sort();
+        serials.dedup();
+        self.write_list(&serials, others.trim_start())?;
+        Ok(self.directory.join(REVOKED))
+    }
+
+    /// The lists of revoked certificates, one for each authority that has revoked any.
+    fn lists(&self) -> Result<Vec<String>, String> {
+        let text = pem::read_pem(&self.directory.join(REVOKED))?;
+        Ok(text.split_inclusive(LIST_END).filter(|text| text.contains(LIST_END)).map(str::to_owned).collect())
+    }
+
+    /// Writes the list of this authority, and after it those of `others`.
+    fn write_list(&self, serials: &[Vec<u8>], others: &str) -> Result<(), String> {
+        let now = moment(0);
+        let revoked = |serial: &Vec<u8>| RevokedCertParams {
+            serial_number: SerialNumber::from_slice(serial),
+            revocation_time: now.into(),
+            reason_code: Some(RevocationReason::Unspecified),
+            invalidity_date: None,
+        };
+        let params = CertificateRevocationListParams {
+            this_update: now.into(),
+            next_update: moment(AUTHORITY_DAYS).into(),
+            // Later lists have higher numbers.
+            crl_number: SerialNumber::from(now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs()),
+            issuing_distribution_point: None,
+            revoked_certs: serials.iter().map(revoked).collect(),
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        let signed = params.signed_by(&self.issuer).and_then(|list| list.pem());
+        let own = signed.map_err(|error| format!("cannot sign {REVOKED}: {error}"))?;
+        write(&self.directory, REVOKED, &(own + others))
+    }
+}
+
+/// A certificate in the directory.
+struct Present {
+    file: PathBuf,
+    /// The authority that has signed it.
+    issuer: Name,
+    wanted: Wanted,
+    has_ended: bool,
+}
+
+/// The first certificate in a text.
+fn parsed(text: &str) -> Result<x509_cert::Certificate, String> {
+    let first = pem::certificates(text)?.into_iter().next().ok_or("it is empty")?;
+    x509_cert::Certificate::from_der(&first).map_err(|error| error.to_string())
+}
+
+fn has_ended(certificate: &x509_cert::Certificate) -> bool {
+    certificate.tbs_certificate().validity().not_after.to_system_time() < moment(0)
+}
+
+/// The names under which clients reach a host. A loopback address has several.
+fn all_names(host: &str) -> Vec<String> {
+    let host = host.trim_matches(['[', ']']);
+    if matches!(host, "localhost" | "127.0.0.1" | "::1") {
+        return ["localhost", "127.0.0.1", "::1"].map(str::to_owned).to_vec();
+    }
+    vec![host.to_owned()]
+}
+
+fn authority_params(name: &str) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.distinguished_name = Default::default();
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    (params.not_before, params.not_after) = ((moment(0) - EARLIER).into(), moment(AUTHORITY_DAYS).into());
+    params
+}
+
+/// The time `days` days from now.
+#[allow(clippy::disallowed_methods, reason = "certificates are valid by the clock")]
+fn moment(days: u32) -> SystemTime {
+    SystemTime::now() + DAY * days
+}
+
+/// The authority that has signed a list of revoked certificates, and their serial numbers.
+fn revoked_in(text: &str) -> Result<(Name, Vec<Vec<u8>>), String> {
+    use tokio_rustls::rustls::pki_types::{CertificateRevocationListDer, pem::PemObject};
+
+    let list = CertificateRevocationListDer::from_pem_slice(text.as_bytes()).map_err(|error| error.to_string())?;
+    let list = <CertificateList>::from_der(&list).map_err(|error| error.to_string())?;
+    let revoked = list.tbs_cert_list.revoked_certificates.unwrap_or_default();
+    let serials = revoked.iter().map(|revoked| revoked.serial_number.as_bytes().to_vec()).collect();
+    Ok((list.tbs_cert_list.issuer, serials))
+}
+
+/// Writes a file whole. Only keys are secret.
+fn write(directory: &Path, name: &str, text: &str) -> Result<(), String> {
+    let write = || -> io::Result<()> {
+        let mut file = NewFile::in_data_directory(&directory.join(name))?;
+        file.write_all(text.as_bytes())?;
+        if !name.ends_with(".key") {
+            file.as_file().set_permissions(Permissions::from_mode(0o644))?;
+        }
+        file.finish(true)
+    };
+    write().map_err(|error| format!("{}: {error}", directory.join(name).display()))
+}

@@ -1,0 +1,37 @@
+//! Who a client is, by its certificate.
+
+use super::{Holder, Material, Secured, Shown, Tls};
+use std::fmt;
+use std::sync::Arc;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+/// The certificate of a client's connection.
+#[derive(Clone)]
+pub struct ClientCertificate {
+    shown: Arc<Shown>,
+    holder: Holder,
+}
+
+impl ClientCertificate {
+    /// The certificate that the client of `stream` has shown, if any.
+    pub fn of<S: AsyncRead + AsyncWrite + Unpin>(tls: &Arc<Tls>, stream: &Secured<S>) -> Option<ClientCertificate> {
+        let shown = Shown::of(Some(tls), stream)?;
+        let holder = tls.holder(shown.chain())?;
+        Some(ClientCertificate { shown: Arc::new(shown), holder })
+    }
+
+    /// Whom the certificate belongs to, if it is still valid.
+    pub fn holder(&self) -> Option<&Holder> {
+        let check = match self.holder {
+            Holder::Node(_) => Material::check_peer,
+            Holder::User(_) => Material::check_user,
+        };
+        self.shown.check(check).is_ok().then_some(&self.holder)
+    }
+}
+
+impl fmt::Debug for ClientCertificate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("ClientCertificate").field(&self.holder).finish()
+    }
+}

@@ -1,0 +1,319 @@
+//! TLS between nodes, and between a node and its clients.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `files.rs` | reads certificates, keys and revocation lists |
+//! | `names.rs` | maps certificates to nodes and users |
+//! | `material.rs` | builds the TLS configurations, and verifies certificates |
+//! | `secured.rs` | a plain or encrypted connection |
+//! | `shown.rs` | re-verifies the certificates of open connections |
+//! | `error_text.rs` | explains TLS errors |
+//! | `authority.rs` | creates a CA and issues certificates |
+//! | `simulated.rs` | in-memory connections for simulations |
+//!
+//! This file opens and accepts TLS connections. It also reloads certificates, keys and revocation
+//! lists when their files change; if any file is invalid, all the old ones stay in use. An open
+//! connection survives a reload if its certificates are still valid.
+
+pub mod authority;
+mod client_certificate;
+mod error_text;
+mod files;
+mod material;
+pub mod names;
+mod secured;
+mod shown;
+pub mod simulated;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use material::{Chain, Material};
+pub(crate) use secured::WritingHalf;
+pub(crate) use shown::Shown;
+#[doc(hidden)]
+pub use {client_certificate::ClientCertificate, error_text::of_io, names::Holder, secured::Secured};
+
+use crate::config::{Config, TlsMode, TlsOptions, split};
+use crate::telemetry::{log_throttle, metrics};
+use files::Texts;
+use material::Node;
+pub use paxos_client::tls as agent;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError, RwLock};
+use std::time::{Duration, SystemTime};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_rustls::rustls::ServerConfig;
+use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+/// The time that a handshake may take once it has begun.
+const HANDSHAKE_TIME: Duration = Duration::from_secs(5);
+/// How often the files are compared with what was read of them.
+const LOOK_AGAIN: Duration = Duration::from_secs(10);
+/// From this many days before the end of a certificate on, the node warns.
+const WARN_DAYS: u64 = 30;
+/// The time between two such warnings.
+const WARN_AGAIN: Duration = Duration::from_secs(24 * 3600);
+
+/// What is logged of new files that cannot be used.
+const UNUSABLE: &str = "the new certificates cannot be used, and the old ones stay";
+/// Asks all nodes of this process to read their certificates at once.
+static ASKED: LazyLock<watch::Sender<()>> = LazyLock::new(watch::Sender::default);
+
+/// Tells all nodes in this process to reload their certificates now. Returns whether any node uses
+/// TLS.
+pub fn read_again() -> bool {
+    ASKED.send(()).is_ok()
+}
+
+/// How a connection of a client begins.
+#[doc(hidden)]
+pub enum Welcomed<S> {
+    Secured(Secured<S>),
+    /// The client does not encrypt the connection, and must.
+    Refused(Secured<S>),
+}
+
+/// The certificates of a node, and whom it believes.
+#[doc(hidden)]
+pub struct Tls {
+    options: TlsOptions,
+    node: Node,
+    present: RwLock<Arc<Material>>,
+    /// What the files had when they were last read, even if that could not be used.
+    seen: Mutex<Texts>,
+    /// Whether the files could not be read the last time.
+    unreadable: AtomicBool,
+    /// Why what was seen last cannot be used; `None` if it is in use.
+    unusable: Mutex<Option<String>>,
+}
+
+impl fmt::Debug for Tls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Tls").field("options", &self.options).finish_non_exhaustive()
+    }
+}
+
+impl Tls {
+    /// Reads the files that `options` name. An error begins with the option that is wrong.
+    pub(crate) fn open(options: &TlsOptions, node: Node) -> Result<Tls, String> {
+        let options = options.of_node(node.number);
+        let wrong = |why| format!("tls.{why}");
+        let texts = Texts::read(&options).map_err(wrong)?;
+        let present = Material::new(&options, &texts, &node).map_err(wrong)?;
+        Ok(Tls {
+            options,
+            node,
+            present: RwLock::new(Arc::new(present)),
+            seen: Mutex::new(texts),
+            unreadable: AtomicBool::new(false),
+            unusable: Mutex::default(),
+        })
+    }
+
+    /// What was read last.
+    pub(crate) fn present(&self) -> Arc<Material> {
+        self.present.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Whether connections between nodes are encrypted.
+    pub(crate) fn peers(&self) -> TlsMode {
+        self.options.peers
+    }
+
+    /// Whether connections of clients are encrypted.
+    pub(crate) fn clients(&self) -> TlsMode {
+        self.options.clients
+    }
+
+    /// The certificate names accepted for peer `number`. `host` is the peer's host, if known from
+    /// the configuration or the log.
+    pub(crate) fn names_of(&self, number: u64, host: Option<&str>) -> Vec<ServerName<'static>> {
+        material::node_names(&self.node.cluster, number, host)
+    }
+
+    /// Whether these certificates belong to peer `number`, whose address has this `host`.
+    pub(crate) fn is_node(&self, chain: &Chain, number: u64, host: Option<&str>) -> bool {
+        chain.first().is_some_and(|certificate| material::has_name(certificate, &self.names_of(number, host)))
+    }
+
+    /// Whom these certificates belong to.
+    pub(crate) fn holder(&self, chain: &Chain) -> Option<Holder> {
+        Some(names::Content::of(chain.first()?).ok()?.holder(&self.node.cluster))
+    }
+
+    /// Takes a connection of a peer.
+    pub(crate) async fn accept_peer(&self, stream: TcpStream) -> Result<Secured<TcpStream>, String> {
+        let config = self.present().of_peers.clone();
+        match accept(stream, self.peers(), config).await.map_err(|error| of_io(&error))? {
+            Welcomed::Secured(stream) => Ok(stream),
+            Welcomed::Refused(_) => Err("it is not encrypted, and must be".into()),
+        }
+    }
+
+    /// Takes a connection of a client.
+    #[doc(hidden)]
+    pub async fn accept_client<S>(&self, stream: S) -> io::Result<Welcomed<S>>
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        let config = self.present().of_clients.clone();
+        accept(stream, self.clients(), Some(config)).await
+    }
+
+    /// Encrypts a connection to a peer, which must have one of `names`.
+    pub(crate) async fn connect(
+        &self,
+        stream: TcpStream,
+        names: &[ServerName<'static>],
+    ) -> Result<Secured<TcpStream>, String> {
+        let config = self.present().to_peer(names).ok_or("there is no authority for nodes")?;
+        let name = names.first().ok_or("the node has no name")?.clone();
+        let stream = TlsConnector::from(Arc::new(config)).connect(name, secured::Begun::new(stream)).await;
+        stream.map(|stream| Secured::Encrypted(Box::new(stream.into()))).map_err(|error| of_io(&error))
+    }
+
+    /// The URL schemes and TLS configurations for HTTP requests to peers, in the order to try them.
+    pub(crate) fn schemes(&self) -> Vec<(&'static str, Option<ureq::tls::TlsConfig>)> {
+        let encrypted = ("https", Some(self.present().questions.clone()));
+        match self.clients() {
+            TlsMode::Off => vec![("http", None)],
+            TlsMode::Optional => vec![encrypted, ("http", None)],
+            TlsMode::Required => vec![encrypted],
+        }
+    }
+
+    /// Reloads the certificate files if they have changed: all of them, or none if one is unusable.
+    /// If `tells` is set, logs the result even if nothing changed.
+    fn look(&self, tells: bool) {
+        let texts = match Texts::read(&self.options) {
+            Ok(texts) => {
+                if self.unreadable.swap(false, Ordering::Relaxed) {
+                    tracing::info!("the certificates can be read again");
+                }
+                texts
+            }
+            Err(why) => {
+                self.unreadable.store(true, Ordering::Relaxed);
+                const WHAT: &str = "the certificates cannot be read, and stay as they were";
+                if tells {
+                    tracing::warn!(%why, "{WHAT}")
+                } else {
+                    log_throttle::warn(WHAT, "certificates", why)
+                }
+                return;
+            }
+        };
+        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unusable = self.unusable.lock().unwrap_or_else(PoisonError::into_inner);
+        if *seen == texts {
+            match &*unusable {
+                _ if !tells => {}
+                Some(why) => tracing::warn!(%why, "{UNUSABLE}"),
+                None => tracing::info!("the certificates have not changed"),
+            }
+            return;
+        }
+        match Material::new(&self.options, &texts, &self.node) {
+            Ok(material) => {
+                // What is gone must not be taken for something that ends soon.
+                for (option, _, subject, _) in self.present().days(SystemTime::UNIX_EPOCH) {
+                    metrics::tell_certificate(self.node.number, option, subject, None);
+                }
+                *self.present.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(material);
+                *unusable = None;
+                tracing::info!("the certificates were read again");
+            }
+            Err(why) => {
+                tracing::warn!(%why, "{UNUSABLE}");
+                *unusable = Some(why);
+            }
+        }
+        *seen = texts;
+    }
+
+    /// Whether the files have something that cannot be used.
+    fn has_unusable(&self) -> bool {
+        self.unusable.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+    }
+
+    /// Tells how long each certificate is valid. Warns of those that end soon, if it is time.
+    fn tell_days(&self, warns: bool) {
+        #[allow(clippy::disallowed_methods, reason = "certificates end by the clock")]
+        let now = SystemTime::now();
+        let present = self.present();
+        let mut first: BTreeMap<_, u64> = BTreeMap::new();
+        for (option, path, subject, days) in present.days(now) {
+            // Two authorities may have one name. The gauge tells of the one that ends first.
+            first.entry((option, subject)).and_modify(|first| *first = days.min(*first)).or_insert(days);
+            if warns && days <= WARN_DAYS {
+                tracing::warn!(file = %path.display(), subject, days, "a certificate ends soon, or has ended");
+            }
+        }
+        for ((option, subject), days) in first {
+            metrics::tell_certificate(self.node.number, option, subject, Some(days));
+        }
+    }
+}
+
+/// The certificates of node `index` of a configuration, if it has any.
+pub(crate) fn of_node(config: &Config, index: usize) -> Result<Option<Tls>, String> {
+    let (Some(options), Some(own)) = (&config.tls, config.nodes.get(index)) else { return Ok(None) };
+    open(config, options, index as u64, &own.rpc).map(Some)
+}
+
+/// The certificates of node `number`, which others reach at `address`.
+pub(crate) fn open(config: &Config, options: &TlsOptions, number: u64, address: &str) -> Result<Tls, String> {
+    let host = split(address).map_or("", |(host, _)| host).to_owned();
+    Tls::open(options, Node { cluster: config.cluster.clone(), number, host })
+}
+
+/// Accepts a plain or TLS connection according to `mode`. The handshake has a timeout; the caller
+/// must bound the wait for the first bytes.
+async fn accept<S>(stream: S, mode: TlsMode, config: Option<Arc<ServerConfig>>) -> io::Result<Welcomed<S>>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
+    let mut begun = secured::Begun::new(stream);
+    let Some(config) = config.filter(|_| mode != TlsMode::Off) else {
+        return Ok(Welcomed::Secured(Secured::Plain(begun)));
+    };
+    if !begun.begins_handshake().await? {
+        let plain = Secured::Plain(begun);
+        return Ok(if mode == TlsMode::Optional { Welcomed::Secured(plain) } else { Welcomed::Refused(plain) });
+    }
+    let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the handshake was not completed in time");
+    let stream = timeout(HANDSHAKE_TIME, TlsAcceptor::from(config).accept(begun)).await.map_err(late)??;
+    Ok(Welcomed::Secured(Secured::Encrypted(Box::new(stream.into()))))
+}
+
+/// Reloads a node's TLS files when they change or on request, until the task is aborted.
+pub(crate) async fn follow_files(tls: Arc<Tls>) {
+    let mut asked = ASKED.subscribe();
+    let mut warned: Option<Instant> = None;
+    let mut is_asked = false;
+    loop {
+        let of_disk = tls.clone();
+        let warns = warned.is_none_or(|at| at.elapsed() >= WARN_AGAIN);
+        if warns {
+            warned = Some(Instant::now());
+        }
+        // The disk may hang.
+        let looked = tokio::task::spawn_blocking(move || {
+            // What can't be used is told again each day, like what ends soon.
+            of_disk.look(is_asked || warns && of_disk.has_unusable());
+            of_disk.tell_days(warns);
+        });
+        let _ = looked.await;
+        is_asked = tokio::select! {
+            () = sleep(LOOK_AGAIN) => false,
+            _ = asked.changed() => true,
+        };
+    }
+}

@@ -1,0 +1,233 @@
+//! A connection that is encrypted or not.
+
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll, Waker};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf, ReadHalf, WriteHalf, split};
+use tokio::net::TcpStream;
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio_rustls::TlsStream;
+use tokio_rustls::rustls::pki_types::CertificateDer;
+
+/// Matches the first three bytes of a TLS handshake of any version. Unencrypted traffic never
+/// matches: an HTTP request starts with a letter, and a peer's first message starts with its
+/// length. Read as a length, these three bytes would exceed the limit for that message.
+const HANDSHAKE: [fn(u8) -> bool; 3] = [|byte| byte == 0x16, |byte| byte == 3, |byte| byte > 0];
+
+/// A stream whose first bytes may have been read already, to see what it is.
+#[derive(Debug)]
+#[doc(hidden)]
+pub struct Begun<S> {
+    first: [u8; HANDSHAKE.len()],
+    /// The part of `first` that was read, and is still to be given out.
+    left: std::ops::Range<usize>,
+    stream: S,
+}
+
+impl<S: AsyncRead + Unpin> Begun<S> {
+    pub(crate) fn new(stream: S) -> Self {
+        Begun { first: [0; HANDSHAKE.len()], left: 0..0, stream }
+    }
+
+    /// Whether the other side wants to encrypt the connection.
+    pub(super) async fn begins_handshake(&mut self) -> io::Result<bool> {
+        for (at, is_right) in HANDSHAKE.iter().enumerate() {
+            self.first[at] = self.stream.read_u8().await?;
+            self.left.end = at + 1;
+            if !is_right(self.first[at]) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Begun<S> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        if self.left.is_empty() {
+            return Pin::new(&mut self.stream).poll_read(cx, buffer);
+        }
+        let count = self.left.len().min(buffer.remaining());
+        let begin = self.left.start;
+        buffer.put_slice(&self.first[begin..begin + count]);
+        self.left.start += count;
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for Begun<S> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(cx, bytes)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+}
+
+/// A connection, encrypted or not.
+#[derive(Debug)]
+#[doc(hidden)]
+pub enum Secured<S> {
+    Plain(Begun<S>),
+    Encrypted(Box<TlsStream<Begun<S>>>),
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Secured<S> {
+    /// A connection that is not encrypted.
+    #[doc(hidden)]
+    pub fn plain(stream: S) -> Self {
+        Secured::Plain(Begun::new(stream))
+    }
+
+    /// The certificate chain that the other side presented.
+    pub(crate) fn certificates(&self) -> Option<Vec<CertificateDer<'static>>> {
+        match self {
+            Secured::Plain(_) => None,
+            Secured::Encrypted(stream) => stream.get_ref().1.peer_certificates().map(<[_]>::to_vec),
+        }
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Secured<S> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        match &mut *self {
+            Secured::Plain(stream) => Pin::new(stream).poll_read(cx, buffer),
+            Secured::Encrypted(stream) => Pin::new(stream).poll_read(cx, buffer),
+        }
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Secured<S> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        match &mut *self {
+            Secured::Plain(stream) => Pin::new(stream).poll_write(cx, bytes),
+            Secured::Encrypted(stream) => Pin::new(stream).poll_write(cx, bytes),
+        }
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match &mut *self {
+            Secured::Plain(stream) => Pin::new(stream).poll_flush(cx),
+            Secured::Encrypted(stream) => Pin::new(stream).poll_flush(cx),
+        }
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match &mut *self {
+            Secured::Plain(stream) => Pin::new(stream).poll_shutdown(cx),
+            Secured::Encrypted(stream) => Pin::new(stream).poll_shutdown(cx),
+        }
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        match &mut *self {
+            Secured::Plain(stream) => Pin::new(stream).poll_write_vectored(cx, bytes),
+            Secured::Encrypted(stream) => Pin::new(stream).poll_write_vectored(cx, bytes),
+        }
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        match self {
+            Secured::Plain(stream) => stream.is_write_vectored(),
+            Secured::Encrypted(stream) => stream.is_write_vectored(),
+        }
+    }
+}
+
+/// The half of a connection that is read.
+#[derive(Debug)]
+pub(crate) enum ReadingHalf {
+    Plain(OwnedReadHalf),
+    Encrypted(ReadHalf<TlsStream<Begun<TcpStream>>>),
+}
+
+/// The half of a connection that is written.
+#[derive(Debug)]
+pub(crate) enum WritingHalf {
+    Plain(OwnedWriteHalf),
+    Encrypted(WriteHalf<TlsStream<Begun<TcpStream>>>),
+}
+
+impl Secured<TcpStream> {
+    /// Both halves of a connection from which nothing was read ahead.
+    pub(crate) fn into_halves(self) -> (ReadingHalf, WritingHalf) {
+        match self {
+            Secured::Plain(begun) => {
+                let (read, write) = begun.stream.into_split();
+                (ReadingHalf::Plain(read), WritingHalf::Plain(write))
+            }
+            Secured::Encrypted(stream) => {
+                let (read, write) = split(*stream);
+                (ReadingHalf::Encrypted(read), WritingHalf::Encrypted(write))
+            }
+        }
+    }
+}
+
+impl ReadingHalf {
+    /// Waits for the next byte, or for the end of the connection.
+    pub(crate) async fn next(&mut self) -> io::Result<u8> {
+        match self {
+            ReadingHalf::Plain(stream) => stream.read_u8().await,
+            ReadingHalf::Encrypted(stream) => stream.read_u8().await,
+        }
+    }
+}
+
+impl WritingHalf {
+    /// Writes without blocking. Returns how many of `bytes` were accepted, and whether all accepted
+    /// bytes were flushed to the socket. To finish, call [`WritingHalf::write_all`] with the bytes
+    /// that were not accepted; it also flushes the accepted ones.
+    pub(crate) fn try_write(&mut self, bytes: &[u8]) -> (usize, bool) {
+        let stream = match self {
+            WritingHalf::Plain(stream) => return (stream.try_write(bytes).unwrap_or(0), true),
+            WritingHalf::Encrypted(stream) => stream,
+        };
+        let mut cx = Context::from_waker(Waker::noop());
+        let mut count = 0;
+        while count < bytes.len()
+            && let Poll::Ready(Ok(written @ 1..)) = Pin::new(&mut *stream).poll_write(&mut cx, &bytes[count..])
+        {
+            count += written;
+        }
+        (count, matches!(Pin::new(stream).poll_flush(&mut cx), Poll::Ready(Ok(()))))
+    }
+
+    /// Writes all of `bytes`, and what an earlier call has left.
+    pub(crate) async fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
+        match self {
+            WritingHalf::Plain(stream) => stream.write_all(bytes).await,
+            WritingHalf::Encrypted(stream) => {
+                stream.write_all(bytes).await?;
+                stream.flush().await
+            }
+        }
+    }
+}
+
+impl From<OwnedWriteHalf> for WritingHalf {
+    fn from(stream: OwnedWriteHalf) -> Self {
+        WritingHalf::Plain(stream)
+    }
+}

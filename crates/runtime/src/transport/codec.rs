@@ -1,0 +1,137 @@
+//! The byte format of messages between nodes, and of the frames around them.
+//!
+//! Decoding accepts any bytes: the result is a message, or none. It never panics, and the memory
+//! that it takes is bounded.
+
+use super::{client_limits, element_limit};
+use crate::machine::Hosted;
+use crate::storage::identity::StoreId;
+use crate::{Machine, Msg};
+use paxos_model::replica::message::{MessageOf, Operation, Vote};
+use paxos_model::replica::snapshot_items::{SnapshotItemOf, SnapshotKeyOf};
+use serde::{Deserialize, Serialize};
+
+/// The protocol version that a node states in its handshake (`Hello`). It stays fixed, because
+/// nodes of the first release refuse any other. [`super::versions`] explains how nodes agree on a
+/// later version.
+pub const PROTOCOL: u16 = 3;
+/// The largest message, in bytes. This is enough for the largest possible promise, which reports a
+/// vote for an entry of maximum size in every slot in which an acceptor may vote.
+pub const MESSAGE_MAX: usize = 72 << 20;
+/// The most elements that all sequences in a message may have together. A valid message of
+/// [`MESSAGE_MAX`] bytes stays within this limit, because log entries are limited by their computed
+/// size, and each write in an entry (an element of a sequence) adds more than 16 bytes to that
+/// size.
+pub const ELEMENTS_MAX: usize = MESSAGE_MAX / 16;
+/// The most bytes of memory that one element of a sequence takes in a decoded message of the
+/// key-value store, not counting its heap data. Together with the limit on the number of elements,
+/// this bounds a decoded message to a few hundred MiB.
+const ELEMENT_MAX: usize = 80;
+const _: () = assert!(elements_max::<Machine>() == ELEMENTS_MAX);
+
+/// How many elements a message may have for this machine: fewer if they take more memory.
+const fn elements_max<M: Hosted>() -> usize {
+    let sizes = [
+        ELEMENT_MAX,
+        size_of::<Operation<M::Command>>(),
+        size_of::<Vote<M::Command>>(),
+        size_of::<(SnapshotKeyOf<M>, SnapshotItemOf<M>)>(),
+    ];
+    let (mut largest, mut index) = (0, 0);
+    while index < sizes.len() {
+        largest = if sizes[index] > largest { sizes[index] } else { largest };
+        index += 1;
+    }
+    ELEMENTS_MAX / largest * ELEMENT_MAX + ELEMENTS_MAX % largest * ELEMENT_MAX / largest
+}
+
+/// The size of a frame's header, in bytes. The header has the length of the body, a checksum of
+/// that length, and a checksum of the body. The length has its own checksum so that the receiver
+/// detects a corrupted length at once, instead of waiting for bytes that were never sent.
+pub const HEADER: usize = 12;
+
+/// How a node introduces itself to a peer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Hello {
+    /// The version of the protocol that the node speaks.
+    pub protocol: u16,
+    /// The name of its cluster.
+    pub cluster: String,
+    /// The number of nodes in the cluster.
+    pub nodes: u64,
+    /// The node's number.
+    pub from: u64,
+    /// The number of the peer that it wants to talk to.
+    pub to: u64,
+    /// The identity of its store.
+    pub store: StoreId,
+}
+
+/// Encodes `message`. Returns none if it takes more than [`MESSAGE_MAX`] bytes.
+pub fn encode(message: &Msg) -> Option<Vec<u8>> {
+    encode_for::<Machine>(message)
+}
+
+/// The same for a machine of one's own.
+pub(super) fn encode_for<M: Hosted>(message: &MessageOf<M>) -> Option<Vec<u8>> {
+    let bytes = postcard::to_stdvec(message).expect("every message has a form in bytes");
+    (bytes.len() <= MESSAGE_MAX).then_some(bytes)
+}
+
+/// Decodes `bytes`, which must be exactly one message. Returns none for a message that nodes do not
+/// exchange, and for one with a key or a value that no client may write.
+pub fn decode(bytes: &[u8]) -> Option<Msg> {
+    decode_for::<Machine>(bytes)
+}
+
+/// The same for a machine of one's own.
+pub(super) fn decode_for<M: Hosted>(bytes: &[u8]) -> Option<MessageOf<M>> {
+    let mut bytes = postcard::Deserializer::from_bytes(bytes);
+    let message = element_limit::deserialize(&mut bytes, const { elements_max::<M>() }).ok()?;
+    (bytes.finalize().ok()?.is_empty() && client_limits::lets_in::<M>(&message)).then_some(message)
+}
+
+/// A seed for the checksums of all frames on a connection: the CRC-32 of the sender's `Hello`,
+/// which identifies its node, store, cluster and protocol version. A frame that was written for a
+/// connection with a different `Hello` therefore fails its checksum.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Seal(u32);
+
+impl Seal {
+    /// For introductions, which come first, and for datagrams, each of which holds an introduction.
+    pub const NONE: Seal = Seal(0);
+
+    /// For the frames that follow `hello`.
+    pub fn of(hello: &Hello) -> Seal {
+        Seal(crc32fast::hash(&postcard::to_stdvec(hello).expect("a hello has a form in bytes")))
+    }
+
+    /// The checksum of `body`, or of any other part of a frame.
+    pub fn checksum(self, body: &[u8]) -> u32 {
+        let mut hasher = crc32fast::Hasher::new();
+        hasher.update(&self.0.to_le_bytes());
+        hasher.update(body);
+        hasher.finalize()
+    }
+}
+
+/// Appends a frame with `body` to `to`.
+pub fn frame(to: &mut Vec<u8>, seal: Seal, body: &[u8]) {
+    let length = u32::try_from(body.len()).expect("a message is shorter than 4 GiB");
+    to.extend_from_slice(&length.to_le_bytes());
+    to.extend_from_slice(&seal.checksum(&length.to_le_bytes()).to_le_bytes());
+    to.extend_from_slice(&seal.checksum(body).to_le_bytes());
+    to.extend_from_slice(body);
+}
+
+/// Reads a frame's header. Returns the length and the checksum of the body, or none if the length
+/// was altered.
+pub fn header(seal: Seal, bytes: [u8; HEADER]) -> Option<(usize, u32)> {
+    let [a, b, c, d, e, f, g, h, i, j, k, l] = bytes;
+    let length = [a, b, c, d];
+    let sound = seal.checksum(&length) == u32::from_le_bytes([e, f, g, h]);
+    sound.then(|| (u32::from_le_bytes(length) as usize, u32::from_le_bytes([i, j, k, l])))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,60 @@
+//! Messages between nodes, over TCP or UDP.
+//!
+//! A message may be lost: if it cannot be sent, or is not understood, it is dropped and counted.
+//! The replica sends again whatever still matters. Sending never blocks the node loop. All queues,
+//! frames and connections are bounded, and nothing from a peer is trusted before it is checked.
+//!
+//! # The way of a message
+//!
+//! 1. `network.rs` encodes the message, and chooses TCP or UDP.
+//! 2. `peer_queue.rs` writes the message to the peer's connection at once, if it can
+//!    (`direct_writer.rs`), or else queues it. A message that is queued already is not queued twice
+//!    (`queued_messages.rs`).
+//! 3. `tcp.rs` and `udp.rs`: the peer's queue task takes the message out of the queue and sends it.
+//! 4. At the peer, a task of `tcp.rs` or `udp.rs` receives the message; over TCP it is a frame
+//!    (`tcp_frames.rs`). `codec.rs` decodes it within a bounded amount of memory
+//!    (`element_limit.rs`), and checks its keys and values (`client_limits.rs`).
+//! 5. The message is queued for the peer's node loop, by
+//!    [`NodeHandle::deliver`](crate::node::NodeHandle::deliver).
+//!
+//! # Where to look
+//!
+//! | question | file |
+//! |---|---|
+//! | Which peers are let in, and why is one rejected? | `introduction.rs` |
+//! | Who are the peers, and what are their addresses? | `roster.rs` |
+//! | How is a node noticed whose disk was wiped or swapped? | `pins.rs` |
+//! | Who refuses whose store at present? | `refused_stores.rs` |
+//! | What does a frame look like? | `codec.rs` |
+//! | Which version of the protocol is spoken, and which peers are too old? | `versions.rs` |
+//! | Which of a peer's addresses is used? | `reach.rs` |
+//! | When is a connection given up, and when is it tried again? | `tcp.rs` |
+
+mod arrivals;
+mod client_limits;
+pub mod codec;
+mod direct_writer;
+mod element_limit;
+mod introduction;
+mod network;
+mod peer_queue;
+pub mod pins;
+mod queued_messages;
+mod reach;
+mod refused_stores;
+mod roster;
+pub mod tcp;
+mod tcp_frames;
+pub mod udp;
+pub mod versions;
+
+pub use crate::config::Kind;
+pub use introduction::{AddressBook, Rejection};
+pub use network::Network;
+pub use peer_queue::PeerQueues;
+pub(crate) use roster::{Own, follow as follow_log};
+pub use versions::PeerVersions;
+#[doc(hidden)]
+pub use {reach::answers, refused_stores::RefusedStores, roster::Roster};
+
+pub use crate::compat::transport::{Book, Lanes};

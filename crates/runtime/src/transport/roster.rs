@@ -1,0 +1,412 @@
+//! Tracks this node's peers and their addresses.
+//!
+//! At first, both come from the configuration file. They come from the log once the cluster has
+//! raised its feature level, the replicated version number that enables newer features.
+//!
+//! The local log may be stale: a joining node knows no members, and a partitioned node misses
+//! changes. So each peer announces its address in the connection handshake, and that address is
+//! preferred until the local log catches up. The peer's other known addresses are fallbacks.
+
+use super::introduction::AddressBook;
+use super::peer_queue::PeerQueues;
+use super::pins::Pins;
+use crate::config::split;
+use crate::node::Common;
+use crate::storage::identity::StoreId;
+use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::settings::Settings;
+use serde::{Deserialize, Serialize};
+use stateright::actor::Id;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::sync::watch;
+
+/// The most peers that this node connects to although the log does not name them.
+const UNNAMED_MAX: usize = 64;
+
+/// What a node number means to this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Standing {
+    Peer,
+    /// The log of this node may lack the entry that added the node.
+    MayBeNew,
+    Removed,
+    /// No node that this one talks to. This node itself is none either.
+    Stranger,
+}
+
+/// What is known of the peers.
+#[derive(Clone, Debug, Default)]
+struct Known {
+    log: Common,
+    /// The addresses that peers told of themselves.
+    told: BTreeMap<u64, ToldAddress>,
+}
+
+/// The address that a peer told of itself.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct ToldAddress {
+    address: String,
+    /// Whether the log did not have it yet, as far as the peer knew.
+    is_new: bool,
+    /// The peer had applied the settings that hold since this slot.
+    since: Slot,
+    /// The address that the log had for it, as this node knew then.
+    before: Option<String>,
+}
+
+/// The peers of this node.
+#[derive(Debug, Default)]
+pub struct Roster {
+    known: watch::Sender<Known>,
+    own: Own,
+    /// Whether the log has that address.
+    is_registered: AtomicBool,
+}
+
+/// What is known of this node when it starts.
+#[derive(Debug, Default)]
+pub(crate) struct Own {
+    /// Whether it joins a cluster that the log alone describes.
+    pub(crate) joins: bool,
+    /// The number of that cluster; 0 if it is not known.
+    pub(crate) cluster_id: u64,
+    /// The number of this node.
+    pub(crate) number: u64,
+    /// The address at which others reach this node.
+    pub(crate) address: String,
+    /// The most slots from one snapshot to the next for which its store has room.
+    pub(crate) snapshot_every_max: u64,
+}
+
+/// What a node tells of itself in its introduction, beside its versions.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Told {
+    /// The address at which it is reached.
+    pub(super) address: String,
+    /// Whether the log has another address, as far as the node knows.
+    pub(super) is_new: bool,
+    /// The most slots from one snapshot to the next for which its store has room.
+    pub(super) snapshot_every_max: u64,
+    /// The number of its cluster; 0 if it does not know that.
+    pub(super) cluster_id: u64,
+    /// It has applied the settings that hold since this slot.
+    pub(super) since: Slot,
+}
+
+impl Roster {
+    pub(crate) fn new(own: Own) -> Roster {
+        Roster { known: watch::Sender::default(), own, is_registered: AtomicBool::new(false) }
+    }
+
+    /// The number of this node's cluster; 0 if it is not known.
+    fn cluster_id(&self) -> u64 {
+        self.known.borrow().log.settings.as_ref().map_or(self.own.cluster_id, |settings| settings.cluster_id)
+    }
+
+    /// Whether a node that tells this of itself belongs to another cluster.
+    pub(super) fn is_foreign(&self, told: &Told) -> bool {
+        let own = self.cluster_id();
+        own != 0 && told.cluster_id != 0 && own != told.cluster_id
+    }
+
+    /// Whether any other node has introduced itself, or the log names some.
+    pub fn knows_anybody(&self) -> bool {
+        let known = self.known.borrow();
+        known.log.settings.is_some() || !known.told.is_empty()
+    }
+
+    /// Notes that the log has the address of this node.
+    pub(crate) fn registered(&self) {
+        self.is_registered.store(true, Ordering::Relaxed);
+    }
+
+    /// What this node tells of itself.
+    pub(super) fn own(&self) -> Told {
+        let is_new = !self.is_registered.load(Ordering::Relaxed);
+        let cluster_id = self.cluster_id();
+        let Own { number, address, snapshot_every_max, .. } = &self.own;
+        let known = self.known.borrow();
+        // An operator may have named another address, at which others see this node.
+        let in_log = known.registered(*number).filter(|_| !is_new);
+        Told {
+            address: in_log.unwrap_or_else(|| address.clone()),
+            is_new,
+            snapshot_every_max: *snapshot_every_max,
+            cluster_id,
+            since: known.since(),
+        }
+    }
+
+    /// Whether the latest configuration no longer lists `node` as a member. The other nodes may
+    /// still need data from it until its removal is complete.
+    pub(super) fn is_leaving(&self, node: u64) -> bool {
+        let known = self.known.borrow();
+        known.log.settings.as_ref().is_some_and(|settings| !settings.latest().members.contains_key(&id(node)))
+    }
+
+    /// Where to try next, after `node` did not answer at `tried`.
+    pub(super) fn address_after(&self, node: u64, tried: &str, book: &AddressBook) -> Option<String> {
+        let all = self.known.borrow().all_addresses(node, book);
+        let next = all.iter().position(|address| address == tried).map_or(0, |at| at + 1);
+        all.into_iter().cycle().nth(next)
+    }
+
+    /// Is told of each change of the peers.
+    pub(super) fn changes(&self) -> impl Changes + use<> {
+        self.known.subscribe()
+    }
+
+    /// Whether the log says who the members are.
+    pub(super) fn is_in_log(&self) -> bool {
+        self.own.joins || self.known.borrow().log.settings.is_some()
+    }
+
+    pub(super) fn standing(&self, node: u64, book: &AddressBook) -> Standing {
+        let known = self.known.borrow();
+        match &known.log.settings {
+            _ if node == book.me.from => Standing::Stranger,
+            None if self.own.joins => Standing::MayBeNew,
+            None if book.addresses.contains_key(&node) => Standing::Peer,
+            None => Standing::Stranger,
+            Some(settings) if peers(settings).any(|peer| peer == node) => Standing::Peer,
+            Some(settings) if settings.has_had(id(node)) => Standing::Removed,
+            Some(_) => Standing::MayBeNew,
+        }
+    }
+
+    /// The host of a peer's address, if the configuration or the log names it.
+    pub(super) fn host(&self, node: u64, book: &AddressBook) -> Option<String> {
+        let known = self.known.borrow();
+        let registered = known.log.settings.as_ref().and_then(|settings| settings.registration(id(node)));
+        let address = registered.map(|registration| registration.rpc.to_string()).filter(|address| !address.is_empty());
+        let address = address.or_else(|| book.addresses.get(&node).cloned())?;
+        split(&address).map(|(host, _)| host.to_owned())
+    }
+
+    /// Notes the address that `node` told.
+    pub(super) fn told(&self, node: u64, told: &Told, book: &AddressBook) {
+        let standing = self.standing(node, book);
+        if told.address.is_empty() {
+            return;
+        }
+        self.known.send_if_modified(|known| {
+            let has_room = match standing {
+                Standing::MayBeNew => known.told.len() < UNNAMED_MAX || known.told.contains_key(&node),
+                // Until the log names the members, the file does.
+                Standing::Peer => known.log.settings.is_some(),
+                Standing::Removed | Standing::Stranger => false,
+            };
+            let before = known.addresses(book).remove(&node);
+            if has_room {
+                let Told { address, is_new, since, .. } = told.clone();
+                let in_log = known.registered(node);
+                known.told.insert(node, ToldAddress { address, is_new, since, before: in_log });
+            }
+            known.addresses(book).remove(&node) != before
+        });
+    }
+}
+
+fn id(node: u64) -> Id {
+    Id::from(node as usize)
+}
+
+/// Tells whether the peers have changed.
+pub(super) trait Changes: Send {
+    /// Whether they have changed since the last call.
+    fn have_come(&mut self) -> bool;
+}
+
+impl Changes for watch::Receiver<Known> {
+    fn have_come(&mut self) -> bool {
+        let changed = self.has_changed().unwrap_or(true);
+        if changed {
+            self.mark_unchanged();
+        }
+        changed
+    }
+}
+
+/// The members, plus the nodes removed by the latest change, which may not know of their removal
+/// yet.
+fn peers(settings: &Settings) -> impl Iterator<Item = u64> {
+    let members = settings.configurations.iter().flat_map(|(_, configuration)| configuration.members.keys());
+    members.map(|node| usize::from(*node) as u64)
+}
+
+impl Known {
+    /// The slot since which the settings hold that this node has applied.
+    fn since(&self) -> Slot {
+        self.log.settings.as_ref().map_or(0, |settings| settings.since)
+    }
+
+    /// The address that the log has for a node.
+    fn registered(&self, node: u64) -> Option<String> {
+        let rpc = self.log.settings.as_ref()?.registration(id(node))?.rpc.to_string();
+        Some(rpc).filter(|address| !address.is_empty())
+    }
+
+    /// Returns the address that the peer `node` announced in its handshake, if it is presumably
+    /// newer than the one in the local log. There are two such cases. Either the peer has applied
+    /// newer cluster settings than this node. Or the peer said that its address is not in the log
+    /// yet, and this node has not seen the log's address for the peer change since then.
+    fn told_lately(&self, node: u64) -> Option<String> {
+        let told = self.told.get(&node)?;
+        let is_older = self.since() < told.since;
+        let is_awaited = told.is_new && (self.since() == told.since || self.registered(node) == told.before);
+        (is_older || is_awaited).then(|| told.address.clone())
+    }
+
+    /// All addresses at which a node may be reached, the likeliest first.
+    fn all_addresses(&self, node: u64, book: &AddressBook) -> Vec<String> {
+        let told = self.told.get(&node).map(|told| told.address.clone());
+        let known = [self.told_lately(node), self.registered(node), book.addresses.get(&node).cloned(), told];
+        let mut all: Vec<String> = Vec::new();
+        for address in known.into_iter().flatten() {
+            if !all.contains(&address) {
+                all.push(address);
+            }
+        }
+        all
+    }
+
+    /// The likeliest address of each peer.
+    fn addresses(&self, book: &AddressBook) -> BTreeMap<u64, String> {
+        let first = |node: u64| Some((node, self.all_addresses(node, book).into_iter().next()?));
+        match &self.log.settings {
+            None => book.addresses.keys().chain(self.told.keys()).filter_map(|node| first(*node)).collect(),
+            Some(settings) => {
+                let unnamed = self.told.keys().copied().filter(|node| !settings.has_had(id(*node)));
+                peers(settings).chain(unnamed).filter(|node| *node != book.me.from).filter_map(first).collect()
+            }
+        }
+    }
+}
+
+/// The stores that the log names, without those that it named `before`.
+fn new_stores(before: Option<&Settings>, now: &Settings) -> Vec<(u64, StoreId)> {
+    let store = |settings: &Settings, node| settings.registration(node).map(|registration| registration.store.clone());
+    let is_new = |node| before.is_none_or(|before| store(before, node) != store(now, node));
+    let new = now.registered.iter().filter(|(node, _)| is_new(*node));
+    new.filter_map(|(node, registration)| Some((usize::from(*node) as u64, registration.store.parse().ok()?))).collect()
+}
+
+/// Watches `log`, the cluster settings that this node has applied. When they change, updates the
+/// peers' send queues, their pinned store IDs and the feature level that peers must support. Runs
+/// until the task is aborted.
+pub(crate) async fn follow(
+    book: Arc<AddressBook>,
+    pins: Arc<Pins>,
+    queues: [PeerQueues; 2],
+    mut log: watch::Receiver<Common>,
+) {
+    let mut known = pins.roster.known.subscribe();
+    let mut before: Option<Arc<Settings>> = None;
+    loop {
+        let present = log.borrow_and_update().clone();
+        if let Some(settings) = &present.settings {
+            pins.versions.set_level(settings.level);
+            for (node, store) in new_stores(before.as_deref(), settings) {
+                pins.follow_log(node, store, before.is_some());
+            }
+        }
+        before.clone_from(&present.settings);
+        pins.roster.known.send_modify(|known| known.log = present);
+        let addresses = known.borrow_and_update().addresses(&book);
+        queues.iter().for_each(|queues| queues.follow(&addresses));
+        let changed = tokio::select! {
+            changed = log.changed() => changed,
+            changed = known.changed() => changed,
+        };
+        if changed.is_err() {
+            return;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::transport::codec::{Hello, PROTOCOL};
+    use paxos_model::replica::Options;
+    use paxos_model::replica::configuration::Configuration;
+    use paxos_model::replica::registration::Registration;
+
+    fn book(count: u64) -> AddressBook {
+        let me = Hello { protocol: PROTOCOL, cluster: "c".into(), nodes: count, from: 0, to: 0, store: StoreId(1) };
+        AddressBook { me, addresses: (1..count).map(|node| (node, format!("file:{node}"))).collect() }
+    }
+
+    /// Nodes 0 to `count` - 1 are members, and node 2 has registered its address.
+    fn log(count: usize) -> Common {
+        let settings = Settings::of_file(&Configuration::of_voters(count), &Options::default());
+        let moved = Registration { rpc: "log:2".into(), store: StoreId(7).to_string().into(), ..Default::default() };
+        Common {
+            settings: Some(Settings { registered: vec![(2.into(), moved)], ..settings }.into()),
+            is_complete: true,
+        }
+    }
+
+    #[test]
+    fn the_log_counts_once_it_names_the_members() {
+        let (roster, book) = (Roster::default(), book(3));
+        let standing = |node| roster.standing(node, &book);
+        assert_eq!([0, 2, 3].map(standing), [Standing::Stranger, Standing::Peer, Standing::Stranger]);
+        let addresses = || roster.known.borrow().addresses(&book).into_values().collect::<Vec<_>>();
+        assert_eq!(addresses(), ["file:1", "file:2"]);
+        roster.known.send_modify(|known| known.log = log(3));
+        assert_eq!(addresses(), ["file:1", "log:2"]);
+        assert_eq!([0, 2, 3].map(standing), [Standing::Stranger, Standing::Peer, Standing::MayBeNew]);
+        let told = |node, is_new| {
+            roster.told(node, &Told { address: format!("told:{node}"), is_new, ..Told::default() }, &book)
+        };
+        told(3, false);
+        told(2, false);
+        assert_eq!(addresses(), ["file:1", "log:2", "told:3"]);
+        told(2, true);
+        assert_eq!(addresses(), ["file:1", "told:2", "told:3"], "it has moved");
+        assert_eq!(roster.address_after(2, "told:2", &book).as_deref(), Some("log:2"));
+        assert_eq!(roster.address_after(2, "file:2", &book).as_deref(), Some("told:2"));
+        // The peer has registered it meanwhile, and this node has not applied that yet.
+        roster.told(2, &Told { address: "later:2".into(), since: 9, ..Told::default() }, &book);
+        assert_eq!(addresses(), ["file:1", "later:2", "told:3"]);
+        let mut later = log(3);
+        if let Some(settings) = &mut later.settings {
+            Arc::make_mut(settings).since = 9;
+        }
+        roster.known.send_modify(|known| known.log = later);
+        assert_eq!(addresses(), ["file:1", "log:2", "told:3"], "the log is as new as what was told");
+        let mut smaller = log(2);
+        if let Some(settings) = &mut smaller.settings {
+            Arc::make_mut(settings).next_number = 4;
+        }
+        roster.known.send_modify(|known| known.log = smaller);
+        assert_eq!([1, 2, 3].map(standing), [Standing::Peer, Standing::Removed, Standing::Removed]);
+        assert_eq!(addresses(), ["file:1"]);
+    }
+
+    #[test]
+    fn a_node_that_joins_knows_whoever_tells_its_address() {
+        let (roster, book) = (
+            Roster::new(Own { joins: true, cluster_id: 7, ..Own::default() }),
+            AddressBook { addresses: BTreeMap::new(), ..book(0) },
+        );
+        assert!(roster.is_in_log() && roster.standing(5, &book) == Standing::MayBeNew);
+        for node in 1..100 {
+            roster.told(node, &Told { address: "told:1".into(), ..Told::default() }, &book);
+        }
+        assert_eq!(roster.known.borrow().addresses(&book).len(), UNNAMED_MAX);
+        let foreign = [0, 7, 8].map(|cluster_id| roster.is_foreign(&Told { cluster_id, ..Told::default() }));
+        assert_eq!(foreign, [false, false, true]);
+    }
+
+    #[test]
+    fn only_a_change_of_a_store_counts() {
+        let (before, now) = (log(3), log(3));
+        let (before, now) = (before.settings.as_deref(), now.settings.expect("it has settings"));
+        assert_eq!(new_stores(None, &now), [(2, StoreId(7))]);
+        assert_eq!(new_stores(before, &now), []);
+    }
+}

@@ -1,0 +1,396 @@
+//! Messages over TCP.
+//!
+//! Each node connects to each of its peers, and only sends on the connections that it made. It
+//! receives on those that its peers made.
+//!
+//! A connection begins with an introduction ([`Hello`]). The peer answers with its own, or with the
+//! reason why it rejects the node. After that come frames, each with one message.
+
+use super::codec::{self, Hello, MESSAGE_MAX, Seal};
+use super::introduction::{AddressBook, Rejection};
+use super::peer_queue::{PeerQueueEnd, PeerQueues};
+use super::pins::Pins;
+use super::reach::{NotReached, Reached, reach};
+use super::roster::{Changes, Standing};
+use super::tcp_frames::{Answer, HELLO_MAX, read, write};
+use super::versions::{NEWEST, Versions};
+use crate::addresses::{Listeners, Name};
+use crate::machine::Hosted;
+use crate::node::NodeHandle;
+use crate::telemetry::log_throttle::{LossReasons, dropped};
+use crate::tls::{self, Material, Secured, Shown};
+use stateright::actor::Id;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+use tokio::io::BufReader;
+use tokio::net::TcpStream;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, timeout};
+
+/// The longest time in which a connection must be made and introduced.
+const HELLO_TIME: Duration = Duration::from_secs(5);
+/// The initial timeout for connecting and for the reply to the introduction. It is short, so that a
+/// lost reply leads to a quick retry. It doubles after each attempt that times out, up to
+/// [`HELLO_TIME`], so that a slow peer is still reached. Any other outcome resets it.
+const ANSWER_TIME: Duration = Duration::from_millis(500);
+/// The first and the longest pause between two attempts to connect.
+const BACK_OFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
+/// After this time without a message, an empty frame shows the peer that the connection is alive.
+const IDLE: Duration = Duration::from_secs(10);
+/// A connection on which nothing arrives for this long is closed.
+const SILENT: Duration = Duration::from_secs(60);
+/// A connection is given up if one write takes longer than this. On Linux, the system
+/// ends it sooner (see `reach.rs`).
+const WRITE_TIME: Duration = Duration::from_secs(10);
+/// The most incoming connections that may be open before their handshake is complete. When another
+/// one arrives, the oldest of them is closed.
+pub const STRANGERS_MAX: usize = 32;
+/// About this many bytes are gathered for one write.
+const WRITE_BYTES: usize = 256 << 10;
+
+/// Starts the queue task of each peer, which connects to the peer and sends what is queued for it.
+pub fn connect(book: &Arc<AddressBook>, pins: &Arc<Pins>) -> PeerQueues {
+    let (of_book, pins) = (book.clone(), pins.clone());
+    PeerQueues::new(book, move |node, address, end| {
+        tokio::spawn(send_to(node, address, end, of_book.clone(), pins.clone()));
+    })
+}
+
+/// Connects to one peer, and sends what is queued for it. Connects again whenever the connection
+/// breaks. Ends when the queue is closed.
+async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: Arc<AddressBook>, pins: Arc<Pins>) {
+    let mut name = Name::new(address.clone());
+    let mut pause = BACK_OFF.0;
+    let mut patience = ANSWER_TIME;
+    let mut reasons = LossReasons::default();
+    let arrived = pins.arrivals.of(node);
+    loop {
+        let (why, moved_to) = match reach(node, &mut name, queue.reached.get(), patience, &book, &pins).await {
+            Ok(Reached { stream, at, failed }) => {
+                patience = ANSWER_TIME;
+                reasons.connected();
+                queue.reached.set(Some(at));
+                if !failed.is_empty() {
+                    tracing::info!(node, %address, why = %failed.join("; "), "not every address of this node works");
+                }
+                tracing::info!(node, %address, %at, "connected");
+                let begun = Instant::now();
+                let seal = Seal::of(&Hello { to: node, ..book.me.clone() });
+                let shown = Shown::of(pins.tls.as_ref(), &stream);
+                let host = pins.roster.host(node, &book);
+                let names = pins.tls.as_ref().map_or_else(Vec::new, |tls| tls.names_of(node, host.as_deref()));
+                let still_counts =
+                    || shown.as_ref().map_or(Ok(()), |shown| shown.check(|now, chain| now.check_server(chain, &names)));
+                let ended = pump(stream, seal, &mut queue, still_counts).await;
+                drop(queue.take_back());
+                match ended {
+                    Ok(()) => return,
+                    Err(error) => {
+                        // Reset the backoff only after a lasting connection. Otherwise a peer that
+                        // accepts and immediately closes would cause a busy loop.
+                        if begun.elapsed() > BACK_OFF.1 {
+                            reasons.lasted();
+                            pause = BACK_OFF.0;
+                        }
+                        (tls::of_io(&error), None)
+                    }
+                }
+            }
+            Err(NotReached { why, late }) => {
+                patience = if late { (patience * 2).min(HELLO_TIME) } else { ANSWER_TIME };
+                (why, pins.roster.address_after(node, &address, &book))
+            }
+        };
+        if reasons.admits(&why) {
+            tracing::warn!(node, %address, %why, "not connected");
+        }
+        if let Some(next) = moved_to.filter(|next| *next != address) {
+            name = Name::new(next.clone());
+            address = next;
+        }
+        if queue.receiver.is_closed() {
+            return;
+        }
+        // An incoming connection from the peer ends the backoff early. Still wait for the minimum
+        // backoff, so that a peer that keeps reconnecting cannot cause a busy loop.
+        sleep(BACK_OFF.0).await;
+        let _ = timeout(pause - BACK_OFF.0, arrived.notified()).await;
+        queue.discard();
+        pause = (pause * 2).min(BACK_OFF.1);
+    }
+}
+
+/// Sends the messages in `queue` over `stream`. While the queue is empty, the threads that produce
+/// messages may write to the connection directly (see `direct_writer.rs`). Returns `Ok` when the
+/// queue is closed. Fails when the connection breaks, or when `still_counts` reports that the
+/// peer's certificate is no longer valid.
+async fn pump(
+    stream: Secured<TcpStream>,
+    seal: Seal,
+    queue: &mut PeerQueueEnd,
+    still_counts: impl Fn() -> Result<(), String>,
+) -> io::Result<()> {
+    let (mut from_peer, to_peer) = stream.into_halves();
+    let mut mine = Some(to_peer);
+    let mut buffer = Vec::new();
+    loop {
+        queue.lend(&mut mine, seal);
+        let received = tokio::select! {
+            received = timeout(IDLE, queue.receiver.recv()) => received,
+            // The peer sends nothing on this connection. Reading from it shows at once when the
+            // peer closes it, before more messages are written and lost.
+            closed = from_peer.next() => return Err(closed.err().unwrap_or(io::ErrorKind::InvalidData.into())),
+        };
+        buffer.clear();
+        if let Some((lent, mut rest)) = queue.take_back() {
+            mine = Some(lent);
+            buffer.append(&mut rest);
+        }
+        still_counts().map_err(io::Error::other)?;
+        match received {
+            Ok(None) => return Ok(()),
+            Ok(Some(message)) => {
+                let mut next = Some(message);
+                while let Some(message) = next {
+                    queue.taken(&message);
+                    codec::frame(&mut buffer, seal, &message);
+                    next = if buffer.len() < WRITE_BYTES { queue.receiver.try_recv().ok() } else { None };
+                }
+            }
+            Err(_) => codec::frame(&mut buffer, seal, &[]),
+        }
+        metrics::counter!("paxos_peer_sent_bytes_total").increment(buffer.len() as u64);
+        let to_peer = mine.as_mut().expect("the queue task has the connection back");
+        timeout(WRITE_TIME, to_peer.write_all(&buffer))
+            .await
+            .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+    }
+}
+
+/// The incoming connections. Each peer has one, and there are at most [`STRANGERS_MAX`]
+/// *strangers*: connections that have not introduced themselves yet.
+#[derive(Default)]
+struct Connections {
+    next: u64,
+    /// By the connection's number, so that the oldest comes first.
+    strangers: BTreeMap<u64, JoinHandle<()>>,
+    peers: BTreeMap<Id, (u64, JoinHandle<()>)>,
+}
+
+impl Connections {
+    /// Adds a new incoming connection. If too many connections are still in their handshake, aborts
+    /// the task of the oldest of them and returns that task.
+    fn take(&mut self, number: u64, task: JoinHandle<()>) -> Option<JoinHandle<()>> {
+        let oldest = if self.strangers.len() >= STRANGERS_MAX { self.strangers.pop_first() } else { None };
+        self.strangers.insert(number, task);
+        let (_, oldest) = oldest?;
+        oldest.abort();
+        Some(oldest)
+    }
+
+    /// Records that connection `number` belongs to `peer`. If the peer now has two connections,
+    /// closes the older one, which may be this one. Returns whether one was closed.
+    fn introduced(&mut self, number: u64, peer: Id) -> bool {
+        let Some(task) = self.strangers.remove(&number) else { return false };
+        let given_up = match self.peers.entry(peer) {
+            Entry::Vacant(none) => {
+                none.insert((number, task));
+                return false;
+            }
+            Entry::Occupied(later) if later.get().0 > number => task,
+            Entry::Occupied(mut earlier) => earlier.insert((number, task)).1,
+        };
+        given_up.abort();
+        true
+    }
+
+    fn ended(&mut self, number: u64) {
+        self.strangers.remove(&number);
+        self.peers.retain(|_, (of, _)| *of != number);
+    }
+}
+
+/// When the listener ends, all its connections are closed.
+impl Drop for Connections {
+    fn drop(&mut self) {
+        let tasks = self.strangers.values().chain(self.peers.values().map(|(_, task)| task));
+        tasks.for_each(JoinHandle::abort);
+    }
+}
+
+/// What the task of each incoming connection uses.
+struct Listening<M: Hosted> {
+    book: Arc<AddressBook>,
+    pins: Arc<Pins>,
+    node: NodeHandle<M>,
+    connections: Mutex<Connections>,
+}
+
+impl<M: Hosted> Listening<M> {
+    fn connections<T>(&self, work: impl FnOnce(&mut Connections) -> T) -> T {
+        work(&mut self.connections.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+/// Accepts connections from peers until the task is aborted.
+pub async fn listen<M: Hosted>(
+    listeners: impl Into<Listeners>,
+    book: Arc<AddressBook>,
+    pins: Arc<Pins>,
+    node: NodeHandle<M>,
+) {
+    let listeners = listeners.into();
+    let listening = Arc::new(Listening { book, pins, node, connections: Mutex::default() });
+    loop {
+        let (stream, from) = match listeners.accept().await {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                dropped("receive", format_args!("cannot accept a connection: {error}"));
+                sleep(BACK_OFF.0).await;
+                continue;
+            }
+        };
+        // The tasks hold weak references, so that all connections are closed when this function
+        // ends.
+        let weak = Arc::downgrade(&listening);
+        let given_up = listening.connections(|connections| {
+            connections.next += 1;
+            let number = connections.next;
+            let task = tokio::spawn(async move {
+                if let Some(fault) = receive(stream, from, number, &weak).await {
+                    dropped(fault.0, format_args!("a connection from {from}: {}", fault.1));
+                }
+                if let Some(listening) = weak.upgrade() {
+                    listening.connections(|connections| connections.ended(number));
+                }
+            });
+            connections.take(number, task)
+        });
+        if let Some(given_up) = given_up {
+            // An aborted task keeps its socket open until the runtime drops the task. Wait for the
+            // task to end, so that the number of open sockets stays bounded even if many
+            // connections arrive at once.
+            let _ = given_up.await;
+            dropped(
+                "strangers",
+                format_args!(
+                    "one of {STRANGERS_MAX} connections that had not introduced themselves was closed for a new one"
+                ),
+            );
+        }
+    }
+}
+
+/// Why a connection was given up: a label for metrics, and a sentence for the log.
+type Fault = (&'static str, String);
+
+/// Receives the messages of one connection until it ends. Returns the reason if the handshake
+/// fails, or if this node rejects the peer or one of its frames. Returns `None` if the connection
+/// ends otherwise, for example because the peer closes it.
+async fn receive<M: Hosted>(
+    stream: TcpStream,
+    from: SocketAddr,
+    number: u64,
+    to: &Weak<Listening<M>>,
+) -> Option<Fault> {
+    let (src, seal, stream) = {
+        let listening = to.upgrade()?;
+        match timeout(HELLO_TIME, welcome(stream, &listening.book, &listening.pins)).await {
+            Ok(Ok(introduced)) => {
+                let replaced = listening.connections(|connections| connections.introduced(number, introduced.0));
+                if replaced {
+                    let peer = usize::from(introduced.0);
+                    dropped(
+                        "replaced",
+                        format_args!("node {peer} connected again, from {from}, and may have one connection"),
+                    );
+                }
+                introduced
+            }
+            Ok(Err(fault)) => return Some(fault),
+            Err(_) => return Some(("introduction", format!("it did not introduce itself within {HELLO_TIME:?}"))),
+        }
+    };
+    let pins = to.upgrade()?.pins.clone();
+    let shown = Shown::of(pins.tls.as_ref(), &stream);
+    let peer = usize::from(src) as u64;
+    let _connected = pins.versions.connected(peer);
+    pins.arrivals.of(peer).notify_one();
+    tracing::debug!(peer = usize::from(src), %from, "a peer connected");
+    let mut stream = BufReader::with_capacity(WRITE_BYTES, stream);
+    let mut changes = pins.roster.changes();
+    loop {
+        let body = match timeout(SILENT, read(&mut stream, seal, MESSAGE_MAX)).await {
+            Ok(Ok(body)) => body,
+            Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => return Some(("frame", error.to_string())),
+            Ok(Err(_)) | Err(_) => return None,
+        };
+        if changes.have_come() && pins.roster.standing(peer, &to.upgrade()?.book) == Standing::Removed {
+            // When it connects again, it is told so.
+            return Some(("removed", Rejection::Removed(peer).to_string()));
+        }
+        if let Some(Err(why)) = shown.as_ref().map(|shown| shown.check(Material::check_peer)) {
+            return Some(("certificate", format!("the certificate of node {peer}: {why}")));
+        }
+        if body.is_empty() {
+            continue;
+        }
+        metrics::counter!("paxos_peer_received_bytes_total").increment(body.len() as u64);
+        let Some(message) = codec::decode_for::<M>(&body) else {
+            return Some(("undecodable", format!("{} bytes are no message", body.len())));
+        };
+        if !to.upgrade()?.node.deliver(src, message) {
+            dropped("inputs_full", "too many messages wait for the node");
+        }
+    }
+}
+
+/// Performs the handshake on an incoming connection: reads and answers the peer's introduction.
+/// Returns the peer's number, the seed for the checksums of its frames, and the connection.
+async fn welcome(stream: TcpStream, book: &AddressBook, pins: &Pins) -> Result<(Id, Seal, Secured<TcpStream>), Fault> {
+    let fault = |error: io::Error| ("introduction", tls::of_io(&error));
+    stream.set_nodelay(true).map_err(fault)?;
+    let mut stream = match &pins.tls {
+        Some(tls) => tls.accept_peer(stream).await.map_err(|why| ("certificate", why))?,
+        None => Secured::plain(stream),
+    };
+    let hello = read(&mut stream, Seal::NONE, HELLO_MAX).await.map_err(fault)?;
+    let no_introduction = || ("introduction", "it is no introduction".to_owned());
+    let (hello, rest) = postcard::take_from_bytes::<Hello>(&hello).map_err(|_| no_introduction())?;
+    let (versions, told) = Versions::read(rest).ok_or_else(no_introduction)?;
+    // Before anything is remembered of the peer.
+    let is_named = match (&pins.tls, stream.certificates()) {
+        (Some(tls), Some(chain)) => tls.is_node(&chain, hello.from, pins.roster.host(hello.from, book).as_deref()),
+        _ => true,
+    };
+    let checked = if is_named {
+        book.check_all(&hello, (versions, &told), pins)
+    } else {
+        Err(Rejection::Certificate(hello.from))
+    };
+    let answer: Answer = match &checked {
+        Ok(_) => Ok(Hello { to: hello.from, ..book.me.clone() }),
+        // Nodes of the first release do not know the later reasons.
+        Err(Rejection::Versions(..) | Rejection::Level(..) | Rejection::Removed(_) | Rejection::Namesake(_))
+            if versions == Versions::RELEASED =>
+        {
+            Err(Rejection::Protocol(NEWEST))
+        }
+        Err(rejection) => Err(rejection.clone()),
+    };
+    let mut answer = postcard::to_stdvec(&answer).expect("an answer has a form in bytes");
+    if checked.is_ok() {
+        answer = Versions::append_own(answer, &pins.roster.own());
+    }
+    let answered = write(&mut stream, &answer).await;
+    let src = checked.map_err(|rejection| (rejection.name(), book.explain(&rejection, pins)))?;
+    answered.map_err(fault)?;
+    Ok((src, Seal::of(&hello), stream))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,143 @@
+//! Messages over UDP: each datagram holds an introduction and one message.
+
+use super::codec::{self, HEADER, Hello, Seal};
+use super::introduction::AddressBook;
+use super::peer_queue::{PeerQueueEnd, PeerQueues};
+use super::pins::Pins;
+use crate::addresses::Name;
+use crate::machine::Hosted;
+use crate::node::NodeHandle;
+use crate::telemetry::log_throttle::dropped;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::UdpSocket;
+use tokio::time::{Instant, sleep};
+
+/// The largest datagram that is sent, in bytes. A larger one may be fragmented, and some networks
+/// drop fragments. With its IP and UDP headers, a datagram of this size fits in 1280 bytes, the
+/// minimum MTU of IPv6.
+const SENT_MAX: usize = 1200;
+/// The largest datagram that is received, in bytes. Nodes of the first release send such ones.
+const RECEIVED_MAX: usize = 65_507;
+/// The time between two look-ups of a peer's name, until the peer is reached over TCP.
+const LOOK_AGAIN: Duration = Duration::from_secs(1);
+/// How long a look-up may hold up the messages for the peer.
+const LOOK_UP_TIME: Duration = Duration::from_secs(1);
+/// The pause after the socket could not receive.
+const PAUSE: Duration = Duration::from_millis(20);
+/// The largest introduction (`Hello`) in a datagram, in bytes. The cluster's name takes up to 64
+/// bytes, and the numeric fields take up to 56.
+const HELLO_MAX: usize = 128;
+/// The largest message that is sent in a datagram, in bytes.
+pub(super) const BODY_MAX: usize = SENT_MAX - HEADER - HELLO_MAX;
+
+/// The sockets from which datagrams are sent.
+#[derive(Clone, Debug)]
+pub struct UdpSockets(Vec<Arc<UdpSocket>>);
+
+impl From<&Arc<UdpSocket>> for UdpSockets {
+    fn from(socket: &Arc<UdpSocket>) -> Self {
+        UdpSockets(vec![socket.clone()])
+    }
+}
+
+impl From<&Vec<Arc<UdpSocket>>> for UdpSockets {
+    fn from(sockets: &Vec<Arc<UdpSocket>>) -> Self {
+        UdpSockets(sockets.clone())
+    }
+}
+
+impl UdpSockets {
+    /// Sends a datagram from the first socket whose address has a way to `to`.
+    async fn send_to(&self, datagram: &[u8], to: SocketAddr) -> io::Result<usize> {
+        for socket in &self.0 {
+            if let Ok(length) = socket.send_to(datagram, to).await {
+                return Ok(length);
+            }
+        }
+        // The node may listen at addresses of another family only.
+        let any: IpAddr = if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+        UdpSocket::bind((any, 0)).await?.send_to(datagram, to).await
+    }
+}
+
+/// Starts the queue task of each peer, which sends datagrams from `sockets`.
+pub fn connect(book: &Arc<AddressBook>, sockets: impl Into<UdpSockets>) -> PeerQueues {
+    let sockets = sockets.into();
+    let me = book.me.clone();
+    PeerQueues::new(book, move |node, address, end| {
+        let hello = Hello { to: node, ..me.clone() };
+        tokio::spawn(send_to(address, end, hello, sockets.clone()));
+    })
+}
+
+/// Sends what is queued for one peer, until the queue is closed.
+async fn send_to(address: String, mut queue: PeerQueueEnd, hello: Hello, sockets: UdpSockets) {
+    let hello = postcard::to_stdvec(&hello).expect("a hello has a form in bytes");
+    let mut name = Name::new(address.clone());
+    // Use the first resolved address until a TCP connection shows which one works.
+    let mut first: Option<SocketAddr> = None;
+    let mut looked_up: Option<Instant> = None;
+    while let Some(message) = queue.receiver.recv().await {
+        queue.taken(&message);
+        let reached = queue.reached.get();
+        if reached.is_none() && looked_up.is_none_or(|at| at.elapsed() > LOOK_AGAIN) {
+            first = name.addresses(LOOK_UP_TIME).await.ok().and_then(|found| found.first().copied());
+            looked_up = Some(Instant::now());
+        }
+        let mut framed = Vec::with_capacity(HEADER + hello.len() + message.len());
+        codec::frame(&mut framed, Seal::NONE, &[hello.as_slice(), &message].concat());
+        let sent = match reached.or(first) {
+            Some(to) => sockets.send_to(&framed, to).await,
+            None => Err(io::Error::other("its name has no address yet")),
+        };
+        match sent {
+            Ok(length) => metrics::counter!("paxos_peer_sent_bytes_total").increment(length as u64),
+            Err(error) => dropped("unreachable", format_args!("{address}/udp: {error}")),
+        }
+    }
+}
+
+/// Receives datagrams until the task is aborted.
+pub async fn listen<M: Hosted>(socket: Arc<UdpSocket>, book: Arc<AddressBook>, pins: Arc<Pins>, node: NodeHandle<M>) {
+    let mut buffer = vec![0; RECEIVED_MAX];
+    loop {
+        let (length, from) = match socket.recv_from(&mut buffer).await {
+            Ok(received) => received,
+            Err(error) => {
+                dropped("receive", format_args!("cannot receive a datagram: {error}"));
+                sleep(PAUSE).await;
+                continue;
+            }
+        };
+        if let Err((reason, why)) = take(&buffer[..length], &book, &pins, &node) {
+            dropped(reason, format_args!("a datagram from {from}: {why}"));
+        }
+    }
+}
+
+/// Why a datagram was dropped: a label for metrics, and a sentence for the log.
+type Fault = (&'static str, String);
+
+fn fault(reason: &'static str, why: &str) -> impl FnOnce() -> Fault {
+    move || (reason, why.to_owned())
+}
+
+fn take<M: Hosted>(datagram: &[u8], book: &AddressBook, pins: &Pins, node: &NodeHandle<M>) -> Result<(), Fault> {
+    let (header, body) = datagram.split_first_chunk::<HEADER>().ok_or_else(fault("frame", "it is too short"))?;
+    let altered = fault("frame", "the checksum of its length does not match");
+    let (length, checksum) = codec::header(Seal::NONE, *header).ok_or_else(altered)?;
+    if length != body.len() || Seal::NONE.checksum(body) != checksum {
+        return Err(fault("frame", "its checksum does not match")());
+    }
+    let introduction = postcard::take_from_bytes::<Hello>(body);
+    let (hello, message) =
+        introduction.map_err(|_| fault("introduction", "it does not begin with an introduction")())?;
+    let src = book.check(&hello, pins).and_then(|src| pins.versions.admit_datagram(hello.from).map(|()| src));
+    let src = src.map_err(|rejection| (rejection.name(), book.explain(&rejection, pins)))?;
+    metrics::counter!("paxos_peer_received_bytes_total").increment(message.len() as u64);
+    let message = codec::decode_for::<M>(message).ok_or_else(fault("undecodable", "its message cannot be decoded"))?;
+    if node.deliver(src, message) { Ok(()) } else { Err(fault("inputs_full", "too many messages wait for the node")()) }
+}

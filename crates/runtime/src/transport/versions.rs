@@ -1,0 +1,258 @@
+//! Negotiates the version of the wire protocol with each peer, so that nodes of different releases
+//! can work together.
+//!
+//! A connection begins with a handshake message from each side, the *introduction*. Its version
+//! field is always [`PROTOCOL`], because nodes of the first release refuse any other value. Newer
+//! nodes append the range of versions that they really speak ([`Versions`]). Nodes of the first
+//! release ignore these extra bytes.
+//!
+//! Two nodes use their highest common version. A new version only adds message types, and a node
+//! sends those only to peers that can read them.
+//!
+//! The extra bytes also give the highest *feature level* that the node supports. The feature level
+//! is a cluster-wide number that enables the features of newer releases. A peer is refused if it
+//! does not support the cluster's current level.
+
+use super::codec::PROTOCOL;
+use super::introduction::Rejection;
+use super::roster::Told;
+use paxos_model::machine::Value;
+use paxos_model::replica::message::Message;
+use paxos_model::replica::registration::TEXT_MAX;
+use paxos_model::replica::settings::LEVEL;
+use serde::{Deserialize, Serialize};
+use stateright::actor::Id;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// The newest protocol version that this program speaks.
+pub const NEWEST: u16 = 4;
+/// The protocol version that added the messages for feature levels, leadership transfer and state
+/// comparison. It stays fixed when [`NEWEST`] is raised.
+const WITH_FEATURE_LEVELS: u16 = 4;
+
+/// What a node says about its versions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Versions {
+    /// The oldest version of the protocol that it speaks.
+    pub oldest: u16,
+    /// The newest one.
+    pub newest: u16,
+    /// The highest feature level that it supports.
+    pub level: u32,
+}
+
+impl Versions {
+    /// What this program supports.
+    pub const OWN: Versions = Versions { oldest: PROTOCOL, newest: NEWEST, level: LEVEL };
+    /// What the programs of the first release support. They say nothing about it.
+    pub const RELEASED: Versions = Versions { oldest: PROTOCOL, newest: PROTOCOL, level: 0 };
+
+    /// Parses the bytes that follow a peer's `Hello`. Returns the versions that the peer supports,
+    /// and the peer's address and other details ([`Told`]). Returns `None` if the versions are
+    /// malformed. Trailing bytes are ignored, so that later versions can add fields.
+    pub(super) fn read(rest: &[u8]) -> Option<(Versions, Told)> {
+        if rest.is_empty() {
+            return Some((Versions::RELEASED, Told::default()));
+        }
+        let (versions, rest) = postcard::take_from_bytes(rest).ok()?;
+        let told = postcard::take_from_bytes::<Told>(rest).ok().map(|(told, _)| told);
+        Some((versions, told.filter(|told| told.address.len() <= TEXT_MAX).unwrap_or_default()))
+    }
+
+    /// Appends this program's versions and `own` to an introduction.
+    pub(super) fn append_own(mut introduction: Vec<u8>, own: &Told) -> Vec<u8> {
+        introduction.extend(postcard::to_stdvec(&(Versions::OWN, own)).expect("it has a form in bytes"));
+        introduction
+    }
+
+    /// The version that this program and a peer speak with each other.
+    fn in_common(self) -> Option<u16> {
+        let newest = self.newest.min(Versions::OWN.newest);
+        (newest >= self.oldest.max(Versions::OWN.oldest)).then_some(newest)
+    }
+}
+
+/// What the peers have said about their versions, and the feature level of the cluster.
+#[derive(Debug, Default)]
+pub struct PeerVersions {
+    level: AtomicU32,
+    told: Mutex<BTreeMap<u64, Versions>>,
+    /// How many connections each peer has to this node.
+    connected: Mutex<BTreeMap<u64, usize>>,
+    /// The most slots between snapshots for which the store of each node has room.
+    snapshot_every_max: Mutex<BTreeMap<u64, u64>>,
+}
+
+/// Counts a peer as connected as long as it lives.
+pub(super) struct Connected<'a>(&'a PeerVersions, u64);
+
+impl Drop for Connected<'_> {
+    fn drop(&mut self) {
+        if let Some(count) = self.0.connections().get_mut(&self.1) {
+            *count -= 1;
+        }
+    }
+}
+
+impl PeerVersions {
+    fn told(&self) -> MutexGuard<'_, BTreeMap<u64, Versions>> {
+        self.told.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Notes the feature level that this node has applied.
+    pub(super) fn set_level(&self, level: u32) {
+        self.level.store(level, Ordering::Relaxed);
+    }
+
+    /// Records the versions that `peer` has announced. Refuses the peer if the two nodes have no
+    /// version in common, or if the peer does not support the feature level of the cluster.
+    pub(super) fn admit(&self, peer: u64, versions: Versions) -> Result<(), Rejection> {
+        self.told().insert(peer, versions);
+        if versions.in_common().is_none() {
+            return Err(Rejection::Versions(versions.newest < PROTOCOL, env!("CARGO_PKG_VERSION").into()));
+        }
+        let level = self.level.load(Ordering::Relaxed);
+        if versions.level < level {
+            return Err(Rejection::Level(level, env!("CARGO_PKG_VERSION").into()));
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::admit`], for a datagram. Datagrams carry no versions, so this uses those from
+    /// the peer's last TCP introduction.
+    pub(super) fn admit_datagram(&self, peer: u64) -> Result<(), Rejection> {
+        let versions = self.told().get(&peer).copied();
+        self.admit(peer, versions.unwrap_or(Versions::RELEASED))
+    }
+
+    /// Whether `peer` can read `message`.
+    pub(super) fn can_read<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value>(
+        &self,
+        peer: Id,
+        message: &Message<C, R, Q, A, P, I>,
+    ) -> bool {
+        let needed = needed(message);
+        let spoken = |versions: &Versions| versions.in_common().is_some_and(|version| version >= needed);
+        needed == PROTOCOL || self.told().get(&(usize::from(peer) as u64)).is_some_and(spoken)
+    }
+
+    /// Notes for how many slots between snapshots the store of `node` has room.
+    pub(crate) fn note_snapshot_every_max(&self, node: u64, slots: u64) {
+        self.snapshot_every_max.lock().unwrap_or_else(PoisonError::into_inner).insert(node, slots);
+    }
+
+    /// The most slots between two snapshots for which the stores of all `nodes` have room. Nodes
+    /// that have reported no limit are ignored.
+    #[doc(hidden)]
+    pub fn snapshot_every_max(&self, mut nodes: impl Iterator<Item = u64>) -> u64 {
+        let told = self.snapshot_every_max.lock().unwrap_or_else(PoisonError::into_inner);
+        nodes.by_ref().filter_map(|node| told.get(&node).copied()).min().unwrap_or(u64::MAX)
+    }
+
+    fn connections(&self) -> MutexGuard<'_, BTreeMap<u64, usize>> {
+        self.connected.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Notes that `peer` has one more connection to this node, until the result is dropped.
+    pub(super) fn connected(&self, peer: u64) -> Connected<'_> {
+        *self.connections().entry(peer).or_default() += 1;
+        Connected(self, peer)
+    }
+
+    /// The highest feature level that each peer supports which is connected at present.
+    pub fn levels(&self) -> BTreeMap<u64, u32> {
+        let connected = self.connections().clone();
+        let is_here = |peer: &u64| connected.get(peer).is_some_and(|count| *count > 0);
+        self.told().iter().filter(|(peer, _)| is_here(peer)).map(|(peer, versions)| (*peer, versions.level)).collect()
+    }
+}
+
+/// The first version of the protocol that has `message`.
+fn needed<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value>(message: &Message<C, R, Q, A, P, I>) -> u16 {
+    match message {
+        Message::AskLevel { .. }
+        | Message::KnownLevel { .. }
+        | Message::HandOver { .. }
+        | Message::TakeOver { .. }
+        | Message::Compare { .. }
+        | Message::Compared { .. } => WITH_FEATURE_LEVELS,
+        // A forwarded operation may be one that the first release does not know.
+        Message::Forward { .. } if !message.is_of_first_release() => WITH_FEATURE_LEVELS,
+        Message::Forward { .. }
+        | Message::Request { .. }
+        | Message::Reply { .. }
+        | Message::ReadIndex { .. }
+        | Message::ReadSlot { .. }
+        | Message::PreVote { .. }
+        | Message::PreVoted { .. }
+        | Message::Prepare { .. }
+        | Message::Promise { .. }
+        | Message::Accept { .. }
+        | Message::Accepted { .. }
+        | Message::Heartbeat { .. }
+        | Message::HeartbeatAck { .. }
+        | Message::Fetch { .. }
+        | Message::Decided { .. }
+        | Message::Part { .. } => PROTOCOL,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use paxos_model::replica::ballot::Ballot;
+    use paxos_model::replica::message::Message;
+
+    #[test]
+    fn a_peer_is_refused_if_it_lacks_the_protocol_or_the_level() {
+        let versions = PeerVersions::default();
+        let peer = |oldest, newest, level| Versions { oldest, newest, level };
+        assert_eq!(versions.admit(1, Versions::RELEASED), Ok(()));
+        assert_eq!(versions.admit(2, peer(4, 9, 7)), Ok(()), "a later version may speak ours");
+        assert_eq!(versions.admit(3, peer(5, 9, 7)), Err(Rejection::Versions(false, env!("CARGO_PKG_VERSION").into())));
+        versions.set_level(1);
+        assert!(matches!(versions.admit(1, Versions::RELEASED), Err(Rejection::Level(1, _))));
+        assert!(matches!(versions.admit_datagram(1), Err(Rejection::Level(1, _))));
+        assert!(versions.admit_datagram(4).is_err(), "nothing is known of it yet");
+        assert_eq!((versions.admit(1, Versions::OWN), versions.admit_datagram(1)), (Ok(()), Ok(())));
+    }
+
+    #[test]
+    fn only_peers_that_know_a_message_are_sent_it() {
+        let versions = PeerVersions::default();
+        let ballot = Ballot::default();
+        let (old, new): (crate::Msg, crate::Msg) =
+            (Message::Prepare { ballot }, Message::TakeOver { ballot, decided: 0 });
+        let reads = |peer: usize| [&old, &new].map(|message| versions.can_read(peer.into(), message));
+        assert_eq!(reads(1), [true, false], "nothing is known of it yet");
+        versions.admit(1, Versions::RELEASED).expect("it speaks protocol 3");
+        versions.admit(2, Versions::OWN).expect("it is like this one");
+        assert_eq!((reads(1), reads(2)), ([true, false], [true, true]));
+    }
+
+    #[test]
+    fn the_smallest_store_of_a_member_limits_the_snapshots() {
+        let versions = PeerVersions::default();
+        assert_eq!(versions.snapshot_every_max(0..3), u64::MAX, "nobody has told anything");
+        for (node, slots) in [(0, 9000), (1, 1024), (7, 1)] {
+            versions.note_snapshot_every_max(node, slots);
+        }
+        assert_eq!(versions.snapshot_every_max(0..3), 1024, "node 7 is no member");
+    }
+
+    #[test]
+    fn versions_follow_an_introduction_and_may_be_followed_by_more() {
+        assert_eq!(Versions::read(&[]), Some((Versions::RELEASED, Told::default())));
+        let address = Told { address: "a:1".into(), is_new: true, snapshot_every_max: 9, cluster_id: 9, since: 9 };
+        let mut bytes = Versions::append_own(Vec::new(), &address);
+        let own = Some((Versions::OWN, address));
+        assert_eq!(Versions::read(&bytes), own);
+        bytes.push(9);
+        assert_eq!(Versions::read(&bytes), own);
+        bytes.truncate(bytes.len() - 5);
+        assert_eq!(Versions::read(&bytes), Some((Versions::OWN, Told::default())));
+        assert_eq!(Versions::read(&[0x80]), None);
+    }
+}

@@ -1,0 +1,24 @@
+//! The public paths of the releases, as re-exports of what is now in other modules and crates.
+//!
+//! An old path and its new one refer to the same item, so a program may use both.
+
+pub use paxos_client::no_answer;
+pub use paxos_runtime::cluster::{maintenance, replacement};
+#[doc(inline)]
+pub use paxos_runtime::node::differing_state;
+pub use paxos_runtime::telemetry::{line_queue, trace};
+pub use paxos_runtime::util::private_files;
+pub use paxos_runtime::{addresses, node, storage, tls, transport};
+pub use text_file;
+
+/// Now [`maintenance`].
+#[deprecated(note = "now `maintenance`")]
+pub mod upkeep {
+    pub use super::maintenance::*;
+}
+
+/// Now [`crate::checked_build`].
+#[deprecated(note = "now `checked_build`")]
+pub mod protocol {
+    pub use crate::checked_build::*;
+}
