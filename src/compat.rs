@@ -2,6 +2,8 @@
 //!
 //! An old path and its new one refer to the same item, so a program may use both.
 
+pub use crate::api::{http, metrics};
+pub use crate::service::{backup_format as backup, checked_build, first_token, join_command};
 pub use paxos_client::no_answer;
 pub use paxos_runtime::cluster::{maintenance, replacement};
 #[doc(inline)]
@@ -20,5 +22,5 @@ pub mod upkeep {
 /// Now [`crate::checked_build`].
 #[deprecated(note = "now `checked_build`")]
 pub mod protocol {
-    pub use crate::checked_build::*;
+    pub use super::checked_build::*;
 }

@@ -7,13 +7,14 @@
 //! Public functions return boxed futures to save build time: the body of an `async fn` would be
 //! compiled again in each binary that awaits it.
 
-use crate::Machine;
-use crate::first_token;
-use crate::http::{self, About, Member, Service};
+use crate::api::http;
+use crate::service::{About, Service, first_token, warn_if_open};
 use futures_util::future::BoxFuture;
 use metrics_exporter_prometheus::PrometheusHandle;
+use paxos_runtime::Machine;
 use paxos_runtime::addresses::NodeSockets;
 pub use paxos_runtime::addresses::sockets::Sockets;
+use paxos_runtime::cluster::Member;
 use paxos_runtime::config::{Config, NodeConfig, TlsMode};
 use paxos_runtime::node::{Ended, Status};
 use paxos_runtime::running::{NodeIdentity, Running};
@@ -103,7 +104,7 @@ impl Server {
         let (nodes, settings, data) = ((file.len() as u64, number), running.settings.clone(), own.data.clone());
         running.spawn(first_token::run(node.clone(), pins.versions.clone(), nodes, settings, data));
         if !is_on_loopback {
-            running.spawn(http::warn_if_open(node.clone()));
+            running.spawn(warn_if_open(node.clone()));
         }
         if file.is_empty() {
             running.spawn(warn_if_unknown(pins.clone(), number));
@@ -117,12 +118,7 @@ impl Server {
             started: started(),
         };
         let (stop, stopped) = watch::channel(false);
-        let service = Service::new(node, about, metrics, config.request_timeout_ms, stopped)
-            .with_refused_stores(pins.refused.clone())
-            .with_settings(running.settings.clone(), pins.versions.clone())
-            .with_transport(running.book.clone(), pins)
-            .with_tls(running.tls.clone())
-            .with_rights();
+        let service = Service::new(node, about, metrics, config.request_timeout_ms, stopped).of_running(&running);
         let is_encrypted = config.tls.as_ref().is_some_and(|tls| tls.clients == TlsMode::Required);
         let scheme = if is_encrypted { "https" } else { "http" };
         let address = clients.local_addr().map_err(|error| error.to_string())?;

@@ -1,10 +1,10 @@
 //! Writes that are done at most once, however often they are sent.
 
-use crate::{OutcomeOf, RequestOf};
 use paxos_model::replica::message::{Act, Done, OperationId, Outcome, Refusal, Request, SessionId, Uncertainty};
 use paxos_runtime::cluster::maintenance::submit;
 use paxos_runtime::machine::{COMMAND_MAX, Hosted};
 use paxos_runtime::node::{ClientAnswer, NodeHandle};
+use paxos_runtime::{OutcomeOf, RequestOf};
 use std::fmt;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};

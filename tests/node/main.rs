@@ -18,6 +18,7 @@ mod fire;
 mod hostile;
 mod http;
 mod kv;
+mod layers;
 mod levels;
 mod log;
 mod maintenance;

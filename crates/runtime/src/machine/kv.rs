@@ -4,7 +4,7 @@
 //! No `match` on a command has a wildcard arm. So a new kind of command does not compile until its
 //! size and its validation are defined here.
 
-use super::users::{Users, are_users};
+use super::users::{Users, are_users, record_of};
 use super::{Hosted, PermissionsRecord, in_bytes, of_bytes};
 use crate::{KEY_MAX, VALUE_MAX};
 use paxos_model::kv::{Command, Kv, Put, Query, StoreKey, Versioned};
@@ -65,9 +65,7 @@ impl Hosted for Kv {
     }
 
     fn permissions(&self) -> PermissionsRecord {
-        let users = self.get(&Arc::default());
-        // The version of an absent key follows the floor, which has no bearing on permissions.
-        if users.val.is_empty() { PermissionsRecord::default() } else { (users.ver, users.val) }
+        record_of(self.get(&Arc::default()))
     }
 
     fn token_of_nodes(&self) -> Option<String> {

@@ -3,7 +3,9 @@
 //! They are replicated as the value of a key that clients cannot name. This file has the format of
 //! that value. What a permission allows is left to the service above the runtime.
 
+use super::PermissionsRecord;
 use crate::KEY_MAX;
+use paxos_model::kv::Entry;
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -158,8 +160,14 @@ impl Users {
         if self.users.values().any(is_admin) {
             return Ok(());
         }
-        Err("then nobody could administer the cluster. `DELETE /users` lets everybody do everything again".into())
+        Err("then nobody could administer the cluster. `kv user remove-all` lets everybody do everything again".into())
     }
+}
+
+/// The record of permissions in the entry of [`USERS_KEY`].
+pub fn record_of(entry: Entry) -> PermissionsRecord {
+    // The version of an absent key follows the floor, which has no bearing on permissions.
+    (if entry.val.is_empty() { 0 } else { entry.ver }, entry.val)
 }
 
 /// Whether `text` has the form of a mark.

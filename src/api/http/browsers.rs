@@ -1,0 +1,84 @@
+//! Blocks cross-site writes (CSRF). Without access control, anyone who can reach a node can write
+//! to it, including any web page open in a browser.
+//!
+//! Browsers say which page sent a request. They send `Sec-Fetch-Site` to HTTPS sites and to the
+//! local host, and `Origin` with every write. A write with neither header does not come from a page
+//! and is allowed. If `Sec-Fetch-Site` is present, it alone decides.
+//!
+//! Otherwise `Origin` must match the `Host` header. That is not sufficient: an attacker can point
+//! their own domain at the node's address (DNS rebinding), and both headers then have that domain.
+//! So the host must also be an IP address, `localhost` or a subdomain of it, or the host name of a
+//! cluster member.
+
+use super::errors::{ErrorCode, HttpError};
+use super::request::HttpRequest;
+use paxos_runtime::cluster::Member;
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, Ipv6Addr};
+
+/// Refuses a write that a web page of another site sends.
+pub(super) fn refuse_foreign_page(
+    request: &HttpRequest,
+    members: impl FnOnce() -> BTreeMap<u64, Member>,
+) -> Result<(), HttpError> {
+    let (site, origin) = (request.header("sec-fetch-site")?, request.header("origin")?);
+    let own = match (site, origin) {
+        (Some(site), _) => matches!(site, "same-origin" | "none"),
+        (None, Some(origin)) => is_own(origin, request.header("host")?.unwrap_or(""), members),
+        (None, None) => true,
+    };
+    if own {
+        return Ok(());
+    }
+    let message = "a web page of another site sent this write; the request was not carried out";
+    Err(HttpError::new(ErrorCode::ForeignPage, message))
+}
+
+/// Whether `origin` is that of the node itself, which the client reached as `host`.
+fn is_own(origin: &str, host: &str, members: impl FnOnce() -> BTreeMap<u64, Member>) -> bool {
+    let same = origin.split_once("://").is_some_and(|(_, authority)| authority.eq_ignore_ascii_case(host));
+    let name = name_of(host);
+    let is_address = || {
+        let unbracketed = name.trim_start_matches('[').trim_end_matches(']');
+        unbracketed.parse::<Ipv4Addr>().is_ok() || unbracketed.parse::<Ipv6Addr>().is_ok()
+    };
+    let is_local = || name.eq_ignore_ascii_case("localhost") || name.to_ascii_lowercase().ends_with(".localhost");
+    let is_configured = || {
+        let is_there = |address: &String| name_of(address).eq_ignore_ascii_case(name);
+        members().values().any(|member| is_there(&member.rpc) || is_there(&member.store))
+    };
+    same && !name.is_empty() && (is_address() || is_local() || is_configured())
+}
+
+/// The host in `host:port`, or in `host` alone.
+fn name_of(address: &str) -> &str {
+    match address.rsplit_once(':') {
+        Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
+        _ => address,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_is_the_nodes_own_only_under_a_name_that_nobody_else_can_have() {
+        let member = Member { rpc: "kv1.example:3000".into(), store: "kv1.example:4000".into() };
+        let members = || BTreeMap::from([(1, member.clone())]);
+        for (origin, host, own) in [
+            ("http://127.0.0.1:4000", "127.0.0.1:4000", true),
+            ("http://[::1]:4000", "[::1]:4000", true),
+            ("http://localhost:4000", "localhost:4000", true),
+            ("http://KV1.example:4000", "kv1.example:4000", true),
+            ("http://kv1.example", "kv1.example", true),
+            ("http://127.0.0.1:8080", "127.0.0.1:4000", false),
+            ("http://elsewhere.example:4000", "kv1.example:4000", false),
+            ("http://rebound.example:4000", "rebound.example:4000", false),
+            ("null", "127.0.0.1:4000", false),
+            ("http://", "", false),
+        ] {
+            assert_eq!(is_own(origin, host, members), own, "{origin} at {host}");
+        }
+    }
+}

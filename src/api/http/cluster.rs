@@ -1,0 +1,47 @@
+//! `/config`, `/upgrade` and `/leader`: the cluster's settings, its feature level and its leader.
+
+use super::request::HttpRequest;
+use super::response::{Handled, HttpResponse, json_of};
+use crate::service::{ClusterSettings, Service};
+use paxos_runtime::node::cluster_settings;
+use paxos_runtime::util::strict_json::Once;
+use serde_json::json;
+
+fn to_response(ClusterSettings { node, level, in_force, file }: &ClusterSettings) -> HttpResponse {
+    let members: Vec<usize> = in_force.latest().members.keys().map(|member| usize::from(*member)).collect();
+    let body = json!({
+        "node": node,
+        "level": level,
+        "since": in_force.since,
+        "settings": cluster_settings::fields(in_force),
+        "members": members,
+        "differs_in_file": cluster_settings::differences(in_force, file),
+    });
+    json_of(200, &body)
+}
+
+/// `GET /config`: the settings that hold for all nodes, and where this node's file differs.
+pub(super) async fn config(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+    request.allow_parameters(&[])?;
+    Ok(to_response(&service.settings(&request.context()).await?))
+}
+
+/// `PUT /config`: changes settings for all nodes.
+pub(super) async fn set_config(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+    request.allow_parameters(&[])?;
+    let Once(wanted) = request.json(r#"{"window": 16}, with any of the settings"#)?;
+    Ok(to_response(&service.change_settings(&request.context_in_session()?, &wanted).await?))
+}
+
+/// `POST /upgrade`: raises the feature level.
+pub(super) async fn upgrade(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+    request.allow_parameters(&[])?;
+    Ok(json_of(200, &json!({"level": service.upgrade(&request.context()).await?})))
+}
+
+/// `POST /leader`: transfers the leadership from this node to another.
+pub(super) async fn move_leader(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+    request.allow_parameters(&["node"])?;
+    let leader = service.move_leader(&request.context(), request.number("node")?).await?;
+    Ok(json_of(200, &json!({"leader": leader})))
+}

@@ -1,0 +1,109 @@
+//! Conditional requests: `If-Match` and `If-None-Match` (RFC 9110, section 13).
+//!
+//! The entity tag of an entry is its version in quotes. A key without a value has no tag and counts
+//! as absent.
+//!
+//! A condition that the node does not support is refused with 400. Ignoring the condition would
+//! apply the write unconditionally, while the client believes that the condition held.
+
+use super::errors::{ErrorCode, HttpError};
+use super::request::{HttpRequest, UNSUPPORTED};
+use crate::service::{Condition, Versions};
+use warp::http::HeaderValue;
+
+const IF_MATCH: &str = "if-match";
+const IF_NONE_MATCH: &str = "if-none-match";
+
+/// The versions that the values of all headers of one name list. A weak tag counts only if `weak`
+/// says so, and a tag that no entry can have does not count.
+fn parse(values: &[&str], weak: bool) -> Option<Versions> {
+    if values == ["*"] {
+        return Some(Versions::Any);
+    }
+    let mut tags = Vec::new();
+    for value in values {
+        let mut rest = value.trim();
+        while !rest.is_empty() {
+            let (is_weak, quoted) = rest.strip_prefix("W/").map_or((false, rest), |quoted| (true, quoted));
+            let (tag, after) = quoted.strip_prefix('"')?.split_once('"')?;
+            tags.push(tag.parse().ok().filter(|ver: &u64| ver.to_string() == tag && (weak || !is_weak)));
+            rest = after.trim_start();
+            if !rest.is_empty() {
+                rest = rest.strip_prefix(',')?.trim_start();
+            }
+        }
+    }
+    (!tags.is_empty()).then(|| Versions::Listed(tags.into_iter().flatten().collect()))
+}
+
+/// The condition of a request; `None` if it has none.
+pub(super) fn of(request: &HttpRequest) -> Result<Option<Condition>, HttpError> {
+    if !request.has_special_headers {
+        return Ok(None);
+    }
+    let versions = |name: &str, weak| {
+        let values: Option<Vec<&str>> = request.headers.get_all(name).iter().map(|value| value.to_str().ok()).collect();
+        if values.as_ref().is_some_and(Vec::is_empty) {
+            return Ok(None);
+        }
+        values.and_then(|values| parse(&values, weak)).map(Some).ok_or_else(|| {
+            let message = format!("the header {name} must be * or a list of versions in quotes, as in \"5\"");
+            HttpError::new(ErrorCode::BadHeader, message)
+        })
+    };
+    let condition = Condition { one_of: versions(IF_MATCH, false)?, none_of: versions(IF_NONE_MATCH, true)? };
+    Ok((condition != Condition::default()).then_some(condition))
+}
+
+/// The values of both headers. Their checksum is stored with an idempotency key, in this order.
+pub(super) fn as_sent(request: &HttpRequest) -> Vec<&[u8]> {
+    let values = [IF_MATCH, IF_NONE_MATCH].into_iter().flat_map(|name| request.headers.get_all(name));
+    values.map(HeaderValue::as_bytes).collect()
+}
+
+/// Refuses a write with a header that changes its meaning and is not supported. `conditions` says
+/// whether the route takes `If-Match` and `If-None-Match`.
+pub(super) fn refuse_unsupported(request: &HttpRequest, conditions: bool) -> Result<(), HttpError> {
+    let is_refused = |name: &str| {
+        let identity = || request.headers.get_all(name).iter().all(|value| value.as_bytes() == b"identity");
+        name.starts_with("if-") && !(conditions && [IF_MATCH, IF_NONE_MATCH].contains(&name))
+            || UNSUPPORTED.contains(&name) && !(name == "content-encoding" && identity())
+    };
+    match request.headers.keys().find(|name| is_refused(name.as_str())) {
+        None => Ok(()),
+        Some(name) => {
+            let message = format!("the node does not support the header {name} here; the request was not carried out");
+            Err(HttpError::new(ErrorCode::UnsupportedHeader, message))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use paxos_model::kv::Entry;
+
+    fn entry(val: &str, ver: u64) -> Entry {
+        Entry { key: "k".into(), val: val.into(), ver }
+    }
+
+    #[test]
+    fn tags_are_compared_as_the_standard_says() {
+        for (values, present, strong, weak) in [
+            (&["*"][..], entry("v", 5), true, true),
+            (&["*"], entry("", 5), false, false),
+            (&["\"5\""], entry("v", 5), true, true),
+            (&["\"5\""], entry("", 5), false, false),
+            (&["\"05\", \"+5\""], entry("v", 5), false, false),
+            (&["\"4\" , W/\"5\""], entry("v", 5), false, true),
+            (&["\"4\"", "\"5\""], entry("v", 5), true, true),
+            (&["\"a, b\",\"6\""], entry("v", 5), false, false),
+        ] {
+            let include = |weak| parse(values, weak).expect("the header is well-formed").include(&present);
+            assert_eq!((include(false), include(true)), (strong, weak), "{values:?}");
+        }
+        for bad in [&["5"][..], &["\"5"], &["\"5\" \"6\""], &["*", "\"5\""], &["w/\"5\""], &[""], &["\"5\";"]] {
+            assert_eq!(parse(bad, true), None, "{bad:?}");
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! HTTP/1.1 on one connection of a client, and how that connection ends.
+//!
+//! A connection beyond `connections_max` gets one response. That is an error, except on the
+//! monitoring routes marked `beyond_limit` in [`super::ROUTES`].
+
+use super::errors::{ErrorCode, HttpError};
+use super::malformed::{self, HEAD_MAX, Muted};
+use super::response::HttpResponse;
+use super::routes::{is_served_beyond_limit, outcome};
+use crate::api::listener::{Connection, YOUNG, stopped};
+use hyper::body::Incoming;
+use hyper::server::conn::http1::{self, Parts};
+use hyper::service::{Service, service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use std::future::poll_fn;
+use std::io::{self, Write};
+use std::pin::Pin;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::time::{sleep, timeout};
+use warp::http::{Method, Request, StatusCode, Uri};
+use warp::{Filter, Rejection};
+
+/// The time to send an error that ends a connection and to wait until the client has closed it.
+const LAST_ERROR_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Why a connection is over.
+enum End {
+    /// HTTP has come to its end, or failed.
+    Http(hyper::Result<()>),
+    /// Another client needs its permit.
+    GivesWay,
+    /// The node stops. The open request is answered before.
+    Stops,
+}
+
+/// Serves a connection until it closes.
+pub(super) async fn serve(
+    routes: impl Filter<Extract = (HttpResponse,), Error = Rejection> + Clone + Send + Sync + Unpin + 'static,
+    connection: Connection,
+) {
+    let Connection { stream, certificate, activity, beyond, lacks_tls, idle_timeout, mut stop } = connection;
+    if lacks_tls {
+        let _ = timeout(LAST_ERROR_TIMEOUT, close_with(stream, &not_encrypted())).await;
+        return;
+    }
+    let activity = &*activity;
+    let service = TowerToHyperService::new(warp::service(routes));
+    // The future is boxed because `poll_without_shutdown` needs one that is `Unpin`.
+    let service = service_fn(|mut request: Request<Incoming>| {
+        // The target of a `CONNECT` has no path, and warp panics without one.
+        if request.uri().path_and_query().is_none() {
+            *request.uri_mut() = Uri::from_static("/");
+        }
+        if let Some(certificate) = &certificate {
+            request.extensions_mut().insert(certificate.clone());
+        }
+        let refused = beyond.filter(|_| !is_served_beyond_limit(request.uri().path()));
+        activity.begin_answer(matches!(*request.method(), Method::GET | Method::HEAD));
+        let response = refused.is_none().then(|| service.call(request));
+        Box::pin(async move {
+            let response = match response {
+                Some(response) => response.await,
+                None => Ok(too_many(refused.unwrap_or_default()).into_response()),
+            };
+            activity.end_answer();
+            response
+        })
+    });
+    let mut connection = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(idle_timeout)
+        .max_header_size(HEAD_MAX)
+        .keep_alive(beyond.is_none())
+        // A client that has closed its sending half may still read, so its request is answered.
+        .half_close(true)
+        .serve_connection(TokioIo::new(Muted::new(stream)), service);
+    // At shutdown, keep the connection open until it is at least `YOUNG` old. Its first request
+    // may be in flight, and closing earlier would leave the client unsure whether that request
+    // was carried out.
+    let young = sleep(YOUNG);
+    let mut end = tokio::select! {
+        biased;
+        ended = poll_fn(|cx| connection.poll_without_shutdown(cx)) => End::Http(ended),
+        () = activity.gives_way() => End::GivesWay,
+        () = async { tokio::join!(stopped(&mut stop), young); } => End::Stops,
+    };
+    if let End::Stops = end {
+        Pin::new(&mut connection).graceful_shutdown();
+        end = End::Http(poll_fn(|cx| connection.poll_without_shutdown(cx)).await);
+    }
+    let is_answering = activity.is_answering();
+    let Parts { io, read_buf, .. } = connection.into_parts();
+    let (mut stream, held_back) = io.into_inner().into_parts();
+    let error = match end {
+        End::Http(Ok(())) | End::Stops => None,
+        End::Http(Err(error)) => {
+            tracing::debug!(%error, "a client's connection broke off");
+            malformed::error_of(&error, held_back, &read_buf)
+        }
+        End::GivesWay if is_answering => Some(gave_way()),
+        End::GivesWay => (!read_buf.is_empty()).then(malformed::late),
+    };
+    match error {
+        Some(error) => {
+            let outcome = outcome(error.code.status());
+            metrics::counter!("paxos_http_requests_total", "kind" => "other", "outcome" => outcome).increment(1);
+            let _ = timeout(LAST_ERROR_TIMEOUT, close_with(stream, &error)).await;
+        }
+        None if beyond.is_some() => {
+            let _ = timeout(LAST_ERROR_TIMEOUT, close(stream)).await;
+        }
+        None => {
+            let _ = stream.shutdown().await;
+        }
+    }
+}
+
+/// 400: the client does not encrypt the connection.
+fn not_encrypted() -> HttpError {
+    HttpError::new(
+        ErrorCode::NotEncrypted,
+        "this node takes only connections with TLS: begin the address with https://",
+    )
+}
+
+/// 503: the connection is beyond the limit.
+fn too_many(connections_max: usize) -> HttpError {
+    let message =
+        format!("the node has {connections_max} connections, as many as it takes; the request was not carried out");
+    HttpError::new(ErrorCode::TooManyConnections, message)
+}
+
+/// 503: the client had closed its sending half, and its permit was needed.
+fn gave_way() -> HttpError {
+    let message = "the node has as many connections as it takes, and this one looked as if its client were gone; \
+                   nothing was changed";
+    HttpError::new(ErrorCode::TooManyConnections, message)
+}
+
+/// Sends `error` as the last response of a connection, and closes it.
+async fn close_with(mut stream: impl AsyncRead + AsyncWrite + Unpin, error: &HttpError) -> io::Result<()> {
+    let body = error.body();
+    let status = StatusCode::from_u16(error.code.status()).expect("a status");
+    let mut bytes = Vec::new();
+    let length = body.len();
+    write!(
+        bytes,
+        "HTTP/1.1 {status}\r\ncontent-type: application/json\r\ncache-control: no-store\r\nconnection: close\r\n\
+         content-length: {length}\r\n\r\n"
+    )?;
+    bytes.extend_from_slice(&body);
+    stream.write_all(&bytes).await?;
+    close(stream).await
+}
+
+/// Closes a connection after its last response.
+async fn close(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<()> {
+    stream.shutdown().await?;
+    // The rest of the request is read and discarded. To close with unread input would reset the
+    // connection, and the client might lose the response.
+    let mut rest = [0; 4096];
+    while stream.read(&mut rest).await? > 0 {}
+    Ok(())
+}

@@ -1,0 +1,177 @@
+//! Answers requests that cannot be read as HTTP, and says what is wrong with them.
+//!
+//! Such a request never reaches the routes: hyper answers with a status and an empty body, and
+//! closes the connection. [`Muted`] holds that answer back, and `connection.rs` sends one with a
+//! reason in its place.
+//!
+//! This module deliberately does not parse requests before hyper does. It would have to parse the
+//! bodies too, to find where the next request starts. Its parser and hyper's could then disagree on
+//! where a request ends.
+
+use super::errors::{ErrorCode, HttpError};
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// The longest head of a request, in bytes.
+pub(super) const HEAD_MAX: usize = 128 << 10;
+/// The longest target of a request, in bytes. This is hyper's limit.
+const TARGET_MAX: usize = 65_534;
+/// The most headers of a request. This is hyper's limit.
+const HEADERS_MAX: usize = 100;
+
+/// A stream that holds back the answers that hyper itself gives to malformed requests.
+pub(super) struct Muted<S> {
+    stream: S,
+    held_back: Option<u16>,
+}
+
+impl<S> Muted<S> {
+    pub(super) fn new(stream: S) -> Self {
+        Muted { stream, held_back: None }
+    }
+
+    /// The stream, and the status of the answer that was held back.
+    pub(super) fn into_parts(self) -> (S, Option<u16>) {
+        (self.stream, self.held_back)
+    }
+
+    /// Holds back hyper's own answer if `bytes` begin with it. Returns its length.
+    fn hold_back(&mut self, bytes: &[u8]) -> Option<usize> {
+        let (status, length) = own_answer(bytes)?;
+        self.held_back = Some(status);
+        Some(length)
+    }
+}
+
+/// If `bytes` begin with the response that hyper generates for a malformed request, returns that
+/// response's status and its length in bytes.
+///
+/// The response is recognized by status 400, 414 or 431 with `content-length: 0`. hyper writes all
+/// headers at once, so it is enough to inspect one write. Our own responses cannot match, because
+/// they always have a body with these statuses. Nor can a part of a JSON body match, because it
+/// never contains a raw CRLF.
+fn own_answer(bytes: &[u8]) -> Option<(u16, usize)> {
+    let rest = bytes.strip_prefix(b"HTTP/1.1 ").or_else(|| bytes.strip_prefix(b"HTTP/1.0 "))?;
+    let status = [400, 414, 431].into_iter().find(|status: &u16| rest.starts_with(status.to_string().as_bytes()))?;
+    let length = bytes.windows(4).position(|end| end == b"\r\n\r\n")? + 4;
+    let empty = b"\r\ncontent-length: 0\r\n";
+    bytes[..length].windows(empty.len()).any(|line| line == empty).then_some((status, length))
+}
+
+/// Chooses the error response for a connection that hyper ended with `error`. Returns `None` if
+/// there was no request to answer. `held_back` is the status of the response that hyper generated
+/// and that we suppressed. `unread` holds the bytes that hyper did not accept as a request.
+pub(super) fn error_of(error: &hyper::Error, held_back: Option<u16>, unread: &[u8]) -> Option<HttpError> {
+    let answer = |code, message: String| Some(HttpError::new(code, message));
+    let unreadable = || answer(ErrorCode::Malformed, format!("this cannot be read as a request of HTTP/1.1: {error}"));
+    match held_back {
+        Some(414) => {
+            answer(ErrorCode::TargetTooLong, format!("the target of the request is longer than {TARGET_MAX} bytes"))
+        }
+        // hyper answers 431 in two cases: the request head is too long, or its content-length is
+        // too large for hyper's integers. In the second case hyper has consumed the head, so
+        // `unread` does not hold one.
+        Some(431) if !is_head(unread) => {
+            answer(ErrorCode::TooLarge, "the content-length is more than any body may have".into())
+        }
+        Some(431) => answer(
+            ErrorCode::HeadTooLarge,
+            format!("the request's head is longer than {HEAD_MAX} bytes, or has more than {HEADERS_MAX} headers"),
+        ),
+        Some(_) => unreadable(),
+        None if error.is_parse() => unreadable(),
+        None if error.is_timeout() && !unread.is_empty() => Some(late()),
+        None if error.is_incomplete_message() && !unread.is_empty() => {
+            answer(ErrorCode::Malformed, "the request's head broke off".into())
+        }
+        None => None,
+    }
+}
+
+/// 408: the head of a request has begun, and does not end.
+pub(super) fn late() -> HttpError {
+    let message = "the request's head did not arrive in time; the request was not carried out";
+    HttpError::new(ErrorCode::RequestTimeout, message)
+}
+
+/// Whether `bytes` begin with a head. The end of the head may be missing if it is too long.
+fn is_head(bytes: &[u8]) -> bool {
+    let first = bytes.split(|byte| *byte == b'\n').find(|line| !line.trim_ascii().is_empty());
+    let version = b" HTTP/1.";
+    bytes.len() >= HEAD_MAX || first.is_some_and(|line| line.windows(version.len()).any(|part| part == version))
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Muted<S> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(cx, buffer)
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for Muted<S> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        match self.hold_back(bytes) {
+            Some(length) => Poll::Ready(Ok(length)),
+            None => Pin::new(&mut self.stream).poll_write(cx, bytes),
+        }
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let first = bytes.iter().find(|part| !part.is_empty());
+        match first.and_then(|first| self.hold_back(first)) {
+            Some(length) => Poll::Ready(Ok(length)),
+            None => Pin::new(&mut self.stream).poll_write_vectored(cx, bytes),
+        }
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::io::AsyncWriteExt;
+
+    const OWN: &[u8] = b"HTTP/1.1 431 Request Header Fields Too Large\r\ncontent-length: 0\r\ndate: x\r\n\r\n";
+
+    #[tokio::test]
+    async fn only_hypers_own_answer_is_held_back() {
+        for other in [
+            &b"HTTP/1.1 400 Bad Request\r\ncontent-type: application/json\r\ncontent-length: 12\r\n\r\n{\"error\": \"\"}"[..],
+            b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n",
+            b"HTTP/1.1 400 Bad Request\r\ncontent-length: 12\r\n\r\n\r\ncontent-length: 0\r\n",
+            b"HTTP/1.1 100 Continue\r\n\r\n",
+            b"{\"val\":\"HTTP/1.1 400 Bad Request\\r\\ncontent-length: 0\\r\\n\\r\\n\"}",
+            &OWN[1..],
+            b"",
+        ] {
+            let mut muted = Muted::new(Vec::new());
+            muted.write_all(other).await.unwrap();
+            assert_eq!(muted.into_parts(), (other.to_vec(), None));
+        }
+        let mut muted = Muted::new(Vec::new());
+        muted.write_all(b"before").await.unwrap();
+        muted.write_all(OWN).await.unwrap();
+        assert_eq!(muted.into_parts(), (b"before".to_vec(), Some(431)));
+        let mut muted = Muted::new(Vec::new());
+        let parts = [IoSlice::new(b""), IoSlice::new(OWN), IoSlice::new(b"after")];
+        assert_eq!(muted.write_vectored(&parts).await.unwrap(), OWN.len());
+        muted.write_all(b"after").await.unwrap();
+        assert_eq!(muted.into_parts(), (b"after".to_vec(), Some(431)));
+    }
+}

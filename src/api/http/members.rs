@@ -1,0 +1,141 @@
+//! `/members`: who the members are, and how an operator changes them.
+
+use super::errors::{ErrorCode, HttpError};
+use super::request::HttpRequest;
+use super::response::{Handled, HttpResponse, json_of};
+use crate::service::{Changed, How, ListedMember, NewMember, Service, Standing};
+use paxos_model::replica::configuration::Role;
+use paxos_model::replica::registration::Promotion;
+use paxos_runtime::util::strict_json::{Object, present};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+/// The body of `POST /members`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Addition {
+    rpc: String,
+    #[serde(default, deserialize_with = "present")]
+    http: Option<String>,
+    #[serde(default, deserialize_with = "present")]
+    role: Option<RoleName>,
+    #[serde(default, deserialize_with = "present")]
+    replaces: Option<u64>,
+}
+
+/// The body of `PUT /members/N`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Changes {
+    #[serde(default, deserialize_with = "present")]
+    role: Option<RoleName>,
+    #[serde(default, deserialize_with = "present")]
+    rpc: Option<String>,
+    #[serde(default, deserialize_with = "present")]
+    http: Option<String>,
+}
+
+#[derive(Clone, Copy, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum RoleName {
+    Voter,
+    Learner,
+}
+
+impl From<RoleName> for Role {
+    fn from(name: RoleName) -> Role {
+        match name {
+            RoleName::Voter => Role::Voter,
+            RoleName::Learner => Role::Learner,
+        }
+    }
+}
+
+/// `GET /members`: every member with its role, addresses and store. With `settled=true` the answer
+/// waits until no change is under way, or until its time is up.
+pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+    request.allow_parameters(&["settled"])?;
+    let membership = service.members(&request.context(), flag(request, "settled")?).await?;
+    let member = |ListedMember { node, standing, addresses, store }| {
+        let (role, then) = match standing {
+            Standing::Voter => ("voter", None),
+            Standing::Leaving => ("leaving", None),
+            Standing::Learner(Promotion::Never) => ("learner", None),
+            Standing::Learner(Promotion::Votes) => ("learner", Some("votes".into())),
+            Standing::Learner(Promotion::Replaces(old)) => ("learner", Some(format!("replaces {}", usize::from(old)))),
+        };
+        json!({"node": node, "role": role, "then": then, "rpc": addresses.rpc, "http": addresses.store, "store": store})
+    };
+    let members: Vec<Value> = membership.members.into_iter().map(member).collect();
+    Ok(json_of(200, &json!({"members": members, "complete": membership.is_complete, "settled": membership.is_settled})))
+}
+
+/// `POST /members`: there shall be a node at this address.
+pub(super) async fn add(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+    let how = how(request)?;
+    let Object(Addition { rpc, http, role, replaces }) =
+        request.json(r#"{"rpc": "HOST:PORT"}, and perhaps "http", "role" and "replaces""#)?;
+    let new = NewMember { rpc, http, role: role.map(Role::from), replaces };
+    Ok(to_response(service.add_member(&request.context(), new, how).await?))
+}
+
+/// `PUT /members/N`: node N shall have this role, or these addresses.
+pub(super) async fn change(service: &Service, request: &HttpRequest, node: &str) -> Handled {
+    let (how, node, context) = (how(request)?, node_of(node)?, request.context());
+    let Object(Changes { role, rpc, http }) =
+        request.json(r#"{"role": "voter" or "learner"}, or {"rpc": "HOST:PORT"}"#)?;
+    let bad_body = |why: &str| HttpError::new(ErrorCode::BadBody, why);
+    let changed = match (role, (rpc, http)) {
+        (None, (None, None)) => return Err(bad_body("the body names nothing to change")),
+        (Some(role), (None, None)) => service.set_role(&context, node, role.into(), how).await?,
+        (None, addresses) => service.set_addresses(&context, node, addresses, how).await?,
+        (Some(_), _) => return Err(bad_body("the role and the addresses are changed one after the other")),
+    };
+    Ok(to_response(changed))
+}
+
+/// `DELETE /members/N`: node N shall be no member.
+pub(super) async fn remove(service: &Service, request: &HttpRequest, node: &str) -> Handled {
+    let (how, node) = (how(request)?, node_of(node)?);
+    Ok(to_response(service.remove_member(&request.context(), node, how).await?))
+}
+
+fn to_response(Changed { voters, may_fail, not_voting_yet, node, command }: Changed) -> HttpResponse {
+    let mut answer = json!({
+        "voters": {"before": voters.0, "after": voters.1},
+        "may_fail": {"before": may_fail.0, "after": may_fail.1},
+        "done": node.is_some(),
+    });
+    if !not_voting_yet.is_empty() {
+        answer["not_voting_yet"] = not_voting_yet.into();
+    }
+    if let Some(node) = node {
+        answer["node"] = node.into();
+    }
+    if let Some(command) = command {
+        answer["command"] = command.into();
+    }
+    json_of(200, &answer)
+}
+
+/// The number of a node in a path.
+fn node_of(text: &str) -> Result<u64, HttpError> {
+    text.parse().map_err(|_| HttpError::new(ErrorCode::BadParameter, format!("{text:?} is not the number of a node")))
+}
+
+/// The parameters of a change.
+fn how(request: &HttpRequest) -> Result<How, HttpError> {
+    request.allow_parameters(&["dry_run", "force"])?;
+    Ok(How { dry_run: flag(request, "dry_run")?, force: flag(request, "force")? })
+}
+
+/// A parameter that is `true` or `false`.
+fn flag(request: &HttpRequest, name: &str) -> Result<bool, HttpError> {
+    match request.parameter(name)? {
+        None | Some("false") => Ok(false),
+        Some("true" | "") => Ok(true),
+        Some(other) => {
+            Err(HttpError::new(ErrorCode::BadParameter, format!("{name} is {other:?}, and must be true or false")))
+        }
+    }
+}

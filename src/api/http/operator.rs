@@ -1,0 +1,66 @@
+//! The monitoring routes: a node's liveness, readiness, status and metrics.
+
+use super::request::HttpRequest;
+use super::response::{self, Handled, json_of};
+use crate::service::{NodeStatus, Service, checked_build};
+use paxos_model::replica::settings::LEVEL;
+use paxos_runtime::cluster::Member;
+use serde_json::{Value, json};
+
+/// `GET /healthz`: 200 while the process answers at all.
+pub(super) async fn healthz(_: &Service, request: &HttpRequest, _: &str) -> Handled {
+    request.allow_parameters(&[])?;
+    Ok(json_of(200, &json!({"alive": true})))
+}
+
+/// `GET /readyz`: 200 if this node is in contact with a quorum, and is up to date.
+pub(super) async fn readyz(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+    request.allow_parameters(&[])?;
+    service.ready(&request.context()).await?;
+    Ok(json_of(200, &json!({"ready": true})))
+}
+
+/// `GET /metrics`: the metrics of this process, for Prometheus.
+pub(super) async fn metrics(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+    request.allow_parameters(&[])?;
+    Ok(response::metrics_text(service.metrics(&request.context()).await?))
+}
+
+/// `GET /status`: the state of this node, as of its latest step.
+pub(super) async fn status(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+    request.allow_parameters(&[])?;
+    let NodeStatus { about, replica, members, refuses, refused_by, removed, store_bytes } =
+        service.status(&request.context()).await?;
+    let refuses: Vec<Value> = refuses.iter().map(|(peer, why)| json!({"node": peer, "why": why})).collect();
+    let member = |(number, member): (u64, Member)| json!({"node": number, "rpc": member.rpc, "store": member.store});
+    let members: Vec<Value> = members.into_iter().map(member).collect();
+    let body = json!({
+        "node": about.node,
+        "cluster": about.cluster,
+        "store": about.store,
+        "role": replica.role,
+        "leader": replica.leader.map(usize::from),
+        "ballot": replica.ballot.to_string(),
+        "decided": replica.decided,
+        "applied": replica.applied,
+        "snapshot": replica.snapshot,
+        "first": replica.first,
+        "version": env!("CARGO_PKG_VERSION"),
+        "level": {"present": replica.level, "supported": LEVEL},
+        "protocol": {"digest": checked_build::DIGEST, "checked": checked_build::CHECKED},
+        "members": members,
+        "refuses": refuses,
+        "refused_by": refused_by,
+        "uptime_seconds": about.started.elapsed().as_secs(),
+        "removed": removed,
+        "full": replica.full,
+        "sizes": {
+            "log_slots": replica.log_slots,
+            "sessions": replica.sessions,
+            "tombstones": replica.tombstones,
+            "requests": replica.requests,
+            "store_bytes": store_bytes,
+        },
+    });
+    Ok(json_of(200, &body))
+}

@@ -1,0 +1,461 @@
+//! Reads requests within limits, and parses what they consist of: parameters, headers and body.
+//!
+//! A mistake in a parameter or in the body is kept as an error in [`HttpRequest`]. The handler
+//! returns it when it asks for that part, so an unknown path is still answered with 404 first.
+
+use super::errors::{ErrorCode, HttpError};
+use crate::service::{Caller, Consistency, Context, Credentials, InSession, Key};
+use bytes::Buf;
+use futures_util::{Stream, StreamExt};
+use paxos_model::kv::VERSION_MAX;
+use paxos_runtime::tls::ClientCertificate;
+use paxos_runtime::util::strict_json::{Object, present};
+use paxos_runtime::{TIMEOUT_MS_MAX, VALUE_MAX};
+use percent_encoding::percent_decode_str;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, timeout_at};
+use warp::http::header::{AUTHORIZATION, CONTENT_LENGTH, EXPECT};
+use warp::http::{HeaderMap, HeaderName, Method};
+use warp::path::FullPath;
+use warp::{Filter, Rejection};
+
+/// The longest body, in bytes: the longest value with every byte escaped, and the JSON around it.
+const BODY_MAX: usize = 6 * VALUE_MAX + 4096;
+/// A body that is too long is read up to this many bytes and discarded, since most clients read the
+/// response only after they have sent the whole body.
+const BODY_READ_MAX: usize = 4 * BODY_MAX;
+/// The memory budget for all request bodies together, in bytes, including bodies that are still
+/// arriving. A body keeps its memory until its request is answered.
+pub(super) const BODIES_BYTES_MAX: usize = 256 << 20;
+
+/// The header that names the client's session, as `slot.position`.
+const SESSION: &str = "paxos-session";
+/// The header with the number of the operation in its session, counted from 1. By sending a number,
+/// the client also acknowledges the answers to all operations with lower numbers.
+const SEQUENCE: &str = "paxos-sequence";
+/// The parameter that names a key in place of the path.
+const KEY: &str = "key";
+
+/// Unsupported headers that would change the meaning of a write. A write with one of them is
+/// refused, and so is a write with an `If-*` header that its route does not support.
+/// `Content-Encoding: identity` is accepted.
+pub(super) const UNSUPPORTED: &[&str] = &[
+    "if",
+    "range",
+    "content-range",
+    "content-encoding",
+    "x-http-method",
+    "x-http-method-override",
+    "x-method-override",
+];
+
+/// A request that was read to its end.
+#[derive(Debug)]
+pub(super) struct HttpRequest {
+    pub(super) method: Method,
+    /// The path as it was sent: percent-encoded.
+    pub(super) path: String,
+    /// When the head of the request had arrived.
+    pub(super) received: Instant,
+    /// When the request must be answered.
+    deadline: Instant,
+    /// Whether the parameter `key` names the key, and the path does not: `/kvstore/?key=…`.
+    pub(super) names_key: bool,
+    /// Whether there is an idempotency key, or any header that [`super::conditions`] or
+    /// [`super::browsers`] must look at. Most requests have none.
+    pub(super) has_special_headers: bool,
+    caller: Caller,
+    /// What is wrong with the header `authorization`. It counts only if there are users.
+    pub(super) bad_credentials: Option<HttpError>,
+    query: Result<BTreeMap<String, String>, HttpError>,
+    pub(super) headers: HeaderMap,
+    body: Result<Body, HttpError>,
+}
+
+/// A body with its share of [`BODIES_BYTES_MAX`], which is given back when the body is dropped.
+#[derive(Debug, Default)]
+struct Body {
+    bytes: Vec<u8>,
+    share: Option<OwnedSemaphorePermit>,
+}
+
+/// The body of a `PUT`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct PutBody {
+    pub(super) val: Arc<str>,
+    /// The version to write. Without it the write is unconditional, and takes the next version.
+    #[serde(default, deserialize_with = "present")]
+    pub(super) ver: Option<u64>,
+    #[serde(default, deserialize_with = "present")]
+    key: Option<String>,
+}
+
+/// A warp filter that reads any request. The request's timeout is its parameter `timeout_ms`, or
+/// else `default_timeout_ms`. Its body counts against `free_bytes`, the memory budget shared by all
+/// request bodies.
+pub(super) fn read_request(
+    default_timeout_ms: u32,
+    free_bytes: Arc<Semaphore>,
+) -> impl Filter<Extract = (HttpRequest,), Error = Rejection> + Clone {
+    let query = warp::query::raw().or(warp::any().map(String::new)).unify();
+    warp::method()
+        .and(warp::path::full())
+        .and(query)
+        .and(warp::header::headers_cloned())
+        .and(warp::body::stream())
+        .and(warp::ext::optional().map(move |certificate| (certificate, free_bytes.clone())))
+        .then(move |method, path: FullPath, query: String, headers: HeaderMap, body, more| async move {
+            let (certificate, free_bytes): (Option<ClientCertificate>, Arc<Semaphore>) = more;
+            let received = Instant::now();
+            let path = path.as_str().to_owned();
+            let has_key = || query.split('&').any(|pair| pair.split('=').next() == Some(KEY));
+            let names_key = matches!(path.as_str(), "/kvstore" | "/kvstore/") && has_key();
+            let query = parse_query(&query);
+            let timeout =
+                query.as_ref().map_err(Clone::clone).and_then(|query| parse_timeout_ms(query, default_timeout_ms));
+            let timeout_ms = timeout.as_ref().map_or(default_timeout_ms, |ms| *ms);
+            let deadline = received + Duration::from_millis(timeout_ms.into());
+            let late = || {
+                let message = "the body did not arrive in time; the request was not carried out";
+                HttpError::new(ErrorCode::RequestTimeout, message)
+            };
+            let body = if waits_in_vain(&headers) {
+                Err(too_long())
+            } else {
+                timeout_at(deadline, read_body(body, &free_bytes)).await.unwrap_or_else(|_| Err(late()))
+            };
+            let query = timeout.and(query);
+            metrics::counter!("paxos_http_received_bytes_total")
+                .increment(body.as_ref().map_or(0, |body| body.bytes.len() as u64));
+            let has_special_headers = headers.keys().any(is_special);
+            let (credentials, bad_credentials) = match credentials(&headers, certificate) {
+                Ok(credentials) => (credentials, None),
+                Err(error) => (Credentials::None, Some(error)),
+            };
+            HttpRequest {
+                method,
+                path,
+                received,
+                deadline,
+                names_key,
+                has_special_headers,
+                caller: Caller::new(credentials),
+                bad_credentials,
+                query,
+                headers,
+                body,
+            }
+        })
+}
+
+/// The value of a header that may be given once.
+fn header<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, HttpError> {
+    let mut all = headers.get_all(name).iter();
+    let text = all.next().map(warp::http::HeaderValue::to_str).transpose();
+    if all.next().is_some() {
+        return Err(HttpError::new(ErrorCode::BadHeader, format!("the header {name} is given twice")));
+    }
+    text.map_err(|_| HttpError::new(ErrorCode::BadHeader, format!("the header {name} is not text")))
+}
+
+/// The token of a request, or else the certificate of its connection.
+fn credentials(headers: &HeaderMap, certificate: Option<ClientCertificate>) -> Result<Credentials, HttpError> {
+    let Some(text) = header(headers, AUTHORIZATION.as_str())? else {
+        return Ok(certificate.map_or(Credentials::None, Credentials::Certificate));
+    };
+    match text.split_once(' ') {
+        Some((kind, token)) if kind.eq_ignore_ascii_case("bearer") => Ok(Credentials::Token(token.trim().into())),
+        _ => Err(HttpError::unauthorized("the header authorization must be: Bearer TOKEN")),
+    }
+}
+
+/// Whether a header changes what a request means, or says that a browser sends it.
+fn is_special(name: &HeaderName) -> bool {
+    let name = name.as_str();
+    name.starts_with("if-")
+        || matches!(name, "idempotency-key" | "x-idempotency-key" | "origin" | "sec-fetch-site")
+        || UNSUPPORTED.contains(&name)
+}
+
+/// The time that the request may take.
+fn parse_timeout_ms(query: &BTreeMap<String, String>, default: u32) -> Result<u32, HttpError> {
+    let Some(text) = query.get("timeout_ms") else { return Ok(default) };
+    let in_range = text.parse().ok().filter(|ms| (1..=TIMEOUT_MS_MAX).contains(ms));
+    in_range.ok_or_else(|| {
+        HttpError::new(
+            ErrorCode::BadParameter,
+            format!("timeout_ms is {text:?}, and must be a whole number between 1 and {TIMEOUT_MS_MAX}"),
+        )
+    })
+}
+
+/// Whether the client has announced a body that is too long, and is waiting for `100 Continue`
+/// before it sends that body. Such a request is refused at once: the body will not arrive without
+/// that response.
+fn waits_in_vain(headers: &HeaderMap) -> bool {
+    let text = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
+    text(EXPECT).is_some_and(|expected| expected.eq_ignore_ascii_case("100-continue"))
+        && text(CONTENT_LENGTH).and_then(|length| length.parse().ok()).is_some_and(|length: usize| length > BODY_MAX)
+}
+
+fn too_long() -> HttpError {
+    HttpError::new(ErrorCode::TooLarge, format!("the body is longer than {BODY_MAX} bytes"))
+}
+
+/// Reads a body into memory. Each byte takes one permit from `free_bytes`, the memory budget shared
+/// by all request bodies. Fails if the body is too long or the budget is used up. The rest of the
+/// body is then still read and discarded, up to [`BODY_READ_MAX`] bytes in all: closing a
+/// connection with unread data could reset it before the client has read the error.
+async fn read_body<B: Buf, E: Display>(
+    arriving: impl Stream<Item = Result<B, E>>,
+    free_bytes: &Arc<Semaphore>,
+) -> Result<Body, HttpError> {
+    let mut arriving = std::pin::pin!(arriving);
+    let mut kept = Some(Body::default());
+    let mut length = 0;
+    while let Some(chunk) = arriving.next().await {
+        let mut chunk =
+            chunk.map_err(|error| HttpError::new(ErrorCode::Malformed, format!("the body broke off: {error}")))?;
+        length += chunk.remaining();
+        if length > BODY_READ_MAX {
+            break;
+        }
+        kept = kept.filter(|_| length <= BODY_MAX).and_then(|mut body| {
+            let count = u32::try_from(chunk.remaining()).ok()?;
+            let share = free_bytes.clone().try_acquire_many_owned(count).ok()?;
+            match &mut body.share {
+                Some(earlier) => earlier.merge(share),
+                none => *none = Some(share),
+            }
+            while chunk.has_remaining() {
+                let part = chunk.chunk();
+                body.bytes.extend_from_slice(part);
+                let taken = part.len();
+                chunk.advance(taken);
+            }
+            Some(body)
+        });
+    }
+    if length > BODY_MAX {
+        return Err(too_long());
+    }
+    kept.ok_or_else(|| {
+        let message = format!(
+            "the node has {BODIES_BYTES_MAX} bytes for the bodies of requests, and they are in use; the request was not carried out"
+        );
+        HttpError::new(ErrorCode::Busy, message)
+    })
+}
+
+/// Decodes percent-encoded text. Each `%` must begin an escape, and the result must be UTF-8. On
+/// failure, `code` is the error code, and `what` names the text in the error message.
+pub(super) fn decode(encoded: &str, code: ErrorCode, what: &str) -> Result<String, HttpError> {
+    let bytes = encoded.as_bytes();
+    let is_escape = |at: usize| bytes.get(at + 1..at + 3).is_some_and(|hex| hex.iter().all(u8::is_ascii_hexdigit));
+    if (0..bytes.len()).any(|at| bytes[at] == b'%' && !is_escape(at)) {
+        return Err(HttpError::new(code, format!("{what} has a % that is not followed by two hexadecimal digits")));
+    }
+    let decoded = percent_decode_str(encoded).decode_utf8();
+    decoded.map(|text| text.into_owned()).map_err(|_| HttpError::new(code, format!("{what} is not UTF-8")))
+}
+
+fn parse_query(query: &str) -> Result<BTreeMap<String, String>, HttpError> {
+    let mut parameters = BTreeMap::new();
+    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+        let name = decode(name, ErrorCode::BadParameter, "a parameter's name")?;
+        if name == KEY && value.contains('+') {
+            // Forms mean a space by it, and paths a plus.
+            let message = "the parameter key has a +: write %20 for a space, and %2B for a plus";
+            return Err(HttpError::new(ErrorCode::BadParameter, message));
+        }
+        let value = decode(&value.replace('+', " "), ErrorCode::BadParameter, "a parameter")?;
+        if parameters.insert(name.clone(), value).is_some() {
+            return Err(HttpError::new(ErrorCode::BadParameter, format!("the parameter {name} is given twice")));
+        }
+    }
+    Ok(parameters)
+}
+
+/// Decodes the percent-encoded key in a path.
+///
+/// Many clients and proxies remove the segments `.` and `..` from a path. A key like `a/../b` is
+/// therefore refused: sent through one of them, the same URL would write the key `b`. The keys `.`
+/// and `..` on their own are accepted, for clients of the first release. They are harmless: with
+/// the segment removed, the path is the key listing or an unknown path, and nothing is written.
+fn parse_key(encoded: &str) -> Result<Key, HttpError> {
+    if encoded.contains('/') && encoded.split('/').any(is_dot_segment) {
+        let message = "the path has a segment . or .., which many clients and proxies remove, so that another key is \
+                       written: name the key as in /kvstore/?key=a%2F..%2Fb";
+        return Err(HttpError::new(ErrorCode::DotSegment, message));
+    }
+    Ok(Key::new(decode(encoded, ErrorCode::BadKey, "the key")?)?)
+}
+
+/// Whether a segment of a path stands for its folder or the one above, as the URL standard says.
+fn is_dot_segment(segment: &str) -> bool {
+    segment.starts_with(['.', '%'])
+        && segment.len() <= 6
+        && matches!(segment.to_ascii_lowercase().replace("%2e", ".").as_str(), "." | "..")
+}
+
+impl HttpRequest {
+    /// Whether the request changes nothing.
+    pub(super) fn is_read(&self) -> bool {
+        matches!(self.method, Method::GET | Method::HEAD)
+    }
+
+    /// The key that the request names: in the parameter `key`, or in `rest`, which is the path
+    /// after `/kvstore/`.
+    pub(super) fn key(&self, rest: &str) -> Result<Key, HttpError> {
+        if self.names_key { Ok(Key::new(self.parameter(KEY)?.unwrap_or(""))?) } else { parse_key(rest) }
+    }
+
+    /// Refuses a request that has any parameter but `names` and `timeout_ms`. A mistyped parameter
+    /// must not be ignored.
+    pub(super) fn allow_parameters(&self, names: &[&str]) -> Result<(), HttpError> {
+        let query = self.query.as_ref().map_err(Clone::clone)?;
+        let known = |name: &str| name == "timeout_ms" || names.contains(&name) || self.names_key && name == KEY;
+        match query.keys().find(|name| !known(name)) {
+            None => Ok(()),
+            Some(other) => {
+                let known = [names, &["timeout_ms"]].concat().join(", ");
+                Err(HttpError::new(
+                    ErrorCode::BadParameter,
+                    format!("there is no parameter {other:?} here; there are: {known}"),
+                ))
+            }
+        }
+    }
+
+    pub(super) fn parameter(&self, name: &str) -> Result<Option<&str>, HttpError> {
+        let query = self.query.as_ref().map_err(Clone::clone)?;
+        Ok(query.get(name).map(String::as_str))
+    }
+
+    pub(super) fn number(&self, name: &str) -> Result<Option<u64>, HttpError> {
+        let parse = |text: &str| {
+            text.parse().map_err(|_| {
+                let message = format!("{name} is {text:?}, and must be a whole number of at most {}", u64::MAX);
+                HttpError::new(ErrorCode::BadParameter, message)
+            })
+        };
+        self.parameter(name)?.map(parse).transpose()
+    }
+
+    /// The version in the parameter `ver`.
+    pub(super) fn version(&self) -> Result<Option<u64>, HttpError> {
+        let ver = self.number("ver")?;
+        if ver.is_some_and(|ver| ver > VERSION_MAX) {
+            return Err(HttpError::new(ErrorCode::BadParameter, format!("ver may be at most {VERSION_MAX}")));
+        }
+        Ok(ver)
+    }
+
+    /// The parameter `consistency`.
+    pub(super) fn consistency(&self) -> Result<Consistency, HttpError> {
+        match self.parameter("consistency")? {
+            None | Some("linearizable") => Ok(Consistency::Linearizable),
+            Some("local") => Ok(Consistency::Local),
+            Some(other) => {
+                let message = format!("consistency is {other:?}, and must be linearizable or local");
+                Err(HttpError::new(ErrorCode::BadParameter, message))
+            }
+        }
+    }
+
+    /// The value of a header that may be given once.
+    pub(super) fn header(&self, name: &str) -> Result<Option<&str>, HttpError> {
+        header(&self.headers, name)
+    }
+
+    /// The caller and the deadline, for a route that takes no session.
+    pub(super) fn context(&self) -> Context<'_> {
+        Context { caller: &self.caller, deadline: self.deadline, session: None }
+    }
+
+    /// The same with the session that the headers name, if they do.
+    pub(super) fn context_in_session(&self) -> Result<Context<'_>, HttpError> {
+        let bad = |message: String| HttpError::new(ErrorCode::BadHeader, message);
+        let session = match (self.header(SESSION)?, self.header(SEQUENCE)?) {
+            (None, None) => None,
+            (Some(name), Some(number)) => {
+                let sequence = number.parse().ok().filter(|number| *number > 0);
+                let sequence = sequence
+                    .ok_or_else(|| bad(format!("{SEQUENCE} is {number:?}, and must be a whole number from 1 on")))?;
+                Some(InSession { name: name.parse().map_err(bad)?, sequence })
+            }
+            _ => return Err(bad(format!("the headers {SESSION} and {SEQUENCE} go together"))),
+        };
+        Ok(Context { session, ..self.context() })
+    }
+
+    /// Refuses a request whose time was up before its body had arrived.
+    pub(super) fn refuse_if_late(&self) -> Result<(), HttpError> {
+        match &self.body {
+            Err(error) if error.code == ErrorCode::RequestTimeout => Err(error.clone()),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn body(&self) -> Result<&[u8], HttpError> {
+        self.body.as_ref().map(|body| &*body.bytes).map_err(Clone::clone)
+    }
+
+    /// Parses the body as JSON. `form` describes the expected shape for error messages.
+    ///
+    /// If parsing fails, the body is converted from UTF-16 or stripped of a byte order mark, as
+    /// Windows tools write them, and parsed again.
+    pub(super) fn json<T: DeserializeOwned>(&self, form: impl Display) -> Result<T, HttpError> {
+        let bytes = self.body()?;
+        let parsed = serde_json::from_slice(bytes).or_else(|error| match text_file::decode(bytes) {
+            Ok(text) if text.as_bytes() != bytes => serde_json::from_str(&text).map_err(|error| error.to_string()),
+            Ok(_) => Err(error.to_string()),
+            Err(why) => Err(why),
+        });
+        parsed.map_err(|why| HttpError::new(ErrorCode::BadBody, format!("the body must be {form}: {why}")))
+    }
+
+    /// The body of a `PUT` to `key`.
+    pub(super) fn put_body(&self, key: &str) -> Result<PutBody, HttpError> {
+        let Object::<PutBody>(body) =
+            self.json(format_args!("{{\"val\": text, \"ver\": whole number of at most {VERSION_MAX}, or none}}"))?;
+        if body.key.as_ref().is_some_and(|other| other != key) {
+            return Err(HttpError::new(ErrorCode::BadBody, "the key in the body is not that of the path"));
+        }
+        Ok(body)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::stream;
+
+    fn chunks(sizes: &[usize]) -> impl Stream<Item = Result<&'static [u8], &'static str>> {
+        stream::iter(sizes.iter().map(|size| Ok(&[7; 1000][..*size])).collect::<Vec<_>>())
+    }
+
+    #[tokio::test]
+    async fn all_bodies_together_are_bounded_and_give_their_memory_back() {
+        let free = Arc::new(Semaphore::new(1000));
+        let first = read_body(chunks(&[300, 300]), &free).await.expect("there is room");
+        assert_eq!((first.bytes.len(), free.available_permits()), (600, 400));
+        assert_eq!(read_body(chunks(&[300, 300]), &free).await.expect_err("there is none").code, ErrorCode::Busy);
+        assert_eq!(free.available_permits(), 400, "what it had taken is given back");
+        let second = read_body(chunks(&[400]), &free).await.expect("there is room");
+        assert_eq!(read_body(chunks(&[]), &free).await.expect("it takes none").bytes.len(), 0);
+        drop((first, second));
+        assert_eq!(free.available_permits(), 1000);
+        let broken = stream::iter([Ok(&[7; 10][..]), Err("gone")]);
+        assert_eq!(read_body(broken, &free).await.expect_err("it broke off").code, ErrorCode::Malformed);
+        assert_eq!(free.available_permits(), 1000);
+    }
+}

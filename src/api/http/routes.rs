@@ -1,0 +1,252 @@
+//! The routing table, and the dispatch of each request to its handler.
+//!
+//! To add a route, write its handler in the file of its topic and add a row to [`ROUTES`]. The
+//! rest is derived from the table. Unknown paths get 404. Unsupported methods get 405 with an
+//! `Allow` header. Every `GET` route also answers `HEAD`. The metrics take their labels from the
+//! table, too.
+
+use super::access::{Access, admit};
+use super::browsers::refuse_foreign_page;
+use super::conditions::refuse_unsupported;
+use super::errors::{ErrorCode, HttpError};
+use super::request::{self, HttpRequest};
+use super::response::{self, Handled, HttpResponse};
+use super::{backup, cluster, keys, members, operator, sessions, users};
+use crate::service::Service;
+use hyper::body::Body;
+use std::collections::BTreeSet;
+use std::pin::Pin;
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+use warp::http::Method;
+use warp::{Filter, Rejection};
+
+/// A row of [`ROUTES`]: some methods of a path, and the handler that answers them.
+#[derive(Clone, Copy, Debug)]
+pub struct Route {
+    /// The path. A part in braces stands for the whole rest of a request's path, `/` included.
+    pub path: &'static str,
+    /// The methods, in the order of the `Allow` header. `GET` stands for `HEAD`, too.
+    pub methods: &'static [&'static str],
+    /// The label `kind` of the metrics.
+    pub kind: &'static str,
+    access: Access,
+    /// Whether the path is served even on a connection beyond `connections_max`.
+    is_served_beyond_limit: bool,
+    handler: Handler,
+}
+
+/// Answers a request. The last argument is the part of the path that the braces stand for.
+type Handler = for<'a> fn(&'a Service, &'a HttpRequest, &'a str) -> Answer<'a>;
+type Answer<'a> = Pin<Box<dyn Future<Output = Handled> + Send + 'a>>;
+
+/// An `async fn` as a [`Handler`].
+macro_rules! boxed {
+    ($handler:path) => {
+        |service, request, rest| Box::pin($handler(service, request, rest))
+    };
+}
+
+/// All routes. The first path that matches a request counts.
+pub const ROUTES: &[Route] = &[
+    route("/kvstore/", &["GET"], "keys", Access::ReadPrefix, boxed!(keys::list)),
+    route(KEY_PATH, &["GET"], "get", Access::ReadKey, boxed!(keys::get)),
+    route(KEY_PATH, &["PUT", "POST"], "put", Access::WriteKey, boxed!(keys::put)),
+    route(KEY_PATH, &["DELETE"], "delete", Access::WriteKey, boxed!(keys::delete)),
+    route("/session", &["POST"], "session", Access::Session, boxed!(sessions::open)),
+    route("/session/{id}", &["DELETE"], "session", Access::Session, boxed!(sessions::end)),
+    route("/healthz", &["GET"], "operator", Access::Public, boxed!(operator::healthz)).beyond_limit(),
+    route("/readyz", &["GET"], "operator", Access::Readiness, boxed!(operator::readyz)).beyond_limit(),
+    route("/metrics", &["GET"], "operator", Access::Health, boxed!(operator::metrics)).beyond_limit(),
+    route("/status", &["GET"], "operator", Access::Health, boxed!(operator::status)),
+    route("/config", &["GET"], "operator", Access::Health, boxed!(cluster::config)),
+    route("/config", &["PUT"], "operator", Access::Admin, boxed!(cluster::set_config)),
+    route("/upgrade", &["POST"], "operator", Access::Admin, boxed!(cluster::upgrade)),
+    route("/members", &["GET"], "operator", Access::Health, boxed!(members::list)),
+    route("/members", &["POST"], "operator", Access::Admin, boxed!(members::add)),
+    route(MEMBER_PATH, &["PUT"], "operator", Access::Admin, boxed!(members::change)),
+    route(MEMBER_PATH, &["DELETE"], "operator", Access::Admin, boxed!(members::remove)),
+    route("/leader", &["POST"], "operator", Access::Admin, boxed!(cluster::move_leader)),
+    route("/backup", &["GET"], "backup", Access::ReadAll, boxed!(backup::backup)),
+    route("/users", &["GET"], "operator", Access::Admin, boxed!(users::list)),
+    route("/users", &["DELETE"], "operator", Access::Admin, boxed!(users::remove_all)),
+    route(USER_PATH, &["PUT"], "operator", Access::Admin, boxed!(users::set)),
+    route(USER_PATH, &["DELETE"], "operator", Access::Admin, boxed!(users::remove)),
+    route("/restore", &["POST"], "restore", Access::Restore, boxed!(backup::restore)),
+];
+
+const fn route(
+    path: &'static str,
+    methods: &'static [&'static str],
+    kind: &'static str,
+    access: Access,
+    handler: Handler,
+) -> Route {
+    Route { path, methods, kind, access, is_served_beyond_limit: false, handler }
+}
+
+/// Whether requests for `path`, with any method, are served beyond `connections_max`.
+pub(super) fn is_served_beyond_limit(path: &str) -> bool {
+    ROUTES.iter().any(|route| route.is_served_beyond_limit && route.matches(path).is_some())
+}
+
+/// The path of the routes that answer for one key.
+const KEY_PATH: &str = "/kvstore/{key}";
+/// The path of the routes that change one member.
+const MEMBER_PATH: &str = "/members/{node}";
+/// The path of the routes that change one user.
+const USER_PATH: &str = "/users/{name}";
+/// The label `kind` of requests that no route answers.
+const OTHER: &str = "other";
+
+impl Route {
+    /// Exempts this path from `connections_max`: monitoring needs it most when the node is busy.
+    const fn beyond_limit(self) -> Route {
+        Route { is_served_beyond_limit: true, ..self }
+    }
+
+    /// Whether `path` is that of this route; if so, the part that the braces stand for.
+    fn matches<'a>(&self, path: &'a str) -> Option<&'a str> {
+        match self.path.split_once('{') {
+            Some((before, _)) => path.strip_prefix(before),
+            // `/kvstore` is the same as `/kvstore/`.
+            None => (path == self.path || self.path.strip_suffix('/') == Some(path)).then_some(""),
+        }
+    }
+
+    /// Returns the metrics label `kind` for a request that has this route's path but an unsupported
+    /// method. That is normally the route's own label. Under `/kvstore/` it is `other`, because the
+    /// labels there depend on the method.
+    fn kind_without_method(&self) -> &'static str {
+        if self.path.starts_with("/kvstore/") { OTHER } else { self.kind }
+    }
+}
+
+/// Finds the route for `method` and `path`. Also returns the part of `path` that matches the
+/// route's placeholder, such as `{key}`. On failure, returns the HTTP error and the value of the
+/// metrics label `kind`. `names_key` means that the key is in a query parameter instead of the
+/// path.
+fn find<'a>(
+    method: &Method,
+    path: &'a str,
+    names_key: bool,
+) -> Result<(&'static Route, &'a str), (HttpError, &'static str)> {
+    let by_path = |route: &'static Route| Some((route, route.matches(path)?));
+    let by_key = |route: &'static Route| (route.path == KEY_PATH).then_some((route, ""));
+    let found = ROUTES.iter().find_map(|route| if names_key { by_key(route) } else { by_path(route) });
+    let Some((first, rest)) = found else {
+        return Err((HttpError::new(ErrorCode::NotFound, format!("there is nothing at {path}")), OTHER));
+    };
+    let same_path = || ROUTES.iter().filter(|route| route.path == first.path);
+    let method = if *method == Method::HEAD { "GET" } else { method.as_str() };
+    if let Some(route) = same_path().find(|route| route.methods.contains(&method)) {
+        return Ok((route, rest));
+    }
+    let mut allow: Vec<&str> = same_path().flat_map(|route| route.methods).copied().collect();
+    if allow.contains(&"GET") {
+        allow.push("HEAD");
+    }
+    Err((HttpError::method_not_allowed(allow.join(", ")), first.kind_without_method()))
+}
+
+/// Refuses a write with a header that the node must not ignore and does not support.
+fn check_headers(service: &Service, request: &HttpRequest, route: &Route) -> Result<(), HttpError> {
+    if !request.has_special_headers || request.is_read() {
+        return Ok(());
+    }
+    refuse_foreign_page(request, || service.addresses())?;
+    refuse_unsupported(request, route.path == KEY_PATH)
+}
+
+async fn answer(service: &Service, request: &HttpRequest, route: &Route, rest: &str) -> Handled {
+    admit(service, request, route.access, rest).await?;
+    check_headers(service, request, route)?;
+    (route.handler)(service, request, rest).await
+}
+
+/// The label `outcome` of the metrics.
+pub(super) fn outcome(status: u16) -> &'static str {
+    match status {
+        200 | 304 => "done",
+        409 | 412 => "conflict",
+        503 => "refused",
+        504 => "unknown",
+        500 => "error",
+        _ => "malformed",
+    }
+}
+
+/// All pairs of the labels `kind` and `outcome`, used to initialize the request counters to 0.
+pub(crate) fn counted() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let kinds: BTreeSet<&str> = ROUTES.iter().map(|route| route.kind).chain([OTHER]).collect();
+    kinds.into_iter().flat_map(|kind| [200, 400, 409, 500, 503, 504].map(|status| (kind, outcome(status))))
+}
+
+/// A warp filter that answers every request, and counts it.
+pub(super) fn routes(service: Service) -> impl Filter<Extract = (HttpResponse,), Error = Rejection> + Clone {
+    let free_bytes = Arc::new(Semaphore::new(request::BODIES_BYTES_MAX));
+    let read_request = request::read_request(service.default_timeout_ms, free_bytes);
+    let service = Arc::new(service);
+    warp::any().and(read_request).then(move |request: HttpRequest| {
+        let service = service.clone();
+        async move {
+            let (kind, answer) = match find(&request.method, &request.path, request.names_key) {
+                Ok((route, rest)) => (route.kind, answer(&service, &request, route, rest).await),
+                Err((error, kind)) => (kind, Err(error)),
+            };
+            let response = answer.unwrap_or_else(HttpError::into_response);
+            let response = response::or_no_room(response, request.is_read());
+            let outcome = outcome(response.status().as_u16());
+            metrics::counter!("paxos_http_requests_total", "kind" => kind, "outcome" => outcome).increment(1);
+            metrics::histogram!("paxos_http_request_seconds", "kind" => kind).record(request.received.elapsed());
+            // The length of a stream is not known yet: the backup counts the bytes that it sends.
+            let length = response.body().size_hint().exact().unwrap_or(0);
+            metrics::counter!("paxos_http_sent_bytes_total").increment(length);
+            response
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_outcome_has_a_counter_from_the_beginning() {
+        let counted: BTreeSet<&str> = counted().map(|(_, outcome)| outcome).collect();
+        assert!((200..600).all(|status| counted.contains(outcome(status))));
+    }
+
+    #[test]
+    fn a_request_is_answered_by_the_first_path_that_matches_and_counted_under_its_label() {
+        for (method, path, expected) in [
+            ("GET", "/kvstore", Ok(("keys", ""))),
+            ("GET", "/kvstore/", Ok(("keys", ""))),
+            ("GET", "/kvstore/a/b", Ok(("get", "a/b"))),
+            ("GET", "/kvstore//", Ok(("get", "/"))),
+            ("PUT", "/kvstore/k", Ok(("put", "k"))),
+            ("POST", "/kvstore/k", Ok(("put", "k"))),
+            ("DELETE", "/kvstore/k", Ok(("delete", "k"))),
+            ("POST", "/session", Ok(("session", ""))),
+            ("DELETE", "/session/", Ok(("session", ""))),
+            ("DELETE", "/session/1.0", Ok(("session", "1.0"))),
+            ("GET", "/status", Ok(("operator", ""))),
+            ("GET", "/status/", Err((404, "other"))),
+            ("GET", "/kvstores", Err((404, "other"))),
+            ("GET", "*", Err((404, "other"))),
+            ("PUT", "/kvstore/", Err((405, "other"))),
+            ("HEAD", "/kvstore/k", Ok(("get", "k"))),
+            ("HEAD", "/session", Err((405, "session"))),
+            ("get", "/kvstore/k", Err((405, "other"))),
+            ("GET", "/session", Err((405, "session"))),
+            ("GET", "/session/1.0", Err((405, "session"))),
+            ("POST", "/healthz", Err((405, "operator"))),
+            ("POST", "/backup", Err((405, "backup"))),
+            ("GET", "/restore", Err((405, "restore"))),
+        ] {
+            let method = Method::from_bytes(method.as_bytes()).expect("a method");
+            let found = find(&method, path, false).map(|(route, rest)| (route.kind, rest));
+            assert_eq!(found.map_err(|(error, kind)| (error.code.status(), kind)), expected, "{method} {path}");
+        }
+    }
+}

@@ -1,0 +1,22 @@
+//! `/session`: opens and ends the sessions of clients.
+
+use super::errors::{ErrorCode, HttpError};
+use super::request::HttpRequest;
+use super::response::{Handled, json_of};
+use crate::service::Service;
+use serde_json::json;
+
+/// `POST /session`.
+pub(super) async fn open(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+    request.allow_parameters(&[])?;
+    let session = service.open_session(&request.context()).await?;
+    Ok(json_of(200, &json!({"session": session.to_string()})))
+}
+
+/// `DELETE /session/{id}`.
+pub(super) async fn end(service: &Service, request: &HttpRequest, id: &str) -> Handled {
+    request.allow_parameters(&[])?;
+    let session = id.parse().map_err(|why: String| HttpError::new(ErrorCode::BadParameter, why))?;
+    service.end_session(&request.context(), &session).await?;
+    Ok(json_of(200, &json!({"session": id, "open": false})))
+}

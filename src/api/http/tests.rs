@@ -1,0 +1,165 @@
+//! Tests the responses of a node that is slow, or that restarted because its store was full. Each
+//! test fakes the node loop.
+
+use super::routes::routes;
+use crate::service::{About, KEYS_PER_PAGE, Service};
+use hyper::body::Body;
+use hyper::service::Service as _;
+use hyper_util::service::TowerToHyperService;
+use metrics_exporter_prometheus::PrometheusBuilder;
+use paxos_model::kv::{Answer, Command, Put, Query, Reply, Written};
+use paxos_model::machine::StateMachine;
+use paxos_model::replica::executor::Executor;
+use paxos_model::replica::message::{Done, Uncertainty};
+use paxos_runtime::node::{ClientAnswer, fake::FakeLoop};
+use paxos_runtime::{Machine, Outcome, Request};
+use serde_json::{Value, json};
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+use std::time::Instant;
+use tokio::sync::watch;
+use warp::http::request::Builder;
+
+/// Sends a request to the HTTP interface of a node with the loop `node`. Returns the status and the
+/// body of the response.
+async fn send(node: &FakeLoop, method: &str, path: &str, body: &str) -> (u16, Value) {
+    exchange(node, warp::http::Request::builder().method(method).uri(path), body).await
+}
+
+async fn exchange(node: &FakeLoop, head: Builder, body: &str) -> (u16, Value) {
+    let about = About {
+        node: 0,
+        cluster: "c".into(),
+        store: "s".into(),
+        members: Vec::new(),
+        data: "/".into(),
+        #[allow(clippy::disallowed_methods, reason = "any moment will do, and there is no other way to have one")]
+        started: Instant::now(),
+    };
+    let (_stop, stopped) = watch::channel(false);
+    let metrics = PrometheusBuilder::new().build_recorder().handle();
+    let service = Service::new(node.handle.clone(), about, metrics, 60_000, stopped);
+    let service = TowerToHyperService::new(warp::service(routes(service)));
+    let request = head.body(body.to_owned()).expect("a request");
+    let response = service.call(request).await.expect("a response");
+    let status = response.status().as_u16();
+    let (mut body, mut bytes) = (pin!(response.into_body()), Vec::new());
+    while let Some(frame) = poll_fn(|cx| body.as_mut().poll_frame(cx)).await {
+        bytes.extend_from_slice(&frame.expect("the body is complete").into_data().expect("there are no trailers"));
+    }
+    (status, serde_json::from_slice(&bytes).expect("the body is JSON"))
+}
+
+/// Fakes the node loop for one read, on a thread. The thread answers the read, reporting all slots
+/// below `applied` as applied. When the handler then asks for the applied state, the thread
+/// supplies `executor`. The thread returns the read request that it received.
+fn play(node: &Arc<FakeLoop>, applied: u64, executor: Executor<Machine>) -> JoinHandle<Request> {
+    let node = node.clone();
+    thread::spawn(move || {
+        let (number, operation) = node.asked.recv().expect("a request");
+        let answer = Answer::Entry(executor.machine.get(&"".into()));
+        node.answer(number, ClientAnswer::Outcome(Outcome::Answer { applied, answer }));
+        let state_wanted = node.state_asked.recv().expect("the handler asks for the applied state");
+        state_wanted.send(executor).expect("the handler waits for it");
+        operation
+    })
+}
+
+#[tokio::test]
+async fn a_late_node_leaves_the_outcome_of_a_write_unknown_and_refuses_a_read() {
+    let node = FakeLoop::default();
+    let (status, body) = send(&node, "PUT", "/kvstore/k?timeout_ms=1", r#"{"val": "v"}"#).await;
+    assert!(status == 504 && body["error"].to_string().contains("outcome is unknown"), "{status}: {body}");
+    let (status, body) = send(&node, "GET", "/kvstore/k?timeout_ms=1", "").await;
+    assert!(status == 503 && body["error"].to_string().contains("nothing was changed"), "{status}: {body}");
+}
+
+/// A write without a session is one of the node's own session, which can end, too.
+#[tokio::test]
+async fn only_a_client_with_a_session_is_told_that_it_has_ended() {
+    for (in_session, code) in [(false, "outcome_unknown"), (true, "session_lost")] {
+        let node = Arc::new(FakeLoop::default());
+        let played = node.clone();
+        let player = thread::spawn(move || {
+            let (number, _) = played.asked.recv().expect("a write");
+            played.answer(number, ClientAnswer::Outcome(Outcome::Unknown(Uncertainty::SessionExpired)));
+        });
+        let mut head = warp::http::Request::builder().method("PUT").uri("/kvstore/k");
+        if in_session {
+            head = head.header("paxos-session", "1.0").header("paxos-sequence", "1");
+        }
+        let (status, body) = exchange(&node, head, r#"{"val": "v"}"#).await;
+        assert_eq!((status, body["code"].as_str()), (504, Some(code)), "{body}");
+        player.join().expect("the loop was asked");
+    }
+}
+
+/// When the store is full, the replica restarts from its stored state, which may be older than a
+/// state that clients have already seen. A read must then fail with 503 rather than show the older
+/// state.
+#[tokio::test]
+async fn a_read_never_shows_less_than_an_earlier_one() {
+    for path in ["/backup", "/kvstore/", "/kvstore/?consistency=local"] {
+        let node = Arc::new(FakeLoop::default());
+        let player = play(&node, 5, Executor { applied: 4, ..Executor::default() });
+        let (status, body) = send(&node, "GET", path, "").await;
+        assert!(status == 503 && body["error"].to_string().contains("has restarted"), "{path}: {status}: {body}");
+        let asked = player.join().expect("the loop was asked");
+        assert_eq!(matches!(asked, Request::LocalRead(_)), path.ends_with("local"), "{asked:?}");
+    }
+}
+
+/// To restore a backup, a node finds the entries that the cluster lacks, and then writes them.
+/// Between these steps the cluster may collect tombstones, which raises the version of all absent
+/// keys. The write of a key that the backup has as deleted then conflicts, and the session caches
+/// that conflict. The restore must still succeed, because the key is deleted both in the cluster
+/// and in the backup.
+#[tokio::test]
+async fn a_deleted_key_that_is_forgotten_meanwhile_does_not_stop_a_restore() {
+    let node = Arc::new(FakeLoop::default());
+    let played = node.clone();
+    let player = thread::spawn(move || {
+        let mut executor = Executor::<Machine>::default();
+        let show = |executor: &Executor<Machine>| {
+            let state_wanted = played.state_asked.recv().expect("the handler asks for the applied state");
+            state_wanted.send(executor.clone()).expect("the handler waits for it");
+        };
+        let answer = |written| {
+            let (number, _) = played.asked.recv().expect("a write");
+            played.answer(number, ClientAnswer::Outcome(Outcome::Done(Done::Applied(Reply::Written(written)))));
+        };
+        show(&executor);
+        executor.machine.apply(&Command::RaiseFloor { to: 9 });
+        answer(vec![Written::Conflict(executor.machine.get(&"k".into()))]);
+        show(&executor);
+        answer(Vec::new());
+    });
+    let head = warp::http::Request::builder().method("POST").uri("/restore");
+    let head = head.header("paxos-session", "1.0").header("paxos-sequence", "1");
+    let restored = exchange(&node, head, r#"{"entries": [{"key": "k", "val": "", "ver": 5}]}"#).await;
+    assert_eq!(restored, (200, json!({"restored": 0, "present": 1})));
+    player.join().expect("the loop was asked");
+}
+
+/// The node loop must not build listings. Listing a million keys would delay its heartbeats for
+/// longer than the other nodes wait.
+#[tokio::test]
+async fn a_long_listing_is_made_without_the_loop_and_equals_that_of_the_state_machine() {
+    const PAGE: u64 = KEYS_PER_PAGE;
+    let mut machine = Machine::default();
+    let keys = (0..5 * PAGE / 2).map(|number| format!("k{number}")).chain(["k1\0".into(), "j".into(), "l".into()]);
+    let puts = keys.map(|key| Put { key: key.into(), val: "v".into(), ver: None }).collect();
+    machine.apply(&Command::Write { puts, atomic: false });
+    for (start, limit) in [("", u64::MAX), ("k1", PAGE), ("k", PAGE + 1), ("k", 2 * PAGE), ("k2", PAGE - 1), ("k", 0)] {
+        let node = Arc::new(FakeLoop::default());
+        let player = play(&node, 5, Executor { applied: 5, machine: machine.clone(), ..Executor::default() });
+        let (status, body) = send(&node, "GET", &format!("/kvstore/?prefix=k&start={start}&limit={limit}"), "").await;
+        let query = Query::Keys { prefix: "k".into(), start: start.into(), limit };
+        let Answer::Keys(expected) = machine.query(&query) else { panic!("{query:?} is answered with keys") };
+        assert_eq!((status, body), (200, json!(expected)), "from {start:?} on, up to {limit}");
+        let asked = player.join().expect("the loop was asked");
+        assert!(matches!(asked, Request::Read(Query::Get(_))), "{asked:?}");
+    }
+}

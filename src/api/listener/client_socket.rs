@@ -1,0 +1,197 @@
+//! The socket of a client's connection. It notices when the client is gone, and times out if the
+//! client stops reading its response.
+
+use super::eviction::ConnectionActivity;
+use rustix::net::sockopt;
+use std::io;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::time::{Sleep, sleep};
+
+/// The idle time before TCP keepalive probes start. They detect a client whose host or network
+/// failed, or whose connection a firewall dropped. They also keep firewall state alive while a
+/// request waits.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+/// The time between two keepalive probes.
+const QUESTION_INTERVAL: Duration = Duration::from_secs(10);
+/// After this many unanswered keepalive probes, the system ends the connection.
+const QUESTIONS_MAX: u32 = 3;
+
+/// Sets the options of a client's socket. A system that lacks one of them still serves the client.
+fn set_options(socket: &TcpStream) {
+    let _ = socket.set_nodelay(true);
+    let _ = sockopt::set_socket_keepalive(socket, true);
+    let _ = sockopt::set_tcp_keepidle(socket, SILENCE_MAX);
+    let _ = sockopt::set_tcp_keepintvl(socket, QUESTION_INTERVAL);
+    let _ = sockopt::set_tcp_keepcnt(socket, QUESTIONS_MAX);
+}
+
+/// A socket that tells its [`ConnectionActivity`] what the connection is doing.
+pub(in crate::api) struct ClientSocket {
+    socket: TcpStream,
+    activity: Arc<ConnectionActivity>,
+    /// Whether a write waits for the client.
+    writing: bool,
+}
+
+impl ClientSocket {
+    pub(super) fn new(socket: TcpStream, activity: Arc<ConnectionActivity>) -> ClientSocket {
+        set_options(&socket);
+        ClientSocket { socket, activity, writing: false }
+    }
+
+    /// Notes whether a write waits for the client, and passes its result on.
+    fn wrote<T>(&mut self, written: Poll<T>) -> Poll<T> {
+        self.writing = written.is_pending();
+        self.activity.sent(self.writing);
+        written
+    }
+
+    /// Fails if the client has reset the connection while its request is being answered.
+    ///
+    /// hyper does not read from the socket while a request is being answered, so it would not
+    /// notice the reset. This function polls the socket for readability, which makes the runtime
+    /// wake the connection's task when data arrives or the client closes. If the client has closed
+    /// only its sending side, that is recorded in `activity` and is not an error.
+    fn check_client(&self, cx: &mut Context<'_>) -> io::Result<()> {
+        if !self.activity.is_answering() || self.socket.poll_read_ready(cx).is_pending() {
+            return Ok(());
+        }
+        let ready = pin!(self.socket.ready(Interest::READABLE | Interest::WRITABLE));
+        if let Poll::Ready(ready) = ready.poll(&mut Context::from_waker(Waker::noop())) {
+            let ready = ready?;
+            if ready.is_write_closed() {
+                return Err(io::ErrorKind::ConnectionReset.into());
+            }
+            // An earlier response that is still being sent ends first.
+            if ready.is_read_closed() && !self.writing {
+                self.activity.half_closed();
+            }
+        }
+        Ok(())
+    }
+}
+
+impl AsyncRead for ClientSocket {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let read = Pin::new(&mut self.socket).poll_read(cx, buffer);
+        if read.is_ready() {
+            self.activity.heard();
+        } else if !self.writing {
+            self.activity.silent();
+        }
+        read
+    }
+}
+
+impl AsyncWrite for ClientSocket {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.socket).poll_write(cx, bytes);
+        self.wrote(written)
+    }
+
+    /// hyper calls this each time that it has looked after the connection.
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // A TCP stream has nothing to flush.
+        Poll::Ready(self.check_client(cx))
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_shutdown(cx)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.socket).poll_write_vectored(cx, bytes);
+        self.wrote(written)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.socket.is_write_vectored()
+    }
+}
+
+/// A stream on which a write fails with a timeout if the other side reads nothing for that long.
+pub(in crate::api) struct WriteTimeout<S> {
+    stream: S,
+    timeout: Duration,
+    /// Runs while a write waits for the other side.
+    stalled: Option<Pin<Box<Sleep>>>,
+}
+
+impl<S> WriteTimeout<S> {
+    pub(super) fn new(stream: S, timeout: Duration) -> WriteTimeout<S> {
+        WriteTimeout { stream, timeout, stalled: None }
+    }
+
+    /// Passes on the result of a write. A pending one becomes an error when the time is up.
+    fn watch<T>(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+        if written.is_ready() {
+            self.stalled = None;
+            return written;
+        }
+        let stalled = self.stalled.get_or_insert_with(|| Box::pin(sleep(self.timeout)));
+        stalled.as_mut().poll(cx).map(|()| Err(io::ErrorKind::TimedOut.into()))
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for WriteTimeout<S> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(cx, buffer)
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeout<S> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let polled = Pin::new(&mut self.stream).poll_write(cx, bytes);
+        self.watch(cx, polled)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let polled = Pin::new(&mut self.stream).poll_write_vectored(cx, bytes);
+        self.watch(cx, polled)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+
+    #[tokio::test]
+    async fn a_client_that_reads_nothing_is_given_up_and_each_read_begins_the_time_anew() {
+        let (ours, mut theirs) = duplex(8);
+        let mut stream = WriteTimeout::new(ours, Duration::from_millis(20));
+        stream.write_all(&[0; 8]).await.expect("there is room");
+        let mut cx = Context::from_waker(Waker::noop());
+        assert!(Pin::new(&mut stream).poll_write(&mut cx, &[0]).is_pending() && stream.stalled.is_some());
+        theirs.read_u8().await.expect("there is something");
+        stream.write_all(&[0]).await.expect("there is room");
+        assert!(stream.stalled.is_none());
+        let given_up = stream.write_all(&[0]).await.expect_err("nobody reads");
+        assert_eq!(given_up.kind(), io::ErrorKind::TimedOut);
+    }
+}

@@ -1,0 +1,290 @@
+//! Chooses a connection to evict when all `connections_max` permits are taken.
+//!
+//! A connection may be evicted once it has spent [`UNUSED_MIN`] in one of these states:
+//!
+//! - It is idle: nothing arrives, and no request is being answered.
+//! - A read request is pending, and the client has half-closed the connection. Usually that client
+//!   has died. If the client is in fact still waiting for the response, it gets an error.
+//!
+//! No connection is evicted while a permit is free.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+/// A connection keeps its permit for at least this long after it was used.
+const UNUSED_MIN: Duration = Duration::from_secs(1);
+/// The result of a search is used for this long, since a search looks at every connection.
+const SEARCH_PAUSE: Duration = Duration::from_millis(100);
+/// The most connections that one search finds.
+const FOUND_MAX: usize = 256;
+
+/// What a connection is doing. Only the task of the connection changes it.
+#[derive(Debug)]
+pub(in crate::api) struct ConnectionActivity {
+    /// The moment from which `unused_since` is counted.
+    start: Instant,
+    /// When the connection became unused, in milliseconds since `start`. 0 while it is in use.
+    unused_since: AtomicU64,
+    /// Whether a request is being answered.
+    answering: AtomicBool,
+    /// Whether that request is a read.
+    reading: AtomicBool,
+    /// Whether the connection was asked to give way, and has not done so yet.
+    asked: AtomicBool,
+    leave: Notify,
+}
+
+impl ConnectionActivity {
+    fn now(&self) -> u64 {
+        u64::try_from(self.start.elapsed().as_millis()).unwrap_or(u64::MAX).max(1)
+    }
+
+    /// A request has arrived. `is_read` says that it changes nothing.
+    pub(in crate::api) fn begin_answer(&self, is_read: bool) {
+        self.unused_since.store(0, Relaxed);
+        self.reading.store(is_read, Relaxed);
+        self.answering.store(true, Relaxed);
+    }
+
+    /// The response to the request begins.
+    pub(in crate::api) fn end_answer(&self) {
+        self.unused_since.store(0, Relaxed);
+        self.answering.store(false, Relaxed);
+    }
+
+    /// Whether a request is being answered.
+    pub(in crate::api) fn is_answering(&self) -> bool {
+        self.answering.load(Relaxed)
+    }
+
+    /// A part of the response was sent, or `waits` until the client reads.
+    pub(super) fn sent(&self, waits: bool) {
+        if !self.is_answering() {
+            self.unused_since.store(if waits { 0 } else { self.now() }, Relaxed);
+        }
+    }
+
+    /// Something arrived.
+    pub(super) fn heard(&self) {
+        if !self.is_answering() {
+            self.unused_since.store(0, Relaxed);
+        }
+    }
+
+    /// Nothing arrives, and everything is sent.
+    pub(super) fn silent(&self) {
+        if !self.is_answering() {
+            self.begin_unused();
+        }
+    }
+
+    /// The client has closed its sending half.
+    pub(super) fn half_closed(&self) {
+        if self.is_answering() && self.reading.load(Relaxed) {
+            self.begin_unused();
+        }
+    }
+
+    fn begin_unused(&self) {
+        if self.unused_since.load(Relaxed) == 0 {
+            self.unused_since.store(self.now(), Relaxed);
+        }
+    }
+
+    /// How long the connection has been unused, if it may give way.
+    fn unused(&self) -> Option<u64> {
+        let since = self.unused_since.load(Relaxed);
+        let unused = self.now().saturating_sub(since);
+        (since > 0 && u128::from(unused) >= UNUSED_MIN.as_millis()).then_some(unused)
+    }
+
+    /// Resolves when the connection shall give way.
+    pub(in crate::api) async fn gives_way(&self) {
+        loop {
+            self.leave.notified().await;
+            // It may have been used since it was chosen.
+            if self.unused().is_some() {
+                return;
+            }
+            self.asked.store(false, Relaxed);
+        }
+    }
+}
+
+/// All open connections.
+#[derive(Debug)]
+pub(super) struct OpenConnections {
+    start: Instant,
+    table: Mutex<Table>,
+}
+
+#[derive(Debug, Default)]
+struct Table {
+    latest: u64,
+    open: BTreeMap<u64, Arc<ConnectionActivity>>,
+    /// The unused connections that the last search found, as keys of `open`. The one unused for the
+    /// longest time comes last. Some may have closed since.
+    found: Vec<u64>,
+    searched: Option<Instant>,
+}
+
+impl Table {
+    /// Looks for unused connections.
+    fn search(&mut self) {
+        let candidates = self.open.iter().filter(|(_, activity)| !activity.asked.load(Relaxed));
+        let mut unused: Vec<_> =
+            candidates.filter_map(|(number, activity)| Some((activity.unused()?, *number))).collect();
+        unused.sort_unstable();
+        let longest = unused.split_off(unused.len().saturating_sub(FOUND_MAX));
+        self.found = longest.into_iter().map(|(_, number)| number).collect();
+        self.searched = Some(Instant::now());
+    }
+
+    /// Asks the first connection that was found and is still open and unused to give way.
+    fn ask_found(&mut self) -> bool {
+        while let Some(number) = self.found.pop() {
+            if let Some(activity) = self.open.get(&number).filter(|activity| activity.unused().is_some()) {
+                activity.asked.store(true, Relaxed);
+                activity.leave.notify_one();
+                return true;
+            }
+        }
+        false
+    }
+}
+
+/// A connection that can be evicted, until this value is dropped.
+pub(super) struct Registered {
+    connections: Arc<OpenConnections>,
+    number: u64,
+    pub(super) activity: Arc<ConnectionActivity>,
+}
+
+impl Registered {
+    /// No permit was free for the connection, so it cannot give up any.
+    pub(super) fn withdraw(&self) {
+        self.connections.table().open.remove(&self.number);
+    }
+}
+
+impl Drop for Registered {
+    fn drop(&mut self) {
+        self.withdraw();
+    }
+}
+
+impl OpenConnections {
+    /// No connection is open yet. Times are counted from `start`.
+    pub(super) fn new(start: Instant) -> Arc<OpenConnections> {
+        Arc::new(OpenConnections { start, table: Mutex::default() })
+    }
+
+    fn table(&self) -> MutexGuard<'_, Table> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds a connection.
+    pub(super) fn register(self: &Arc<Self>) -> Registered {
+        let activity = Arc::new(ConnectionActivity {
+            start: self.start,
+            unused_since: AtomicU64::new(0),
+            answering: AtomicBool::new(false),
+            reading: AtomicBool::new(false),
+            asked: AtomicBool::new(false),
+            leave: Notify::new(),
+        });
+        let mut table = self.table();
+        table.latest += 1;
+        let number = table.latest;
+        table.open.insert(number, activity.clone());
+        Registered { connections: self.clone(), number, activity }
+    }
+
+    /// Asks the connection that has been unused for the longest time to close, to make room for a
+    /// new client. Returns false if no unused connection was found.
+    pub(super) fn evict(&self) -> bool {
+        let mut table = self.table();
+        if table.ask_found() {
+            return true;
+        }
+        if table.searched.is_some_and(|at| at.elapsed() < SEARCH_PAUSE) {
+            return false;
+        }
+        table.search();
+        table.ask_found()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+
+    const MINUTE: Duration = Duration::from_secs(60);
+
+    /// Lets the connection be unused for `seconds` longer, if it is unused.
+    fn age(registered: &Registered, seconds: u64) {
+        let since = registered.activity.unused_since.load(Relaxed);
+        registered.activity.unused_since.store(since.saturating_sub(1000 * seconds), Relaxed);
+    }
+
+    #[test]
+    fn the_connection_that_was_unused_for_the_longest_time_gives_way() {
+        let connections = OpenConnections::new(Instant::now().checked_sub(MINUTE).expect("the clock began earlier"));
+        let search_again = || connections.table().searched = None;
+        let [idle, later, polls, writes, busy] = [(); 5].map(|()| connections.register());
+        polls.activity.begin_answer(true);
+        writes.activity.begin_answer(false);
+        busy.activity.begin_answer(true);
+        for registered in [&idle, &later, &polls, &writes, &busy] {
+            registered.activity.silent();
+        }
+        for registered in [&polls, &writes] {
+            registered.activity.half_closed();
+        }
+        assert!(!connections.evict(), "all were used a moment ago");
+        for (registered, seconds) in [(&idle, 9), (&polls, 8), (&later, 7), (&writes, 6), (&busy, 5)] {
+            age(registered, seconds);
+        }
+        connections.table().searched = Some(Instant::now() + MINUTE);
+        assert!(!connections.evict(), "it has just looked");
+        search_again();
+        assert!(connections.evict() && idle.activity.gives_way().now_or_never().is_some());
+        assert!(connections.evict() && polls.activity.gives_way().now_or_never().is_some());
+        assert!(connections.evict());
+        later.activity.begin_answer(true);
+        assert!(later.activity.gives_way().now_or_never().is_none(), "a request came first");
+        search_again();
+        assert!(!connections.evict(), "two were asked already, and three are in use");
+        drop((idle, polls));
+        assert_eq!(connections.table().open.len(), 3);
+    }
+
+    #[test]
+    fn a_connection_that_has_ended_is_not_asked_for_its_permit() {
+        let connections = OpenConnections::new(Instant::now().checked_sub(MINUTE).expect("the clock began earlier"));
+        let [first, ended, sending] = [(); 3].map(|()| connections.register());
+        for (registered, seconds) in [(&first, 9), (&ended, 8)] {
+            registered.activity.silent();
+            age(registered, seconds);
+        }
+        assert!(connections.evict(), "the search finds both");
+        drop(ended);
+        assert!(!connections.evict(), "nobody would give way");
+        // A client that reads slowly uses its connection until it has read everything.
+        sending.activity.begin_answer(true);
+        sending.activity.end_answer();
+        sending.activity.sent(true);
+        age(&sending, 7);
+        connections.table().searched = None;
+        assert!(!connections.evict());
+        sending.activity.sent(false);
+        age(&sending, 7);
+        connections.table().searched = None;
+        assert!(connections.evict());
+    }
+}

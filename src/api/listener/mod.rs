@@ -1,0 +1,157 @@
+//! Accepts the connections of clients, for every API: it limits them, and does the TLS handshake.
+//!
+//! At the limit, a new client evicts an idle connection (`eviction.rs`). If none is idle, the API
+//! may send the client one response. What is said on a connection is left to the API.
+
+mod client_socket;
+mod eviction;
+
+pub(super) use eviction::ConnectionActivity;
+
+use client_socket::{ClientSocket, WriteTimeout};
+use eviction::{OpenConnections, Registered};
+use paxos_runtime::addresses::Listeners;
+use paxos_runtime::telemetry::log_throttle;
+use paxos_runtime::tls::{ClientCertificate, Secured, Tls, Welcomed, of_io};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::time::{Instant, sleep, timeout};
+
+/// How long a connection may be silent before a handshake or a request. It exceeds the 60 s that is
+/// typical of load balancers, so that they never reuse a connection just as the node closes it.
+pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(80);
+/// The same for a connection beyond `connections_max`.
+const BEYOND_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
+/// During shutdown, a new connection gets this long for its handshake and for its first request.
+pub(super) const YOUNG: Duration = Duration::from_millis(300);
+/// The connection is closed if the client reads nothing of its response for this long.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The most connections beyond `connections_max`. Further ones are closed at once.
+const BEYOND_MAX: usize = 64;
+/// The longest time that a connection beyond `connections_max` is open.
+const BEYOND_TIME_MAX: Duration = Duration::from_secs(10);
+/// How long a new connection waits for the permit of one that is being evicted.
+const EVICTION_TIMEOUT: Duration = Duration::from_secs(1);
+/// The pause after a connection could not be accepted. The usual reason is that the process has too
+/// many open files.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// A connection of a client, after its handshake.
+pub(super) struct Connection {
+    pub(super) stream: Secured<WriteTimeout<ClientSocket>>,
+    pub(super) certificate: Option<ClientCertificate>,
+    /// The API reports here when it answers a request, so that only idle connections are evicted.
+    pub(super) activity: Arc<ConnectionActivity>,
+    /// `connections_max`, if this connection exceeds it.
+    pub(super) beyond: Option<usize>,
+    /// Whether the client must use TLS and does not. The API only tells it so.
+    pub(super) lacks_tls: bool,
+    pub(super) idle_timeout: Duration,
+    /// True once the node is to stop.
+    pub(super) stop: watch::Receiver<bool>,
+}
+
+/// Hands each connection to `api` until `stop` is true. Then it accepts no more, and returns when
+/// all open ones have ended.
+pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
+    listeners: Listeners,
+    connections_max: usize,
+    tls: Option<Arc<Tls>>,
+    mut stop: watch::Receiver<bool>,
+    api: impl Fn(Connection) -> F + Clone + Send + 'static,
+) {
+    let free = Arc::new(Semaphore::new(connections_max));
+    let free_beyond = Arc::new(Semaphore::new(BEYOND_MAX));
+    let open = OpenConnections::new(Instant::now());
+    loop {
+        let stream = tokio::select! {
+            stream = listeners.accept() => stream,
+            () = stopped(&mut stop) => break,
+        };
+        let stream = match stream {
+            Ok((stream, _)) => stream,
+            Err(error) => {
+                log_throttle::warn("cannot take a client's connection", "accept", error);
+                sleep(ACCEPT_PAUSE).await;
+                continue;
+            }
+        };
+        let accepted = Accepted { stream, tls: tls.clone(), stop: stop.clone(), registered: open.register() };
+        let api = api.clone();
+        if let Ok(permit) = free.clone().try_acquire_owned() {
+            tokio::spawn(accepted.serve_within(permit, api));
+        } else if let Ok(beyond) = free_beyond.clone().try_acquire_owned() {
+            let (free, evicts) = (free.clone(), open.evict());
+            tokio::spawn(async move {
+                let permit = if evicts { timeout(EVICTION_TIMEOUT, free.acquire_owned()).await.ok() } else { None };
+                if let Some(Ok(permit)) = permit {
+                    drop(beyond);
+                    return accepted.serve_within(permit, api).await;
+                }
+                accepted.registered.withdraw();
+                metrics::counter!("paxos_http_connections_refused_total").increment(1);
+                let _ = timeout(BEYOND_TIME_MAX, accepted.serve(Some(connections_max), api)).await;
+            });
+        } else {
+            metrics::counter!("paxos_http_connections_refused_total").increment(1);
+        }
+    }
+    drop(listeners);
+    // All permits are free again when the last connection has ended.
+    let all = u32::try_from(connections_max).expect("the configuration bounds it");
+    let _ = free.acquire_many(all).await;
+}
+
+/// Resolves when the node is to stop.
+pub(super) async fn stopped(stop: &mut watch::Receiver<bool>) {
+    let _ = stop.wait_for(|stop| *stop).await;
+}
+
+/// A connection before its handshake.
+struct Accepted {
+    stream: TcpStream,
+    tls: Option<Arc<Tls>>,
+    stop: watch::Receiver<bool>,
+    registered: Registered,
+}
+
+impl Accepted {
+    /// Serves a connection that has one of the `connections_max` permits.
+    async fn serve_within<F: Future<Output = ()>>(self, _permit: OwnedSemaphorePermit, api: impl Fn(Connection) -> F) {
+        metrics::gauge!("paxos_http_connections").increment(1);
+        self.serve(None, api).await;
+        metrics::gauge!("paxos_http_connections").decrement(1);
+    }
+
+    async fn serve<F: Future<Output = ()>>(self, beyond: Option<usize>, api: impl Fn(Connection) -> F) {
+        let Accepted { stream, tls, mut stop, registered } = self;
+        let activity = registered.activity.clone();
+        let idle_timeout = if beyond.is_some() { BEYOND_IDLE_TIMEOUT } else { IDLE_TIMEOUT };
+        let stream = WriteTimeout::new(ClientSocket::new(stream, activity.clone()), WRITE_TIMEOUT);
+        let (stream, lacks_tls) = match &tls {
+            None => (Secured::plain(stream), false),
+            Some(tls) => {
+                let accepted = tokio::select! {
+                    accepted = timeout(idle_timeout, tls.accept_client(stream)) => accepted,
+                    () = activity.gives_way() => return,
+                    () = async { stopped(&mut stop).await; sleep(YOUNG).await } => return,
+                };
+                match accepted {
+                    Ok(Ok(Welcomed::Secured(stream))) => (stream, false),
+                    Ok(Ok(Welcomed::Refused(stream))) => (stream, true),
+                    Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => return,
+                    Ok(Err(error)) => {
+                        log_throttle::warn("the TLS handshake of a client failed", "handshake", of_io(&error));
+                        return;
+                    }
+                    Err(_) => return,
+                }
+            }
+        };
+        let certificate = tls.as_ref().and_then(|tls| ClientCertificate::of(tls, &stream));
+        api(Connection { stream, certificate, activity, beyond, lacks_tls, idle_timeout, stop }).await;
+    }
+}

@@ -1,0 +1,172 @@
+//! The metrics of a node, for Prometheus. The documentation lists the metrics, too, and a test
+//! checks that it agrees with the code.
+
+use super::http;
+use crate::service::checked_build;
+use metrics::{counter, describe_counter, describe_gauge, describe_histogram, gauge};
+use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
+use paxos_runtime::transport::codec::PROTOCOL;
+use std::time::Duration;
+
+pub use paxos_runtime::telemetry::log_throttle::DROP_REASONS;
+
+/// The type of a metric.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// A number that only rises.
+    Counter,
+    /// A number that rises and falls.
+    Gauge,
+    /// The distribution of measured values.
+    Histogram,
+}
+
+/// A metric, as Prometheus and the documentation describe it.
+#[derive(Clone, Copy, Debug)]
+pub struct Metric {
+    /// The metric's name.
+    pub name: &'static str,
+    /// Its type.
+    pub kind: Kind,
+    /// The names of its labels, separated by commas.
+    pub labels: &'static str,
+    /// What it measures.
+    pub help: &'static str,
+}
+
+const fn metric(name: &'static str, kind: Kind, labels: &'static str, help: &'static str) -> Metric {
+    Metric { name, kind, labels, help }
+}
+
+/// All metrics of a node.
+pub const METRICS: &[Metric] = &[
+    metric("paxos_http_requests_total", Kind::Counter, "kind, outcome", "requests of clients that were answered"),
+    metric("paxos_http_request_seconds", Kind::Histogram, "kind", "time from a request's headers to its answer"),
+    metric("paxos_http_received_bytes_total", Kind::Counter, "", "bytes of the bodies of requests"),
+    metric("paxos_http_sent_bytes_total", Kind::Counter, "", "bytes of the bodies of answers"),
+    metric("paxos_http_denied_total", Kind::Counter, "", "requests without the right to what they asked for"),
+    metric("paxos_http_connections", Kind::Gauge, "", "open connections of clients"),
+    metric("paxos_http_connections_refused_total", Kind::Counter, "", "connections over `connections_max`"),
+    metric("paxos_ballot_round", Kind::Gauge, "node", "round of the highest ballot promised"),
+    metric("paxos_ballot_node", Kind::Gauge, "node", "node of the highest ballot promised"),
+    metric("paxos_leader", Kind::Gauge, "node", "the node that is followed; -1 if none"),
+    metric("paxos_leading", Kind::Gauge, "node", "1 if this node leads"),
+    metric(
+        "paxos_leader_changes_total",
+        Kind::Counter,
+        "node",
+        "how often this node found another leader, or a new ballot of the same",
+    ),
+    metric("paxos_slots_decided", Kind::Gauge, "node", "every slot below is decided here"),
+    metric("paxos_slots_applied", Kind::Gauge, "node", "every slot below is applied here"),
+    metric("paxos_feature_level", Kind::Gauge, "node", "the feature level of the cluster, as applied here"),
+    metric("paxos_snapshot_slot", Kind::Gauge, "node", "the slot of the snapshot, which holds what is applied below"),
+    metric("paxos_log_slots", Kind::Gauge, "node", "slots that the log holds"),
+    metric("paxos_sessions", Kind::Gauge, "node", "open sessions"),
+    metric("paxos_tombstones", Kind::Gauge, "node", "deleted keys that are remembered with their versions"),
+    metric("paxos_requests_waiting", Kind::Gauge, "node", "requests of clients that are under way"),
+    metric(
+        "paxos_queue_length",
+        Kind::Gauge,
+        "node, queue",
+        "inputs that wait for the loop, of `peers` and of `clients`",
+    ),
+    metric(
+        "paxos_store_full",
+        Kind::Gauge,
+        "node",
+        "1 if there is no room for values: `store_max_mib` is nine tenths used, or the file system is full",
+    ),
+    metric("paxos_store_bytes", Kind::Gauge, "node", "bytes that the data directory takes on the disk"),
+    metric("paxos_commit_seconds", Kind::Histogram, "", "time of a commit to the store, synced"),
+    metric("paxos_peer_queue_bytes", Kind::Gauge, "node, peer", "bytes of messages that wait to be sent to a peer"),
+    metric(
+        "paxos_peer_round_trip_seconds",
+        Kind::Histogram,
+        "node, peer",
+        "time from a proposal of this leader to the vote of a peer: the network both ways, and a sync",
+    ),
+    metric(
+        "paxos_peer_store_refused",
+        Kind::Gauge,
+        "node, peer",
+        "1 if this node refuses a peer that has another store than before: see *A lost disk* in the page about operating",
+    ),
+    metric("paxos_peer_sent_bytes_total", Kind::Counter, "", "bytes sent to peers"),
+    metric("paxos_peer_received_bytes_total", Kind::Counter, "", "bytes of messages from peers"),
+    metric("paxos_dropped_total", Kind::Counter, "reason", "messages and connections of peers that were dropped"),
+    metric(
+        "paxos_certificate_days",
+        Kind::Gauge,
+        "node, file, subject",
+        "days until a certificate ends; `file` names the option of `tls` that has it",
+    ),
+    metric("paxos_log_lines_dropped_total", Kind::Counter, "", "lines that nobody read in time"),
+    metric(
+        "paxos_build_info",
+        Kind::Gauge,
+        "version, protocol, digest, checked",
+        "always 1; which program runs, as `/status` names it",
+    ),
+    metric("process_start_time_seconds", Kind::Gauge, "", "when the process started, in seconds since 1970"),
+    metric("process_cpu_seconds_total", Kind::Counter, "", "processor time that the process has used"),
+    metric("process_resident_memory_bytes", Kind::Gauge, "", "memory that the process has"),
+    metric("process_open_fds", Kind::Gauge, "", "open files and connections"),
+    metric("process_max_fds", Kind::Gauge, "", "how many files and connections may be open"),
+];
+
+/// The upper bounds of the histograms' buckets, in seconds.
+const BUCKETS: [f64; 14] = [0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0];
+/// How often recorded samples are merged into the histograms. Each sample occupies memory until it
+/// is merged.
+const UPKEEP: Duration = Duration::from_secs(5);
+
+/// Starts to record metrics for this process. Must be called within a tokio runtime.
+pub fn install() -> Result<PrometheusHandle, String> {
+    let failed = |error| format!("cannot record metrics: {error}");
+    let builder = PrometheusBuilder::new().set_buckets(&BUCKETS).map_err(failed)?;
+    let handle = builder.install_recorder().map_err(failed)?;
+    for Metric { name, kind, help, .. } in METRICS {
+        match kind {
+            Kind::Counter => describe_counter!(*name, *help),
+            Kind::Gauge => describe_gauge!(*name, *help),
+            Kind::Histogram => describe_histogram!(*name, *help),
+        }
+    }
+    begin_at_zero();
+    let kept = handle.clone();
+    tokio::spawn(async move {
+        let mut ticks = tokio::time::interval(UPKEEP);
+        loop {
+            ticks.tick().await;
+            kept.run_upkeep();
+        }
+    });
+    Ok(handle)
+}
+
+/// Initializes all series with known labels to 0. Otherwise Prometheus would miss a counter's first
+/// increase, and alerts would fire late.
+fn begin_at_zero() {
+    for Metric { name, kind, labels, .. } in METRICS {
+        match kind {
+            Kind::Counter if labels.is_empty() => counter!(*name).absolute(0),
+            Kind::Gauge if labels.is_empty() => gauge!(*name).set(0.0),
+            Kind::Counter | Kind::Gauge | Kind::Histogram => {}
+        }
+    }
+    for (kind, outcome) in http::counted() {
+        counter!("paxos_http_requests_total", "kind" => kind, "outcome" => outcome).absolute(0);
+    }
+    for (reason, _) in DROP_REASONS {
+        counter!("paxos_dropped_total", "reason" => *reason).absolute(0);
+    }
+    let build = gauge!(
+        "paxos_build_info",
+        "version" => env!("CARGO_PKG_VERSION"),
+        "protocol" => PROTOCOL.to_string(),
+        "digest" => checked_build::DIGEST,
+        "checked" => checked_build::CHECKED.to_string()
+    );
+    build.set(1.0);
+}

@@ -1,0 +1,143 @@
+//! The cluster's settings, its feature level and its leader.
+
+use super::context::{Consistency, Context};
+use super::error::{Error, Rejection, Unavailable, Unknown};
+use super::permission::Required;
+use super::state::Service;
+use paxos_model::replica::message::{Act, Done};
+use paxos_model::replica::settings::{LEVEL, Settings};
+use paxos_runtime::cluster::level;
+use paxos_runtime::node::{Status, cluster_settings};
+use stateright::actor::Id;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+
+/// The leader is asked again to hand over after this time, since the message may be lost.
+const ASK_AGAIN: Duration = Duration::from_millis(200);
+
+/// The settings that hold for all nodes, as one node sees them.
+pub(crate) struct ClusterSettings {
+    pub(crate) node: u64,
+    pub(crate) level: u32,
+    /// Those in the log; at feature level 0, those of the file.
+    pub(crate) in_force: Arc<Settings>,
+    /// Those in the node's configuration file.
+    pub(crate) file: Arc<Settings>,
+}
+
+pub(super) fn level_too_low(what: &str) -> Error {
+    Rejection::LevelTooLow.because(format!("{what} once the feature level is {LEVEL}: run `kv upgrade finish`"))
+}
+
+impl Service {
+    pub(crate) async fn settings(&self, context: &Context<'_>) -> Result<ClusterSettings, Error> {
+        self.authorize(context, &Required::Health, Consistency::Local).await?;
+        let state = self.authorized_state(context, &Required::Health, Consistency::Linearizable).await?;
+        Ok(self.beside_file(state.settings))
+    }
+
+    fn beside_file(&self, in_log: Option<Arc<Settings>>) -> ClusterSettings {
+        let (level, file) = (in_log.as_ref().map_or(0, |settings| settings.level), self.file.clone());
+        ClusterSettings { node: self.about.node, level, in_force: in_log.unwrap_or_else(|| file.clone()), file }
+    }
+
+    /// Changes settings for all nodes, at the same slot. `wanted` has their names and values.
+    pub(crate) async fn change_settings(
+        &self,
+        context: &Context<'_>,
+        wanted: &BTreeMap<String, u64>,
+    ) -> Result<ClusterSettings, Error> {
+        self.authorize(context, &Required::Admin, Consistency::Linearizable).await?;
+        let state = self.authorized_state(context, &Required::Admin, Consistency::Linearizable).await?;
+        let present = state.settings.ok_or_else(|| level_too_low("settings can be changed"))?;
+        let snapshot_every_max = self.versions.snapshot_every_max(self.members.all().into_keys());
+        let changes = cluster_settings::parse(wanted, &present, snapshot_every_max).map_err(Error::invalid)?;
+        match self.act(context.deadline, context.operation(), Act::ChangeSettings(changes)).await? {
+            Done::Set { allowed: true, settings } => Ok(self.beside_file(settings)),
+            Done::Set { allowed: false, .. } => {
+                Err(Error::invalid("another change came first, and now this one is not allowed"))
+            }
+            other => Err(Error::unexpected(&other)),
+        }
+    }
+
+    /// Raises the feature level, if every node supports the next one. Returns the level.
+    pub(crate) async fn upgrade(&self, context: &Context<'_>) -> Result<u32, Error> {
+        self.authorize(context, &Required::Admin, Consistency::Linearizable).await?;
+        let level = self.node.status().borrow().level;
+        if level >= LEVEL {
+            return Ok(level);
+        }
+        let behind = level::behind(&self.versions, self.about.members.len() as u64, self.about.node);
+        if !behind.is_empty() {
+            let nodes = behind.iter().map(|node| format!("node {node}")).collect::<Vec<_>>().join(" and ");
+            return Err(Unavailable::NotUpgraded.because(format!(
+                "{nodes} must first run version {} or later, and be connected; nothing was changed",
+                env!("CARGO_PKG_VERSION")
+            )));
+        }
+        let settings = level::first_settings(&self.file, &self.versions);
+        match self.act_in_temporary_session(context.deadline, Act::RaiseLevel(settings)).await {
+            // Whoever asked at the same time may have raised it first.
+            Ok(Done::Set { settings: Some(settings), .. }) => Ok(settings.level),
+            Ok(other) => Err(Error::unexpected(&other)),
+            Err(Error::Unknown(Unknown::NoAnswer, _)) => Err(Error::write_unknown(
+                "not every node has said in time that it supports the next level: one may hang. `kv upgrade status` shows which",
+            )),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Transfers the leadership from this node to node `to`, or to any other. Returns the new
+    /// leader once it leads.
+    pub(crate) async fn move_leader(&self, context: &Context<'_>, to: Option<u64>) -> Result<u64, Error> {
+        self.authorize(context, &Required::Admin, Consistency::Linearizable).await?;
+        let members = self.members.all();
+        if let Some(to) = to.filter(|to| !members.contains_key(to)) {
+            return Err(Rejection::NoSuchNode.because(format!("there is no node {to}")));
+        }
+        let leader_of = |status: &Status| status.leader.map(|leader| usize::from(leader) as u64);
+        let mut status = self.node.status();
+        let (leader, level) = {
+            let status = status.borrow();
+            (leader_of(&status), status.level)
+        };
+        if let Some(to) = to.filter(|to| leader == Some(*to)) {
+            // It may just be handing over. A quorum confirms that it still leads.
+            self.confirm(context.deadline, Consistency::Linearizable).await?;
+            if leader_of(&status.borrow_and_update()) == Some(to) {
+                return Ok(to);
+            }
+        }
+        if level == 0 {
+            return Err(level_too_low("a leader can hand over"));
+        }
+        if leader != Some(self.about.node) {
+            let who = leader.map_or("nobody leads".into(), |leader| format!("node {leader} leads: ask that one"));
+            return Err(Unavailable::NoLeader.because(format!("this node does not lead; {who}")));
+        }
+        if members.len() == 1 {
+            return Err(Unavailable::NoLeader.because("there is no other node that could lead"));
+        }
+        let successor = |status: &Status| leader_of(status).filter(|leader| *leader != self.about.node);
+        loop {
+            self.node.hand_over(to.map(|to| Id::from(to as usize)));
+            let again = context.deadline.min(Instant::now() + ASK_AGAIN);
+            let changed = timeout_at(again, status.wait_for(|status| successor(status).is_some())).await;
+            match (changed.ok().and_then(|status| successor(&*status.ok()?)), to) {
+                (Some(now), Some(to)) if now != to => {
+                    return Err(Unavailable::NoLeader.because(format!("node {now} leads now, and not node {to}")));
+                }
+                (Some(now), _) => return Ok(now),
+                (None, _) if again == context.deadline => {
+                    // A node that hangs may still take over once it goes on.
+                    let who = to.map_or("no other node took".into(), |to| format!("node {to} did not take"));
+                    return Err(Error::write_unknown(&format!("{who} over in time: it may be down, or must catch up")));
+                }
+                (None, _) => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,307 @@
+//! Idempotency keys: a caller who sends a write again with the same key, to any node, gets the
+//! first answer, and the write is carried out once.
+//!
+//! To recognise a retry, the cluster records these writes in deduplication tables: client sessions
+//! that all nodes share. [`super::deduplication`] describes their format, and why no write is
+//! carried out twice. This file hashes the keys, opens tables and submits their rows.
+
+use super::caller::Identity;
+use super::context::{Consistency, Context};
+use super::deduplication::{self, Record, Row, TABLES, Table};
+use super::error::{Error, Rejection, Unavailable};
+use super::state::Service;
+use crc32fast::Hasher;
+use paxos_model::kv::{Entry, Put, Written};
+use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::message::{Act, Done, OperationId};
+use sha2::{Digest, Sha256};
+use tokio::sync::MutexGuard;
+use tokio::time::{Instant, timeout_at};
+
+/// The longest idempotency key, in bytes.
+const LENGTH_MAX: usize = 255;
+
+/// The idempotency key of a write, as the caller gave it.
+pub(crate) struct IdempotencyKey<'a> {
+    pub(crate) text: &'a str,
+    /// The write's condition as it was sent. A retry must repeat it, like the key and the value.
+    pub(crate) condition: Vec<&'a [u8]>,
+}
+
+/// An idempotency key as the cluster stores it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct HashedKey {
+    /// The hash of the text.
+    name: u128,
+    /// A checksum of what the request asks for.
+    request: u32,
+}
+
+/// The result of a write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Answered {
+    pub(crate) written: Written,
+    /// Whether an earlier request with the same idempotency key was carried out, and not this one.
+    pub(crate) repeated: bool,
+}
+
+impl Answered {
+    /// The result of a write that was carried out or refused now.
+    pub(super) fn first(written: Written) -> Answered {
+        Answered { written, repeated: false }
+    }
+}
+
+impl IdempotencyKey<'_> {
+    /// The stored form of this key, with which `user` writes `put`.
+    pub(super) fn hash(self, context: &Context<'_>, user: Option<&Identity>, put: &Put) -> Result<HashedKey, Error> {
+        let IdempotencyKey { text, condition } = self;
+        let refused = |why: &str| Err(Rejection::InvalidIdempotencyKey.because(why));
+        if !(1..=LENGTH_MAX).contains(&text.len()) {
+            return refused(&format!("an idempotency key must have 1 to {LENGTH_MAX} bytes"));
+        }
+        if context.session.is_some() {
+            return refused("a request has either an idempotency key or a session");
+        }
+        // Users may choose the same keys, and must not get each other's answers.
+        let hash = match user {
+            Some(user) => Sha256::digest(format!("{}\n{text}", user.name)),
+            None => Sha256::digest(text),
+        };
+        let name: [u8; 16] = *hash.first_chunk().expect("the hash is longer");
+        let mut checksum = Hasher::new();
+        let ver = put.ver.map(|ver| ver.to_string()).unwrap_or_default();
+        for part in [put.key.as_bytes(), put.val.as_bytes(), ver.as_bytes()].into_iter().chain(condition) {
+            checksum.update(&part.len().to_le_bytes());
+            checksum.update(part);
+        }
+        Ok(HashedKey { name: u128::from_be_bytes(name), request: checksum.finalize() })
+    }
+}
+
+impl HashedKey {
+    /// The number of the table that remembers this key.
+    fn table(&self) -> usize {
+        (self.name % TABLES as u128) as usize
+    }
+
+    /// The answer to a request whose key has `record`.
+    fn answer(&self, record: &Record, put: &Put) -> Result<Answered, Error> {
+        if record.request != self.request {
+            let why = "another request had the same idempotency key; this one was not carried out";
+            return Err(Rejection::IdempotencyKeyReused.because(why));
+        }
+        let entry = Entry { key: put.key.clone(), val: put.val.clone(), ver: record.ver };
+        Ok(Answered { written: Written::Applied(entry), repeated: true })
+    }
+}
+
+fn late() -> Error {
+    Unavailable::Busy
+        .because("other writes with idempotency keys took all of its time; the request was not carried out")
+}
+
+impl Service {
+    /// Writes `put` in a row of a table, unless an earlier row has the idempotency key `once`.
+    pub(super) async fn put_once(&self, deadline: Instant, once: &HashedKey, put: Put) -> Result<Answered, Error> {
+        let mut known = self.lock_table(deadline, once).await?;
+        loop {
+            if Instant::now() >= deadline {
+                return Err(late());
+            }
+            self.read_table(deadline, once, &mut known, 0).await?;
+            let Some(table) = &*known else {
+                self.open_table(deadline, once).await?;
+                continue;
+            };
+            if let Some(record) = table.record(once.name) {
+                return once.answer(&record, &put);
+            }
+            let (id, acknowledged_below, command) = table.next_row(once.name, once.request, put.clone());
+            let done = self.act(deadline, Some((id, acknowledged_below)), Act::Apply(command)).await;
+            let done = done.map_err(|error| match error {
+                // The caller knows nothing of this session.
+                Error::Unknown(..) => {
+                    Error::write_unknown("no answer in time: repeat the request with the same idempotency key")
+                }
+                _ => error,
+            })?;
+            // The result is that of the first write that got this row, perhaps at another node.
+            if let Done::Applied(reply) = &done
+                && let Some(row) = Row::parse(reply)
+                && row.is_of(once.name, once.request)
+            {
+                return Ok(Answered::first(row.written));
+            }
+        }
+    }
+
+    /// The answer to an already completed request with the same idempotency key, if there is one.
+    pub(super) async fn earlier_answer(
+        &self,
+        deadline: Instant,
+        once: &HashedKey,
+        put: &Put,
+    ) -> Result<Option<Answered>, Error> {
+        let mut known = self.lock_table(deadline, once).await?;
+        let confirmed = self.confirm(deadline, Consistency::Linearizable).await?;
+        self.read_table(deadline, once, &mut known, confirmed).await?;
+        let record = known.as_ref().and_then(|table| table.record(once.name));
+        record.map(|record| once.answer(&record, put)).transpose()
+    }
+
+    async fn lock_table(&self, deadline: Instant, once: &HashedKey) -> Result<MutexGuard<'_, Option<Table>>, Error> {
+        timeout_at(deadline, self.deduplication[once.table()].lock()).await.map_err(|_| late())
+    }
+
+    /// Reads what the applied state has of the table, with everything below `slot`.
+    async fn read_table(
+        &self,
+        deadline: Instant,
+        once: &HashedKey,
+        known: &mut Option<Table>,
+        slot: Slot,
+    ) -> Result<(), Error> {
+        let executor = self.applied_state(deadline, slot).await?;
+        if !known.as_mut().is_some_and(|table| table.read(&executor)) {
+            *known = Table::find(&executor, once.table());
+        }
+        Ok(())
+    }
+
+    /// Opens a table. Others may do so at the same time: the applied state tells which one counts.
+    async fn open_table(&self, deadline: Instant, once: &HashedKey) -> Result<(), Error> {
+        let nothing_written = |error| match error {
+            Error::Unknown(..) => Error::read_failed("no answer in time"),
+            _ => error,
+        };
+        let session = match self.act(deadline, None, Act::OpenSession).await.map_err(nothing_written)? {
+            Done::Opened(session) => session,
+            other => return Err(Error::unexpected(&other)),
+        };
+        let marker = Act::Apply(deduplication::first_marker(once.table()));
+        for (sequence, act) in [(1, marker), (2, Act::OpenSession)] {
+            let id = OperationId { session, sequence };
+            self.act(deadline, Some((id, 1)), act).await.map_err(nothing_written)?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use paxos_model::kv::Reply;
+    use paxos_model::machine::StateMachine;
+    use paxos_model::replica::configuration::Configuration;
+    use paxos_model::replica::executor::{Executor, Verdict};
+    use paxos_model::replica::message::{Entry as LogEntry, Operation, SessionId};
+    use paxos_runtime::{Command, KEY_MAX, Machine};
+
+    /// The applied state of a cluster, to which a test adds operations one by one.
+    #[derive(Default)]
+    struct Log(Executor<Machine>);
+
+    impl Log {
+        fn apply(&mut self, operation: Operation<Command>) -> Option<Done<Reply>> {
+            let entry = LogEntry::Batch([operation].into());
+            let rules = Configuration::of_voters(1);
+            match self.0.apply(self.0.applied, &entry, &rules).pop() {
+                Some((_, Verdict::Done(done))) => Some(done),
+                _ => None,
+            }
+        }
+
+        fn act(&mut self, (id, acknowledged_below): (OperationId, u64), act: Act<Command>) -> Option<Done<Reply>> {
+            self.apply(Operation::InSession { id, by_node: false, acknowledged_below, act })
+        }
+
+        /// Opens table 0 as a node does, in the session that operation `sequence` of a node opens.
+        fn open_table(&mut self, node: SessionId, sequence: u64) {
+            let id = OperationId { session: node, sequence };
+            let open = Operation::InSession { id, by_node: true, acknowledged_below: 1, act: Act::OpenSession };
+            let Some(Done::Opened(session)) = self.apply(open) else { panic!("a session is opened") };
+            self.act((OperationId { session, sequence: 1 }, 1), Act::Apply(deduplication::first_marker(0)));
+            self.act((OperationId { session, sequence: 2 }, 1), Act::OpenSession);
+        }
+
+        fn node(&mut self) -> SessionId {
+            match self.apply(Operation::Open { node: 0.into(), incarnation: 1 }) {
+                Some(Done::Opened(id)) => id,
+                other => panic!("{other:?}"),
+            }
+        }
+    }
+
+    /// Whether other nodes would accept the command: its keys must have a valid length, and its
+    /// size must be below 1/64 of the message size limit (72 MiB), so that a promise message can
+    /// carry 64 such commands.
+    fn is_let_in(command: &Command) -> bool {
+        let Command::Write { puts, .. } = command else { return false };
+        puts.iter().all(|put| (1..=KEY_MAX).contains(&put.key.len())) && Machine::size(command) < (72 << 20) / 64
+    }
+
+    fn put(val: &str) -> Put {
+        Put { key: "k".into(), val: val.into(), ver: None }
+    }
+
+    #[test]
+    fn two_nodes_that_open_a_table_at_once_agree_and_write_each_key_once() {
+        let mut log = Log::default();
+        let node = log.node();
+        assert!(Table::find(&log.0, 0).is_none());
+        log.open_table(node, 1);
+        let a = Table::find(&log.0, 0).expect("there is one");
+        log.open_table(node, 2);
+        let mut b = Table::find(&log.0, 0).expect("there are two");
+        assert!(Table::find(&log.0, 1).is_none());
+        // Both try the same row, with different keys. The second one learns who got it.
+        let (id, below, command) = a.next_row(7, 1, put("a"));
+        let first = log.act((id, below), Act::Apply(command)).expect("it is applied");
+        let (id, below, command) = b.next_row(8, 1, put("b"));
+        assert_eq!(log.act((id, below), Act::Apply(command)), Some(first.clone()));
+        let Done::Applied(reply) = first else { panic!("{first:?}") };
+        let row = Row::parse(&reply).expect("it is a row");
+        assert!(row.is_of(7, 1) && !row.is_of(8, 1) && !row.is_of(7, 2));
+        assert!(b.read(&log.0));
+        assert_eq!((b.record(7).map(|record| (record.request, record.ver)), b.record(8)), (Some((1, 1)), None));
+        // Simulate a client that guesses the name of the table's session and writes in it. This
+        // invalidates the table, so nodes switch to the second table that was opened above.
+        for acknowledged_below in [1 << 60, u64::MAX] {
+            let foreign = (OperationId { sequence: u64::MAX, ..id }, acknowledged_below);
+            log.act(foreign, Act::Apply(Command::RaiseFloor { to: 0 }));
+            assert!(!b.read(&log.0));
+        }
+        let (next, ..) = Table::find(&log.0, 0).expect("there is the other").next_row(9, 1, put("c"));
+        assert_ne!(next.session, id.session);
+    }
+
+    /// The table of idempotency keys remembers thousands of keys, even with large values. It must
+    /// not depend on the results that its session caches, since those are far fewer. A node that
+    /// reads the table from scratch finds the same keys as a node that followed every write.
+    #[test]
+    fn a_key_is_remembered_for_thousands_of_rows_whatever_the_size_of_the_values() {
+        let mut log = Log::default();
+        let node = log.node();
+        log.open_table(node, 1);
+        let mut known = Table::find(&log.0, 0).expect("there is one");
+        let large = "v".repeat(1 << 20);
+        for name in 0..6000u128 {
+            let put = put(if name % 500 < 10 { &large } else { "small" });
+            let (id, below, command) = known.next_row(name, 5, put);
+            assert!(is_let_in(&command), "other nodes accept row {name}");
+            assert!(matches!(log.act((id, below), Act::Apply(command)), Some(Done::Applied(_))), "row {name}");
+            assert!(known.read(&log.0));
+            if name % 1000 == 999 {
+                let fresh = Table::find(&log.0, 0).expect("there is one");
+                for earlier in name.saturating_sub(4000)..=name {
+                    assert_eq!(fresh.record(earlier), known.record(earlier));
+                    assert_eq!(fresh.record(earlier).map(|record| u128::from(record.ver)), Some(earlier + 1));
+                }
+            }
+        }
+        let session = log.0.sessions.values().find(|session| session.done.len() > 2).expect("the table");
+        assert!(session.done.len() < 1000, "{}", session.done.len());
+        assert_eq!(known.record(0), None, "old ones are forgotten");
+    }
+}

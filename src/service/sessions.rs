@@ -1,0 +1,31 @@
+//! Client sessions. A client that numbers its writes within a session may resend a write to any
+//! node, and the write is carried out only once.
+
+use super::authorization::check_owner;
+use super::context::{Consistency, Context, SessionName};
+use super::error::Error;
+use super::permission::Required;
+use super::state::Service;
+use paxos_model::replica::message::{Act, Done};
+
+impl Service {
+    /// Opens a session. If there are users, nobody but the caller can use it.
+    pub(crate) async fn open_session(&self, context: &Context<'_>) -> Result<SessionName, Error> {
+        let identity = self.authorize(context, &Required::Session, Consistency::Linearizable).await?;
+        match self.act(context.deadline, None, Act::OpenSession).await? {
+            Done::Opened(id) => Ok(SessionName { id, mark: identity.map(|identity| identity.mark(id)) }),
+            other => Err(Error::unexpected(&other)),
+        }
+    }
+
+    /// Ends a session of the caller.
+    pub(crate) async fn end_session(&self, context: &Context<'_>, session: &SessionName) -> Result<(), Error> {
+        if let Some(identity) = self.authorize(context, &Required::Session, Consistency::Linearizable).await? {
+            check_owner(&identity, session)?;
+        }
+        match self.act(context.deadline, None, Act::ExpireSession(session.id)).await? {
+            Done::Expired => Ok(()),
+            other => Err(Error::unexpected(&other)),
+        }
+    }
+}

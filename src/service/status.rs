@@ -1,0 +1,154 @@
+//! What a node says about itself: its readiness, its status and its metrics.
+
+use super::context::{Consistency, Context};
+use super::error::{Error, Unavailable};
+use super::permission::Required;
+use super::state::{About, Service};
+use paxos_model::replica::settings::Settings;
+use paxos_runtime::cluster::Member;
+use paxos_runtime::node::Status;
+use paxos_runtime::telemetry::metrics;
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+/// How long a request waits for the disk to tell how much it holds.
+const DISK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The state of a node, as of its latest step.
+pub(crate) struct NodeStatus {
+    pub(crate) about: Arc<About>,
+    pub(crate) replica: Status,
+    pub(crate) members: BTreeMap<u64, Member>,
+    /// The peers whose stores it refuses, and why.
+    pub(crate) refuses: Vec<(u64, String)>,
+    /// The peers that refuse its store.
+    pub(crate) refused_by: Vec<u64>,
+    pub(crate) removed: bool,
+    /// The size of its data directory; `None` if the disk does not tell in time.
+    pub(crate) store_bytes: Option<u64>,
+}
+
+impl Service {
+    /// Succeeds if this node is in contact with a quorum and has applied everything that was
+    /// decided before the call. A linearizable read tests both.
+    ///
+    /// Even if the read succeeds, this node is not ready while a peer refuses it because this
+    /// node's store is not the one that the peer knew before. That peer ignores this node's votes,
+    /// so the cluster may tolerate fewer failures than it appears to.
+    pub(crate) async fn ready(&self, context: &Context<'_>) -> Result<(), Error> {
+        self.authorize(context, &Required::User, Consistency::Local).await?;
+        let confirmed = self.confirm(context.deadline, Consistency::Linearizable).await;
+        let peers: Vec<String> = self.refused_by().iter().map(|peer| format!("node {peer}")).collect();
+        let refused = (!peers.is_empty()).then(|| {
+            format!(
+                "the store of this node is refused by {}, because it is not the one that this node had. /status there says what to do",
+                peers.join(" and ")
+            )
+        });
+        let (kind, why) = match (confirmed, refused) {
+            (Ok(_), None) => return Ok(()),
+            (Ok(_), Some(refused)) => (Unavailable::StoreRefused, refused),
+            (Err(error), None) => (Unavailable::NotReady, error.to_string()),
+            (Err(error), Some(refused)) => (Unavailable::NotReady, format!("{refused}; {error}")),
+        };
+        Err(kind.because(format!("not ready: {why}")))
+    }
+
+    pub(crate) async fn status(&self, context: &Context<'_>) -> Result<NodeStatus, Error> {
+        // The disk may be slow, so the caller is looked at both before and after it.
+        self.authorize(context, &Required::Health, Consistency::Local).await?;
+        let store_bytes = bytes_on_disk(&self.about.data).await;
+        let status = NodeStatus {
+            about: self.about.clone(),
+            replica: self.node.status().borrow().clone(),
+            members: self.members.all(),
+            refuses: self.refused_stores.of_peers(self.about.node),
+            refused_by: self.refused_by(),
+            removed: self.is_removed(),
+            store_bytes,
+        };
+        self.authorize(context, &Required::Health, Consistency::Local).await?;
+        Ok(status)
+    }
+
+    /// The metrics of this process, as the installed recorder renders them.
+    pub(crate) async fn metrics(&self, context: &Context<'_>) -> Result<String, Error> {
+        let NodeStatus { about, replica, members, refuses, store_bytes, .. } = self.status(context).await?;
+        metrics::tell_node(about.node, &replica, self.node.queued(), store_bytes);
+        for peer in members.into_keys().filter(|peer| *peer != about.node) {
+            metrics::tell_refused(about.node, peer, refuses.iter().any(|(node, _)| *node == peer));
+        }
+        metrics::tell_process();
+        Ok(self.metrics.render())
+    }
+
+    /// Returns the peers that currently refuse this node because its store is not the one that they
+    /// expect. Once the cluster is at feature level 1 or higher, the log records each member's
+    /// store. A peer whose own store is not recorded there was never started in this cluster, so it
+    /// is left out.
+    fn refused_by(&self) -> Vec<u64> {
+        let common = self.node.common();
+        let settings = common.borrow().settings.clone();
+        let counts = |peer: &u64| {
+            let registration = |settings: &Settings| settings.registration((*peer as usize).into()).cloned();
+            settings.as_ref().is_none_or(|settings| registration(settings).is_some_and(|of| !of.store.is_empty()))
+        };
+        let mut refused_by = self.refused_stores.by_peers();
+        refused_by.retain(counts);
+        refused_by
+    }
+}
+
+/// The disk space that the files of a directory take, in bytes. A sparse file takes less than its
+/// length. `None` if the disk does not tell in time.
+async fn bytes_on_disk(directory: &Path) -> Option<u64> {
+    static TURN: Semaphore = Semaphore::const_new(1);
+    let directory = directory.to_owned();
+    ask_disk(&TURN, DISK_TIMEOUT, move || {
+        let files = std::fs::read_dir(directory).ok()?;
+        Some(files.filter_map(|file| file.ok()?.metadata().ok()).map(|file| file.blocks() * 512).sum())
+    })
+    .await
+}
+
+/// Runs `question` on a blocking thread, since the disk may hang. Returns `None` if it does not
+/// finish within `time`. The semaphore `turn` lets one call run at a time, so a hung disk blocks at
+/// most one thread.
+async fn ask_disk<T: Send + 'static>(
+    turn: &'static Semaphore,
+    time: Duration,
+    question: impl FnOnce() -> Option<T> + Send + 'static,
+) -> Option<T> {
+    let answered = async {
+        let turn = turn.acquire().await.ok()?;
+        let in_turn = move || {
+            let _turn = turn;
+            question()
+        };
+        spawn_blocking(in_turn).await.ok()?
+    };
+    timeout(time, answered).await.ok()?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::mpsc::channel;
+
+    #[tokio::test]
+    async fn a_disk_that_hangs_holds_up_one_thread_and_no_request() {
+        static TURN: Semaphore = Semaphore::const_new(1);
+        let (soon, late) = (Duration::from_millis(20), Duration::from_secs(20));
+        let (goes_on, hangs) = channel::<()>();
+        assert_eq!(ask_disk(&TURN, soon, move || hangs.recv().ok()).await, None);
+        assert_eq!(ask_disk(&TURN, soon, || Some(1)).await, None, "the first question is still open");
+        goes_on.send(()).expect("the first question waits");
+        assert_eq!(ask_disk(&TURN, late, || Some(2)).await, Some(2));
+    }
+}
