@@ -33,7 +33,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
-from nodes import PATIENCE, RELEASED, Cluster, ask, released_programs
+from nodes import PATIENCE, RELEASES, Cluster, ask, released_programs
 from tap import HEADER, KINDS, Tap
 
 OPTIONS = {
@@ -320,8 +320,8 @@ def write(file: Path, content: Any) -> None:
 
 
 def main() -> None:
-    programs = Path(sys.argv[1]).resolve() if len(sys.argv) > 1 else released_programs()
-    archive = Path(__file__).resolve().parent / f"{RELEASED}.tar.xz"
+    programs = Path(sys.argv[1]).resolve() if len(sys.argv) > 1 else released_programs(RELEASES[0])
+    archive = Path(__file__).resolve().parent / f"{RELEASES[0]}.tar.xz"
     with tempfile.TemporaryDirectory() as temporary:
         directory = Path(temporary)
         samples = directory / "samples"

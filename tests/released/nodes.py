@@ -15,22 +15,28 @@ import time
 from pathlib import Path
 from typing import Any
 
-# The commit of the first release.
-RELEASED = "06fb914"
+# The commits that are released, oldest first.
+RELEASES = ["06fb914", "4200a16"]
 ROOT = Path(__file__).resolve().parents[2]
 # How long any one event may take.
 PATIENCE = 30.0
 
 
-def released_programs() -> Path:
-    """Builds the programs of the first release, if needed, and returns their directory."""
-    directory = ROOT / "target" / "released"
-    sources = directory / "sources"
+def released_sources(commit: str) -> Path:
+    """Unpacks the sources of a release from git, if needed, and returns their directory."""
+    sources = ROOT / "target" / "released" / commit / "sources"
     if not sources.exists():
-        archive = subprocess.run(["git", "archive", RELEASED], cwd=ROOT, check=True, capture_output=True).stdout
+        archive = subprocess.run(["git", "archive", commit], cwd=ROOT, check=True, stdout=subprocess.PIPE).stdout
         with tarfile.open(fileobj=io.BytesIO(archive)) as files:
             files.extractall(sources)
-    # That commit optimises its dependencies for its checker. That takes long and isn't needed here.
+    return sources
+
+
+def released_programs(commit: str) -> Path:
+    """Builds the programs of a release, if needed, and returns their directory."""
+    sources = released_sources(commit)
+    directory = sources.parent
+    # The first release optimises its dependencies for its checker. That takes long and isn't needed here.
     quick = ["--config", "profile.dev.opt-level=1", "--config", 'profile.dev.package."*".opt-level=1']
     environment = {**os.environ, "CARGO_TARGET_DIR": str(directory)}
     subprocess.run(

@@ -1,0 +1,99 @@
+//! Programs that were written against a release still compile.
+//!
+//! `freeze_api.py` made the files in `api/`. Never edit them: if one fails, a released item has
+//! moved or changed, and it must come back under its old path. Nothing here is run, so the compiler
+//! only checks types.
+
+// If this module compiles, every public item of that release is what it was.
+#[rustfmt::skip]
+#[allow(warnings, unused, deprecated, clippy::all, reason = "generated, and never run")]
+#[path = "api/4200a16.rs"]
+mod every_item_of_4200a16;
+
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+const HERE: &str = env!("CARGO_MANIFEST_DIR");
+
+/// Runs a command that must succeed, and returns its output.
+fn run(command: &mut Command) -> String {
+    let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).expect("the output is text")
+}
+
+/// Runs cargo in the workspace's root, where it chooses the features that `cargo test` chose.
+fn cargo(arguments: &str) -> String {
+    let mut cargo = Command::new(env!("CARGO"));
+    // Cargo sets these for a test. `ring` is built again whenever one of them differs.
+    for (name, _) in std::env::vars_os() {
+        if name.to_str().is_some_and(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")) {
+            cargo.env_remove(name);
+        }
+    }
+    run(cargo.args(arguments.split(' ')).current_dir(Path::new(HERE).join("../..")))
+}
+
+/// The compiled dependencies of this package, by their names in Rust. They are built already.
+fn libraries() -> BTreeMap<String, PathBuf> {
+    let program = std::env::current_exe().expect("this test has a path");
+    let directory = program.ancestors().nth(2).and_then(Path::file_name).expect("it is in PROFILE/deps");
+    let profile = if directory == "debug" { "dev".into() } else { directory.to_string_lossy() };
+    let messages = cargo(&format!("build --locked --test api --profile {profile} --message-format json"));
+    let messages: Vec<Value> = messages.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
+
+    let tree = cargo("tree --locked --package paxos-released --edges dev --depth 1 --prefix none");
+    let libraries = tree.lines().skip(1).map(|line| {
+        let (name, rest) = line.split_once(" v").expect("a name and a version");
+        let (name, version) = (name.replace('-', "_"), rest.split(' ').next().unwrap_or_default());
+        let built = messages.iter().filter(|message| {
+            message["reason"] == "compiler-artifact"
+                && message["target"]["name"] == name
+                && message["package_id"].as_str().is_some_and(|id| id.ends_with(version))
+        });
+        // Build scripts have copies of some libraries. Those are not optimised.
+        let built = built.max_by_key(|message| message["profile"]["opt_level"].as_str());
+        let file = built.and_then(|message| message["filenames"][0].as_str());
+        (name, file.unwrap_or_else(|| panic!("cargo has not built {line}")).into())
+    });
+    libraries.collect()
+}
+
+/// Type-checks the programs in the archive of a release. They may use the archive's own libraries,
+/// which are given with their names.
+fn compile(release: &str, own_libraries: &[(&str, &str)], programs: &[&str]) {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let archive = Path::new(HERE).join(format!("api/{release}.tar.xz"));
+    run(Command::new("python3").args(["-m", "tarfile", "-e"]).arg(archive).arg(directory.path()));
+
+    let mut libraries = libraries();
+    let dependencies = libraries["serde"].parent().expect("a library is in a directory").to_owned();
+    let own_libraries = own_libraries.iter().map(|&(name, source)| ("lib", name, source));
+    for (kind, name, source) in own_libraries.chain(programs.iter().map(|&source| ("bin", "program", source))) {
+        let mut rustc = Command::new(std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()));
+        rustc.args([source, "--edition=2024", "--emit=metadata", "--cap-lints=allow", "-L", ".", "-L"]);
+        rustc.arg(&dependencies).args(["--crate-type", kind, "--crate-name", name]);
+        rustc.args(libraries.iter().map(|(name, file)| format!("--extern={name}={}", file.display())));
+        run(rustc.env("CARGO_MANIFEST_DIR", directory.path()).current_dir(directory.path()));
+        if kind == "lib" {
+            libraries.insert(name.into(), format!("lib{name}.rmeta").into());
+        }
+    }
+}
+
+#[test]
+fn the_examples_of_4200a16_compile() {
+    let libraries = [("paxos_harness", "tests/harness/src/lib.rs"), ("work_queue", "examples/work_queue/src/lib.rs")];
+    let programs = [
+        "examples/endurance.rs",
+        "examples/scale.rs",
+        "examples/scaling/main.rs",
+        "examples/traced.rs",
+        "examples/work_queue/src/bin/check_work_queue.rs",
+        "examples/work_queue/src/main.rs",
+        "model/examples/counter.rs",
+    ];
+    compile("4200a16", &libraries, &programs);
+}
