@@ -1,11 +1,12 @@
 #!/usr/bin/env python3
-"""Rolls a cluster from the first release to the present version and back, while clients write.
+"""Rolls a cluster from each release to the present version and back, while clients write.
 
-Each of three nodes is replaced by one of the present version, and then again by one of the first
-release. After that, nodes are killed for a while, and each starts again with either version. At the
-end the upgrade is finished: the feature level is raised, nodes are killed and stopped once more,
-and the first release must refuse to go on with the data of a node. Every write must be done exactly
-once, every read must show the last write, and in the end all nodes must agree.
+There is a run for each feature level of each release. Each of three nodes is replaced by one of the
+present version, and then again by one of the release. After that, nodes are killed for a while, and
+each starts again with either version. The feature level must not change by that. At the end the
+upgrade is finished, and nodes are killed and stopped once more. The release must then go on with
+the data of a node if it supports the new level, and refuse that data if it does not. Every write
+must be done exactly once, every read must show the last write, and in the end all nodes must agree.
 """
 
 from __future__ import annotations
@@ -17,10 +18,11 @@ import subprocess
 import tempfile
 import threading
 import time
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from nodes import PATIENCE, ROOT, Cluster, ask, released_programs
+from nodes import PATIENCE, RELEASES, ROOT, Cluster, ask, released_programs
 
 CLIENTS = 4
 KEYS = 8
@@ -96,24 +98,109 @@ def content(address: str) -> list[str]:
     return str(text).splitlines()[1:-1]
 
 
-def finish_upgrade(cluster: Cluster) -> None:
-    """Raises the feature level. All nodes must be connected first, which may take a moment."""
+def finish_upgrade(cluster: Cluster) -> int:
+    """Raises the feature level, and returns it. All nodes must be connected first, which may take a moment."""
     end = time.monotonic() + PATIENCE
     while True:
         status, answer = ask(cluster.clients[0], "POST", "/upgrade")
         if status == 200:
-            return
+            return int(answer["level"])
         assert time.monotonic() < end, f"the feature level is not raised: {answer}"
         time.sleep(0.1)
 
 
 def refuse_to_go_back(cluster: Cluster, released: Path) -> None:
-    """Starts node 2 with the first release, which must say that it cannot read the data."""
+    """Starts node 2 with the release, which must say that it cannot read the data."""
     command = [released / "node", "node2.json", "2"]
     ended = subprocess.run(command, cwd=cluster.directory, capture_output=True, timeout=PATIENCE, check=False)
     said = ended.stderr.decode().splitlines()[-1]
-    assert ended.returncode == 1 and "format 6" in said, f"the first release goes on after the upgrade: {said}"
-    print(f"the first release refuses the data: {said}", flush=True)
+    assert ended.returncode == 1 and "format 6" in said, f"the release goes on after the upgrade: {said}"
+    print(f"the release refuses the data: {said}", flush=True)
+
+
+def require_level(cluster: Cluster, level: int) -> None:
+    """All nodes must be of the present version, since the first release knows no levels."""
+    for address in cluster.clients:
+        status, answer = ask(address, "GET", "/config")
+        assert status == 200 and answer["level"] == level, f"the feature level is not {level}: {answer}"
+
+
+def replace_all(cluster: Cluster, programs: Path) -> None:
+    for node in range(3):
+        cluster.stop(node)
+        cluster.start(node, programs)
+        cluster.ready(node)
+
+
+@dataclass(frozen=True)
+class Run:
+    """One upgrade, from a release at a feature level."""
+
+    release: str
+    level: int
+    released: Path
+    present: Path
+    seconds: float
+    seed: int
+
+    def check(self, cluster: Cluster) -> None:
+        print(f"from {self.release} at feature level {self.level}:", flush=True)
+        for node in range(3):
+            cluster.start(node, self.released)
+        cluster.ready(0, 1, 2)
+        if self.level:
+            raised = finish_upgrade(cluster)
+            assert raised == self.level, f"the release has raised the feature level to {raised}"
+        clients = [Client(f"client{number}", cluster.clients, self.seed) for number in range(CLIENTS)]
+        for client in clients:
+            client.start()
+        try:
+            self.roll(cluster, clients)
+        finally:
+            for client in clients:
+                client.done.set()
+            for client in clients:
+                client.join()
+        faults = [client.fault for client in clients if client.fault]
+        longest = max(client.longest for client in clients)
+        if longest > GAP_MAX:
+            faults.append(f"a request took {longest:.2f} s, and a change of the leader takes less")
+        contents = [content(address) for address in cluster.clients]
+        if contents[0] != contents[1] or contents[0] != contents[2]:
+            faults.append("the nodes do not hold the same")
+        if faults:
+            raise SystemExit("\n".join(faults))
+
+    def roll(self, cluster: Cluster, clients: list[Client]) -> None:
+        draw = random.Random(self.seed)
+        for version, programs in [("present", self.present), ("released", self.released)]:
+            replace_all(cluster, programs)
+            tell(f"all nodes are of the {version} version", clients)
+        end = time.monotonic() + self.seconds
+        kills = 0
+        while time.monotonic() < end:
+            node = draw.randrange(3)
+            cluster.kill(node)
+            cluster.start(node, draw.choice([self.released, self.present]))
+            cluster.ready(node)
+            kills += 1
+        tell(f"{kills} nodes of either version were killed", clients)
+        replace_all(cluster, self.present)
+        require_level(cluster, self.level)
+        level = finish_upgrade(cluster)
+        for node in (0, 1, 2, 0, 1, 2):
+            (cluster.stop if draw.randrange(2) else cluster.kill)(node)
+            cluster.start(node, self.present)
+            cluster.ready(node)
+        tell(f"the upgrade is finished at feature level {level}, and all nodes were started again", clients)
+        if level > RELEASES[self.release]:
+            cluster.stop(2)
+            refuse_to_go_back(cluster, self.released)
+            cluster.start(2, self.present)
+            cluster.ready(2)
+        else:
+            replace_all(cluster, self.released)
+            tell("the release goes on at that level", clients)
 
 
 def main() -> None:
@@ -121,66 +208,18 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=20, help="how long nodes of both versions are killed")
     parser.add_argument("--seed", type=int, default=1, help="of what is random")
     parser.add_argument("--transport", choices=["tcp", "udp"], default="tcp", help="how nodes send to each other")
-    parser.add_argument("--released", type=Path, help="programs of the first release; built if not given")
-    parser.add_argument("--present", type=Path, help="programs of the present version; built if not given")
+    parser.add_argument("--release", choices=RELEASES, help="only this release")
+    parser.add_argument("--released", type=Path, help="binaries of that release, or of the first; built if not given")
+    parser.add_argument("--present", type=Path, help="binaries of the present version; built if not given")
     flags = parser.parse_args()
-    released = (flags.released or released_programs()).resolve()
+    releases = [flags.release] if flags.release else list(RELEASES)[: 1 if flags.released else None]
     present = (flags.present or present_programs()).resolve()
-    draw = random.Random(flags.seed)
-
-    with tempfile.TemporaryDirectory() as directory:
-        options = {"transport": flags.transport, "snapshot_every": 64, "tail": 16, "store_max_mib": 256}
-        with Cluster(Path(directory), **options) as cluster:
-            for node in range(3):
-                cluster.start(node, released)
-            cluster.ready(0, 1, 2)
-            clients = [Client(f"client{number}", cluster.clients, flags.seed) for number in range(CLIENTS)]
-            for client in clients:
-                client.start()
-            try:
-                for version, programs in [("present", present), ("released", released)]:
-                    for node in range(3):
-                        cluster.stop(node)
-                        cluster.start(node, programs)
-                        cluster.ready(node)
-                    tell(f"all nodes are of the {version} version", clients)
-                end = time.monotonic() + flags.seconds
-                kills = 0
-                while time.monotonic() < end:
-                    node = draw.randrange(3)
-                    cluster.kill(node)
-                    cluster.start(node, draw.choice([released, present]))
-                    cluster.ready(node)
-                    kills += 1
-                tell(f"{kills} nodes of either version were killed", clients)
-                for node in range(3):
-                    cluster.stop(node)
-                    cluster.start(node, present)
-                    cluster.ready(node)
-                finish_upgrade(cluster)
-                for node in (0, 1, 2, 0, 1, 2):
-                    (cluster.stop if draw.randrange(2) else cluster.kill)(node)
-                    cluster.start(node, present)
-                    cluster.ready(node)
-                tell("the feature level was raised, and all nodes were started again", clients)
-                cluster.stop(2)
-                refuse_to_go_back(cluster, released)
-                cluster.start(2, present)
-                cluster.ready(2)
-            finally:
-                for client in clients:
-                    client.done.set()
-                for client in clients:
-                    client.join()
-            faults = [client.fault for client in clients if client.fault]
-            longest = max(client.longest for client in clients)
-            if longest > GAP_MAX:
-                faults.append(f"a request took {longest:.2f} s, and a change of the leader takes less")
-            contents = [content(address) for address in cluster.clients]
-            if contents[0] != contents[1] or contents[0] != contents[2]:
-                faults.append("the nodes do not hold the same")
-            if faults:
-                raise SystemExit("\n".join(faults))
+    options = {"transport": flags.transport, "snapshot_every": 64, "tail": 16, "store_max_mib": 256}
+    for release in releases:
+        released = (flags.released or released_programs(release)).resolve()
+        for level in range(RELEASES[release] + 1):
+            with tempfile.TemporaryDirectory() as directory, Cluster(Path(directory), **options) as cluster:
+                Run(release, level, released, present, flags.seconds, flags.seed).check(cluster)
 
 
 def tell(what: str, clients: list[Client]) -> None:
