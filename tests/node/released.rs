@@ -1,26 +1,31 @@
-//! Compatibility with the first release. The present programs must read samples of the data that it
-//! stored and sent, and must give the same answers as it did.
+//! Compatibility with the releases. The present binaries must read samples of the data that a
+//! release stored and sent, and must give the same answers as it did.
 //!
-//! The samples were made by the programs of that release, with `tests/released/make_samples.py`. A
-//! change that fails these tests would break upgrades from that release.
+//! The binaries of each release made its samples, with `make_samples.py` and `make_store.py` in
+//! `tests/released/`. A change that fails these tests would break upgrades from that release.
 
 use paxos::Machine;
 use paxos::model::trace::line::{Line, kind};
 use paxos::transport::codec::{self, HEADER, Hello, Seal};
 use paxos_harness::{Answer, Cluster, kv, program, raw, text, until};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::fs;
 use std::mem::discriminant;
+use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 use tempfile::TempDir;
 
-/// Unpacks the samples.
+/// Unpacks the samples of the first release.
 fn samples() -> TempDir {
+    samples_of("06fb914")
+}
+
+fn samples_of(release: &str) -> TempDir {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released/06fb914.tar.xz");
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/released/{release}.tar.xz"));
     let unpacked = Command::new("python3").args(["-m", "tarfile", "-e"]).arg(archive).arg(directory.path()).output();
     let unpacked = unpacked.expect("there is python3");
     assert!(unpacked.status.success(), "{}", text(&unpacked.stderr));
@@ -51,8 +56,8 @@ fn until_ready(cluster: &Cluster, node: usize) {
     until("a node to be ready", || cluster.ask(node, "GET", "/readyz", None).filter(|answer| answer.status == 200));
 }
 
-/// Sends a request that a node of the first release has answered. The answer must be the same.
-fn answers_alike(cluster: &Cluster, node: usize, exchange: &Value) {
+/// Sends the request of an exchange: its `method`, `path`, `headers` and `body`.
+fn send(cluster: &Cluster, node: usize, exchange: &Value) -> Answer {
     let field = |name: &str| exchange[name].as_str().expect("text");
     let (method, path, body) = (field("method"), field("path"), field("body"));
     let headers = exchange["headers"].as_object().expect("an object").iter();
@@ -61,13 +66,19 @@ fn answers_alike(cluster: &Cluster, node: usize, exchange: &Value) {
         "{method} {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n{headers}content-length: {}\r\n\r\n{body}",
         body.len()
     );
-    let answer = raw(&cluster.stores[node], request.as_bytes());
-    let Answer { status, body } = answer.unwrap_or_else(|| panic!("there is no answer to {request}"));
-    assert_eq!(exchange["status"], status, "{request}\n{body}");
+    raw(&cluster.stores[node], request.as_bytes()).unwrap_or_else(|| panic!("there is no answer to {request}"))
+}
+
+/// Sends a request that a node of a release has answered. The answer must be the same.
+fn answers_alike(cluster: &Cluster, node: usize, exchange: &Value) {
+    let Answer { status, body } = send(cluster, node, exchange);
+    assert_eq!(exchange["status"], status, "node {node}: {exchange}\n{body}");
     if exchange["answer"]["error"].is_string() {
-        assert!(body["error"].is_string(), "the text of an error may change: {request}\n{body}");
+        assert!(body["error"].is_string(), "the text of an error may change: {exchange}\n{body}");
+        let code = exchange["answer"].get("code");
+        assert!(code.is_none_or(|code| *code == body["code"]), "node {node}: {exchange}\n{body}");
     } else {
-        assert_eq!(exchange["answer"], body, "{request}");
+        assert_eq!(exchange["answer"], body, "node {node}: {exchange}");
     }
 }
 
@@ -109,9 +120,64 @@ fn the_data_of_killed_nodes_is_read_whole() {
     }
 }
 
+/// Waits until no other run of a test uses the ports that the stores of 4200a16 have in their log.
+/// They are this test's for as long as the returned socket lives.
+fn fixed_ports() -> TcpListener {
+    let listen = |port| TcpListener::bind(("127.0.0.1", port)).ok();
+    until("the ports 14200 to 14208 to be free", || {
+        listen(14_208).filter(|_| (14_200..14_208).all(|port| listen(port).is_some()))
+    })
+}
+
+#[test]
+fn a_cluster_at_level_1_keeps_its_users_its_learner_and_its_idempotency_keys() {
+    const LEARNER: usize = 3;
+    let samples = samples_of("4200a16");
+    let expected = parse(&read(&samples, "expected.json"));
+    let _ports = fixed_ports();
+    let mut cluster = Cluster::at_fixed_ports(&read(&samples, "config.json"));
+    fs::rename(samples.path().join("data"), cluster.directory.path().join("data")).expect("a directory can be moved");
+    (0..3).for_each(|node| cluster.start(node));
+    cluster.join(expected["join"].as_str().expect("a command"));
+    let ask = |cluster: &Cluster, node, user: &str, method: &str, path: &str, body: &str| {
+        let headers =
+            json!({"authorization": format!("Bearer {}", expected["tokens"][user].as_str().expect("a token"))});
+        let answer = send(cluster, node, &json!({"method": method, "path": path, "headers": headers, "body": body}));
+        assert_eq!(answer.status, 200, "{method} {path} at node {node}: {}", answer.body);
+        answer.body
+    };
+
+    (0..=LEARNER).for_each(|node| until_ready(&cluster, node));
+    for node in 0..=LEARNER {
+        // Repeated writes come first. The reads after them show that none was done again.
+        elements(&expected["exchanges"]).iter().for_each(|exchange| answers_alike(&cluster, node, exchange));
+        let config = ask(&cluster, node, "admin", "GET", "/config", "");
+        for field in ["level", "members", "settings"] {
+            assert_eq!(config[field], expected["config"][field], "{field} at node {node}");
+        }
+    }
+
+    // The learner can take the place of a voter: with two of the old voters it makes a majority.
+    ask(&cluster, 0, "admin", "PUT", "/members/3", r#"{"role": "voter"}"#);
+    until("the learner to vote", || {
+        let members = ask(&cluster, LEARNER, "admin", "GET", "/members", "");
+        (members["members"][LEARNER]["role"] == "voter" && members["complete"] == true).then_some(())
+    });
+    cluster.kill(0);
+    (1..=LEARNER).for_each(|node| until_ready(&cluster, node));
+    let written = ask(&cluster, LEARNER, "shop", "PUT", "/kvstore/a/new", r#"{"val": "after the upgrade"}"#);
+    assert_eq!(written["val"], "after the upgrade");
+    cluster.start(0);
+    until_ready(&cluster, 0);
+    assert_eq!(ask(&cluster, 0, "shop", "GET", "/kvstore/a/new", ""), written);
+}
+
 #[test]
 fn a_backup_is_restored_whole() {
-    let samples = samples();
+    ["06fb914", "4200a16"].into_iter().map(samples_of).for_each(restores_whole);
+}
+
+fn restores_whole(samples: TempDir) {
     let cluster = Cluster::started(1, &[]);
     until_ready(&cluster, 0);
     let path = |name: &str| samples.path().join(name).to_str().expect("the path is text").to_owned();

@@ -25,7 +25,6 @@ import json
 import shutil
 import subprocess
 import sys
-import tarfile
 import tempfile
 import time
 from collections.abc import Callable
@@ -33,9 +32,10 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
-from nodes import PATIENCE, RELEASES, Cluster, ask, released_programs
+from nodes import PATIENCE, Cluster, ask, pack, released_programs
 from tap import HEADER, KINDS, Tap
 
+RELEASE = "06fb914"
 OPTIONS = {
     "cluster": "released",
     "transport": "tcp",
@@ -320,23 +320,14 @@ def write(file: Path, content: Any) -> None:
 
 
 def main() -> None:
-    programs = Path(sys.argv[1]).resolve() if len(sys.argv) > 1 else released_programs(RELEASES[0])
-    archive = Path(__file__).resolve().parent / f"{RELEASES[0]}.tar.xz"
+    programs = Path(sys.argv[1]).resolve() if len(sys.argv) > 1 else released_programs(RELEASE)
     with tempfile.TemporaryDirectory() as temporary:
         directory = Path(temporary)
         samples = directory / "samples"
         samples.mkdir()
         for part in [data, single_node, traces, configurations]:
             part(directory / part.__name__, programs, samples)
-
-        def anonymous(file: tarfile.TarInfo) -> tarfile.TarInfo:
-            file.uid = file.gid = file.mtime = 0
-            file.uname = file.gname = ""
-            return file
-
-        with tarfile.open(archive, "w:xz", preset=9) as packed:
-            packed.add(samples, ".", filter=anonymous)
-    print(f"{archive}: {archive.stat().st_size} bytes")
+        pack(samples, RELEASE)
 
 
 if __name__ == "__main__":

@@ -15,8 +15,8 @@ import time
 from pathlib import Path
 from typing import Any
 
-# The commits that are released, oldest first.
-RELEASES = ["06fb914", "4200a16"]
+# The commits that are released, oldest first, each with the newest feature level that it supports.
+RELEASES = {"06fb914": 0, "4200a16": 1}
 ROOT = Path(__file__).resolve().parents[2]
 # How long any one event may take.
 PATIENCE = 30.0
@@ -46,6 +46,20 @@ def released_programs(commit: str) -> Path:
         check=True,
     )
     return directory / "debug"
+
+
+def pack(samples: Path, commit: str) -> None:
+    """Writes a directory to the archive of a release, without owners and times."""
+
+    def anonymous(file: tarfile.TarInfo) -> tarfile.TarInfo:
+        file.uid = file.gid = file.mtime = 0
+        file.uname = file.gname = ""
+        return file
+
+    archive = Path(__file__).resolve().parent / f"{commit}.tar.xz"
+    with tarfile.open(archive, "w:xz", preset=9) as packed:
+        packed.add(samples, ".", filter=anonymous)
+    print(f"{archive}: {archive.stat().st_size} bytes")
 
 
 def ask(
@@ -92,9 +106,9 @@ def free_ports(count: int) -> list[int]:
 class Cluster:
     """Nodes that run as child processes in one directory. Leaving the `with` block kills them."""
 
-    def __init__(self, directory: Path, count: int = 3, **options: Any) -> None:
+    def __init__(self, directory: Path, count: int = 3, ports: list[int] | None = None, **options: Any) -> None:
         self.directory = directory
-        ports = free_ports(2 * count)
+        ports = ports or free_ports(2 * count)
         self.peers = [f"localhost:{port}" for port in ports[:count]]
         self.clients = [f"localhost:{port}" for port in ports[count:]]
         nodes = [
@@ -117,8 +131,11 @@ class Cluster:
         (self.directory / f"node{node}.json").write_text(json.dumps(config))
 
     def start(self, node: int, programs: Path, *arguments: str) -> None:
-        """Starts a node. Its log is appended to that of its earlier lives."""
-        command = [programs / "node", f"node{node}.json", str(node), *arguments]
+        """Starts a node of the configuration file."""
+        self.run(node, [programs / "node", f"node{node}.json", str(node), *arguments])
+
+    def run(self, node: int, command: list[Path | str]) -> None:
+        """Starts a node with any command. Its log is appended to that of its earlier incarnations."""
         with open(self.directory / f"node{node}.log", "ab") as log:
             self.running[node] = subprocess.Popen(command, cwd=self.directory, stdout=subprocess.DEVNULL, stderr=log)
 

@@ -94,6 +94,15 @@ impl Cluster {
         Cluster::configured(temporary_directory(), &text, stores, ports)
     }
 
+    /// Sets up a cluster from `text`, a complete configuration file, with the ports that it names.
+    /// This is for stores whose log has these ports. The caller sees to it that they are free.
+    pub fn at_fixed_ports(text: &str) -> Cluster {
+        let config: Value = serde_json::from_str(text).expect("the configuration is JSON");
+        let nodes = config["nodes"].as_array().expect("it has nodes").iter();
+        let stores = nodes.map(|node| node["store"].as_str().expect("an address").to_owned()).collect();
+        Cluster::configured(temporary_directory(), text, stores, Vec::new())
+    }
+
     fn configured(directory: TempDir, text: &str, stores: Vec<String>, ports: Vec<TcpSocket>) -> Cluster {
         let config = directory.path().join("config.json");
         std::fs::write(&config, text).expect("the configuration can be written");
