@@ -335,9 +335,8 @@ fn every_command_in_the_documentation_exists() {
                     assert!(root().join(directory).join(program).exists(), "{file}: {line}");
                 }
                 ["cargo", "run", "--release", "--example", name, ..] | ["cargo", "run", "--example", name] => {
-                    let is = |path: String| root().join(path).exists();
-                    let exists = is(format!("examples/{name}.rs")) || is(format!("examples/{name}/main.rs"));
-                    assert!(exists, "{file}: {line}");
+                    let declared = format!("[[example]]\nname = \"{name}\"\n");
+                    assert!(read("Cargo.toml").contains(&declared), "{file}: {line}");
                 }
                 ["cargo", "bench", "-p", "paxos-spec", "--bench", name] => {
                     assert!(root().join(format!("spec/benches/{name}.rs")).exists(), "{file}: {line}");
