@@ -16,7 +16,7 @@ from inputs import RECORD
 # ---- Every run
 
 FORMAT = "cargo fmt --all --check"
-CLIPPY = "cargo clippy {} --workspace --all-targets --locked -- -D warnings"
+CLIPPY = "cargo clippy {} --workspace --all-targets --features long-names --locked -- -D warnings"
 LINT_SCRIPTS = (".ci/lint-scripts", "python3 -B -m unittest discover --start-directory .ci --buffer")
 LINT_RUST = (CLIPPY.format(""), "RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --locked")
 # The two commands of the README. The variable makes the check verify the record, or renew it if the

@@ -40,7 +40,7 @@ struct Cli {
     words: bool,
 }
 
-fn main() -> ExitCode {
+pub(crate) fn main() -> ExitCode {
     let cli = Cli::parse();
     let in_words = cli.words || io::stdout().is_terminal();
     let mut out = BufWriter::new(io::stdout().lock());

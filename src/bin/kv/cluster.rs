@@ -1,7 +1,7 @@
 //! `kv config`, `kv upgrade` and `kv leader`: what concerns all nodes together.
 
-use crate::output;
-use crate::status::{every_node, every_one_answered, members_in};
+use super::output;
+use super::status::{every_node, every_one_answered, members_in};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::Client;
 use serde_json::{Map, Value};

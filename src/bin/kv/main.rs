@@ -24,7 +24,7 @@ use std::io::{self, IsTerminal};
 use std::path::Path;
 use std::process::ExitCode;
 
-fn main() -> ExitCode {
+pub(crate) fn main() -> ExitCode {
     let cli = Cli::parse();
     let done = cli.endpoints().map_err(Failure::Usage).and_then(|endpoints| {
         let credentials = cli.credentials(&endpoints).map_err(Failure::Usage)?;

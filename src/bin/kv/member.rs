@@ -2,9 +2,9 @@
 //!
 //! Each command specifies a target state, so it is safe to repeat after an interruption.
 
-use crate::cli::{How, MemberTask};
-use crate::output;
-use crate::status::{Node, every_node};
+use super::cli::{How, MemberTask};
+use super::output;
+use super::status::{Node, every_node};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::Client;
 use serde_json::{Map, Value, json};

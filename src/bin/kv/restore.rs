@@ -2,7 +2,7 @@
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
-use crate::saved;
+use super::saved;
 use paxos::RESTORE_MAX;
 use paxos::backup::{Entries, Head};
 use paxos::model::kv::Entry;

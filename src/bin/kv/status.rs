@@ -1,6 +1,6 @@
 //! `kv status`: what each node says of itself.
 
-use crate::output;
+use super::output;
 use paxos_client::answer::{self, Failure};
 use paxos_client::nodes::{Client, Endpoint};
 use serde_json::Value;

@@ -1,7 +1,7 @@
 //! `kv user`: who may do what.
 
-use crate::cli::UserTask;
-use crate::output;
+use super::cli::UserTask;
+use super::output;
 use paxos_client::answer::Failure;
 use paxos_client::nodes::{Client, encode};
 use serde_json::{Value, json};

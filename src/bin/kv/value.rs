@@ -2,7 +2,7 @@
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
-use crate::output;
+use super::output;
 use paxos::VALUE_MAX;
 use paxos_client::answer::Failure;
 use std::fs::File;

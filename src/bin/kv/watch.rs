@@ -1,6 +1,6 @@
 //! `kv watch`: prints an entry whenever it changes, for as long as it runs.
 
-use crate::output::{self, Printed};
+use super::output::{self, Printed};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::Client;
 use serde_json::Value;

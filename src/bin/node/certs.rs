@@ -1,6 +1,6 @@
 //! `node certs`: makes an authority and certificates, for those who have none.
 
-use crate::output::print_line;
+use super::output::print_line;
 use clap::Args;
 use paxos::config::Config;
 use paxos::text_file;

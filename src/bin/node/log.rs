@@ -1,6 +1,6 @@
 //! What is logged, and in which form.
 
-use crate::output;
+use super::output;
 use std::fmt::Display;
 use std::io::{self, IsTerminal};
 use tracing_subscriber::EnvFilter;
@@ -65,6 +65,10 @@ pub(crate) fn start(level: &str, json: bool) -> Result<(), String> {
 
 fn with_present_names(directives: &str) -> String {
     let present = |directive: &str| {
+        // In the binary with the long name, the modules of this program are one level deeper.
+        if let Some(module) = directive.trim_start().strip_prefix("paxos_node::") {
+            return Some(format!("{directive},paxos_node::node::{module}"));
+        }
         let module = directive.trim_start().strip_prefix("paxos::")?;
         let (rest, names) = RENAMED.iter().find_map(|(old, names)| Some((module.strip_prefix(old)?, names)))?;
         Some(names.iter().map(|name| format!("{name}{rest}")).collect::<Vec<_>>().join(","))
@@ -84,6 +88,7 @@ mod tests {
             with_present_names("info,paxos::upkeep=debug,paxos::transport::tcp=off,paxos=warn"),
             "info,paxos_runtime::cluster::maintenance=debug,paxos_runtime::transport::tcp=off,paxos=warn"
         );
+        assert_eq!(with_present_names("paxos_node::serve=off"), "paxos_node::serve=off,paxos_node::node::serve=off");
         for name in RENAMED.iter().flat_map(|(_, names)| *names) {
             let path = name.replace("paxos_runtime::", "crates/runtime/src/").replace("paxos::", "src/");
             let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(path.replace("::", "/"));

@@ -195,7 +195,7 @@ fn count_of_nodes(text: &str) -> Result<usize, String> {
         .ok_or_else(|| "it must be 1, 2, 3, 5 or 7".into())
 }
 
-fn main() -> ExitCode {
+pub(crate) fn main() -> ExitCode {
     let cli = Cli::parse();
     if cli.command.is_some() && cli.config.is_some() {
         // Reject a configuration file before a subcommand. clap's `args_conflicts_with_subcommands`

@@ -3,7 +3,7 @@
 //! The old data stays as it is. The new cluster has a name of its own, so that no node of the old
 //! one can take part in it.
 
-use crate::output::print_line;
+use super::output::print_line;
 use paxos::Machine;
 use paxos::config::Config;
 use paxos::join_command::join_command;

@@ -5,8 +5,8 @@
 //! nodes to check that no acknowledged write would be lost. The node does a check of its own when
 //! the peer connects with the new store; see [`paxos::replacement`].
 
-use crate::output::print_line;
-use crate::serve::{Seat, open_store};
+use super::output::print_line;
+use super::serve::{Seat, open_store};
 use paxos::config::Config;
 use paxos::replacement;
 use paxos::storage::Store;

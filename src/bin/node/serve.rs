@@ -1,9 +1,9 @@
 //! Runs nodes until a signal stops them: one node of a configuration, or a whole cluster.
 
-use crate::output::print_line;
-use crate::service_manager;
-use crate::signals::Signals;
-use crate::{Allowed, TraceFlags};
+use super::output::print_line;
+use super::service_manager;
+use super::signals::Signals;
+use super::{Allowed, TraceFlags};
 use metrics_exporter_prometheus::PrometheusHandle;
 use paxos::addresses::NodeSockets;
 use paxos::config::{Config, NodeConfig, TlsMode, TlsOptions};

@@ -1,7 +1,7 @@
 //! Handles the signals that the process receives. The section "Stop a node" of `docs/operating.md`
 //! lists each signal and its effect.
 
-use crate::{output, service_manager};
+use super::{output, service_manager};
 use paxos::tls;
 use std::process;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! `node token`: makes the first token of a cluster, or one in place of a lost one.
 
-use crate::output::print_line;
+use super::output::print_line;
 use paxos::config::Config;
 use paxos::first_token;
 use paxos::private_files::create_directory;

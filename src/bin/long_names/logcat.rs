@@ -1,0 +1,8 @@
+//! `paxos-logcat`: `logcat` under its long name.
+
+#[path = "../logcat.rs"]
+mod logcat;
+
+fn main() -> std::process::ExitCode {
+    logcat::main()
+}

@@ -1,1 +1,0 @@
-logcat.rs
