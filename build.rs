@@ -37,7 +37,7 @@ fn scopes() -> Option<(usize, usize)> {
 
 #[cfg(not(feature = "checked"))]
 fn judged() -> Judged {
-    let verdict = "NOT checked as far as this program can tell, since it was built without its feature `checked`";
+    let verdict = "NOT checked as far as this binary can tell, since it was built without its feature `checked`";
     Judged { digest: "unknown".into(), checked: false, verdict: verdict.into() }
 }
 

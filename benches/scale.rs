@@ -127,7 +127,7 @@ fn start(directory: &Path, slots: u64, live: u64) -> Result<ExitCode, Box<dyn Er
     let memory = anonymous_bytes()?;
     let ratio = memory as f64 / live as f64;
     println!(
-        "start: {seconds:.2} s ({:.2} s of processor time), of which {:.2} s to look through the store and {:.2} s to load it (at \
+        "start: {seconds:.2} s ({:.2} s of CPU time), of which {:.2} s to look through the store and {:.2} s to load it (at \
          most {SECONDS_MAX})",
         cpu_seconds()?,
         opened.as_secs_f64(),

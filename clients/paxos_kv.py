@@ -638,7 +638,7 @@ class _TlsConnection(_Connection):
             encrypted = cast("_TlsSocket", self._context.wrap_socket(self.sock, server_hostname=name))
         except OSError as error:
             self.sock.close()
-            raise _NotSent(f"no encrypted connection: {error}") from error
+            raise _NotSent(f"no TLS connection: {error}") from error
         finally:
             self._context.sslsocket_class = usual
         encrypted.until = until

@@ -163,7 +163,7 @@ async fn warn_if_unknown(pins: Arc<Pins>, number: u64) {
         tracing::warn!(
             "no node of the cluster has connected to this one. Was node {number} added with `kv member add`, at the address --rpc, and \
              are --cluster and --cluster-id those that it printed? The others connect neither to a second node {number} nor to one that \
-             was removed. If they encrypt their connections, this node needs --config, with the options for that"
+             was removed. If they use TLS, this node needs --config, with the options for that"
         );
         tokio::time::sleep(UNKNOWN_AGAIN).await;
     }

@@ -45,7 +45,7 @@ impl Server {
         !matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// The processor time that the process has used so far.
+    /// The CPU time that the process has used so far.
     pub(crate) fn cpu(&self) -> Result<Duration> {
         cpu_of(&format!("/proc/{}/stat", self.child.id()))
     }

@@ -60,7 +60,7 @@ struct Arguments {
     /// Measure only our nodes, to see the effect of a change, or to run them under a profiler.
     #[arg(long)]
     without_etcd: bool,
-    /// Measure both systems also with all connections encrypted.
+    /// Measure both systems also with TLS on all connections.
     #[arg(long)]
     tls: bool,
     /// Threads of the load generator.
@@ -78,10 +78,10 @@ struct Arguments {
     /// Also write the results to this file, as JSON.
     #[arg(long)]
     json: Option<PathBuf>,
-    /// The program of our node, built for release.
+    /// The binary of our node, built for release.
     #[arg(long, default_value = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/release/node"))]
     node: PathBuf,
-    /// The program of etcd.
+    /// The binary of etcd.
     #[arg(long, default_value = "/usr/bin/etcd")]
     etcd: PathBuf,
     /// Directory in which the data directories are created.

@@ -67,7 +67,7 @@ pub(crate) fn run(
         files::ensure_writable(&page)?;
     }
     let small: Vec<&str> = scopes.iter().filter(|scope| scope.small).map(|scope| scope.name.as_str()).collect();
-    let control = control(&chosen, &small).ok_or("no scope is small: programs without a mutant cannot be checked")?;
+    let control = control(&chosen, &small).ok_or("no scope is small: binaries without a mutant cannot be checked")?;
     let workshop = Workshop::open(console.root)?;
     let began = now();
     let built = programs::build(&workshop, &chosen, &control, console)?;

@@ -105,7 +105,7 @@ impl fmt::Display for Status {
 pub fn fingerprint(root: &Path) -> Result<Fingerprint, String> {
     // An installed program has only itself.
     if !root.join(paxos_digest::MODEL[0].1).exists() {
-        return Err(format!("the sources that this program was built from are not in {}", root.display()));
+        return Err(format!("the sources that this binary was built from are not in {}", root.display()));
     }
     let compiler = paxos_digest::compiler(std::env::var_os("RUSTC"))?;
     let model = paxos_digest::MODEL.map(|(name, directory)| (name, root.join(directory)));
@@ -244,7 +244,7 @@ fn read(root: &Path) -> Result<Option<Stored>, String> {
         Err(error) => Err(format!("cannot read {FILE}: {error}")),
         Ok(text) => serde_json::from_str(&text)
             .map(Some)
-            .map_err(|error| format!("{FILE} is not a record: {error}; `check --record` writes it anew")),
+            .map_err(|error| format!("{FILE} is not a record: {error}; `check --record` writes a new one")),
     }
 }
 

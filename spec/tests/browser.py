@@ -150,7 +150,7 @@ def walk(browser, url, pictures):
     assert disabled == sorted(disabled) and "beyond the bounds" in browser.text("#choices")
 
     # The rules fill one line, and a button shows the rest.
-    assert "✓ promises-kept" in browser.text("#rules") and "snapshots: not asked" in browser.text("#rules")
+    assert "✓ promises-kept" in browser.text("#rules") and "snapshots: not exercised" in browser.text("#rules")
     assert browser.sees("#more") and browser.count(".rule[hidden]")
     browser.enter("#more")
     assert not browser.count(".rule[hidden]") and browser.run(fits)
@@ -253,7 +253,7 @@ def forge(check, directory):
     file.write_text(file.read_text().replace('"slot":5,"entry"', '"slot":6,"entry"', 1))
     command = [check, "replay", "forged"]
     said = subprocess.run(command, capture_output=True, text=True, cwd=directory, check=False).stdout
-    for verdict in ("VIOLATED +sent-before-received", "holds +agreement", "not asked +members"):
+    for verdict in ("VIOLATED +sent-before-received", "holds +agreement", "not exercised +members"):
         assert re.search(verdict, said), said
     return shutil.copy(directory / re.search(r"\S+\.html", said).group(), directory / "forged.html")
 

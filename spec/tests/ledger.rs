@@ -133,7 +133,7 @@ fn the_default_scopes_are_those_of_the_record() {
     let record: Record = serde_json::from_str(&read(record::FILE)).expect("spec/record.json is a record");
     let default = set(Scopes.scopes().into_iter().filter(|scope| scope.default).map(|scope| scope.name));
     let recorded = set(record.scopes.iter().map(|scope| scope.name.as_str()));
-    assert_eq!(default, recorded, "the default scopes are not those of the record; `check --record` writes it anew");
+    assert_eq!(default, recorded, "the default scopes are not those of the record; `check --record` writes a new one");
 }
 
 #[test]
@@ -166,7 +166,7 @@ fn scopes_of(judged_in: &str) -> BTreeSet<String> {
         "scopes with snapshots" => those(&|scope| scope.options.snapshot_every > 0),
         "scopes in which members change" => those(&|scope| scope.judge().names_members),
         "scopes with a script" => those(&|scope| !scope.prefix.is_empty()),
-        "scopes whose bounds say so" => those(&|scope| scope.bounds().contains("progress judged")),
+        "scopes whose bounds say so" => those(&|scope| scope.bounds().contains("progress checked")),
         name if name.starts_with('`') => BTreeSet::new(),
         other => panic!("which scopes are: {other}"),
     };

@@ -15,5 +15,5 @@ fn traces_of_the_first_release_are_replayed() {
         .output()
         .expect("the program can be started");
     let told = String::from_utf8_lossy(&replayed.stdout);
-    assert!(replayed.status.success() && told.contains("3 nodes, 3 lives"), "{told}");
+    assert!(replayed.status.success() && told.contains("3 nodes, 3 incarnations"), "{told}");
 }

@@ -35,7 +35,7 @@ struct Cli {
     #[arg(required = true)]
     directories: Vec<PathBuf>,
     /// Prints operations in words, and shortens long values. This is the default on a terminal; a
-    /// file or a pipe gets the fixed format for programs.
+    /// file or a pipe gets the fixed format for scripts.
     #[arg(long)]
     words: bool,
 }
@@ -102,7 +102,8 @@ fn print(
 ) -> io::Result<()> {
     writeln!(out, "# node {} of cluster {:?}, store {}", identity.node, identity.cluster, identity.store)?;
     let Some(durable) = stored else { return writeln!(out, "# nothing was saved yet") };
-    writeln!(out, "# promised {}, decided below {}, life {}", durable.promised, durable.decided, durable.incarnation)?;
+    let incarnation = incarnation(durable.incarnation, in_words);
+    writeln!(out, "# promised {}, decided below {}, {incarnation}", durable.promised, durable.decided)?;
     let snapshot = &durable.snapshot;
     let (slot, first) = (snapshot.applied, durable.first());
     writeln!(out, "# snapshot of slot {slot}: {}; entries from {first} on", summary(snapshot))?;
@@ -143,10 +144,15 @@ fn summary(state: &Executor<Machine>) -> String {
     format!("{keys} keys, {deleted} deleted, {} sessions", state.sessions.len())
 }
 
+/// Scripts read the fixed format, in which an incarnation is a `life`.
+fn incarnation(number: u64, in_words: bool) -> String {
+    format!("{} {number}", if in_words { "incarnation" } else { "life" })
+}
+
 fn describe(operation: &Operation<Command>, in_words: bool) -> String {
     match operation {
-        Operation::Open { node, incarnation } => {
-            format!("open the session of node {}, life {incarnation}", usize::from(*node))
+        Operation::Open { node, incarnation: number } => {
+            format!("open the session of node {}, {}", usize::from(*node), incarnation(*number, in_words))
         }
         Operation::InSession { id, act, .. } if in_words => format!("{} as {id:?}", words(act)),
         Operation::InSession { id, act, .. } => format!("{id:?} {act:?}"),
@@ -167,7 +173,7 @@ fn words(act: &Act<Command>) -> String {
         Act::Apply(Command::RaiseFloor { to }) => format!("raise the floor to {to}"),
         Act::RaiseLevel(settings) => format!("raise the feature level to {}", settings.level),
         Act::ChangeSettings(changes) => format!("set {changes:?}"),
-        Act::ChangeMembers { members, .. } => format!("let {members:?} rule"),
+        Act::ChangeMembers { members, .. } => format!("change the members to {members:?}"),
         Act::Register { node, registration, .. } => {
             format!("register node {} at {}", usize::from(*node), registration.rpc)
         }

@@ -114,7 +114,7 @@ impl<M: Hosted> Node<M> {
             NodeSockets::bind_without_warning(&config, number).await.map_err(StartError::Listen)?;
         let is_encrypted = config.tls.as_ref().is_some_and(|tls| tls.peers == TlsMode::Required);
         if !peers.are_on_loopback() && !is_encrypted && !given.insecure {
-            let why = "other hosts reach this node without encryption. Set `options.tls`, or `insecure`";
+            let why = "other hosts reach this node without TLS. Set `options.tls`, or `insecure`";
             return Err(StartError::Config(why.into()));
         }
         let (store, pins) =

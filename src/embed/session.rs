@@ -58,7 +58,7 @@ pub(super) async fn ask<M: Hosted>(
         };
         let (why, uncertain) = match answer {
             Ok(Ok(ClientAnswer::Outcome(Outcome::Refused(reason)))) => (refused(reason), None),
-            Ok(Ok(ClientAnswer::Full)) => ("the disk of this node has no room", None),
+            Ok(Ok(ClientAnswer::Full)) => ("the disk of this node is full", None),
             Ok(Ok(ClientAnswer::Outcome(Outcome::Unknown(reason)))) => (uncertain(reason), Some(Some(reason))),
             Ok(Ok(ClientAnswer::Outcome(outcome))) => return Ok(outcome),
             Ok(Ok(ClientAnswer::Interrupted) | Err(_)) | Err(_) => ("the node was interrupted", Some(None)),

@@ -149,7 +149,7 @@ impl<R: BufRead> Entries<R> {
         let first = read_line(&mut input)?.ok_or("is no backup: it has no first line")?;
         let head: Head = serde_json::from_slice(&first).map_err(|error| format!("is no backup: {error}"))?;
         if head.format != FORMAT {
-            return Err(format!("has the format {}, and this program reads {FORMAT}", head.format));
+            return Err(format!("has the format {}, and this binary reads {FORMAT}", head.format));
         }
         if head.floor > FLOOR_MAX {
             return Err(format!("is damaged: it has the floor {}, and no store has one above {FLOOR_MAX}", head.floor));

@@ -15,11 +15,11 @@ macro_rules! told {
         match PANICS_AT_OVERFLOW {
             Some(false) if RECORDED => concat!(
                 $($before,)* env!("PAXOS_PROTOCOL_NAME"),
-                ": NOT checked as it was built: `overflow-checks` is off in the profile of this program"
+                ": NOT checked as it was built: `overflow-checks` is off in the profile of this binary"
             ),
             None if RECORDED => concat!(
                 $($before,)* env!("PAXOS_PROTOCOL_NAME"),
-                ": NOT checked as far as this program can tell: it doesn't know whether `overflow-checks` is on"
+                ": NOT checked as far as this binary can tell: it doesn't know whether `overflow-checks` is on"
             ),
             _ => concat!($($before,)* env!("PAXOS_PROTOCOL_TOLD")),
         }

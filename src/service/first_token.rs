@@ -94,7 +94,9 @@ pub(crate) async fn run(
             } else {
                 let of_disk = file.clone();
                 match spawn_blocking(move || fs::remove_file(of_disk)).await {
-                    Ok(Ok(())) => tracing::info!(user = new.user, "the new token counts; users need rights"),
+                    Ok(Ok(())) => {
+                        tracing::info!(user = new.user, "the new token is in effect; clients must authenticate")
+                    }
                     Ok(Err(error)) => log_throttle::warn("cannot delete the file of a new token", "new token", error),
                     Err(_) => {}
                 }

@@ -58,7 +58,7 @@ impl Service {
             Ok(Ok(ClientAnswer::Outcome(Outcome::Unknown(uncertainty)))) => Err(uncertainty.into()),
             Ok(Ok(ClientAnswer::Outcome(outcome @ (Outcome::Done(_) | Outcome::Answer { .. })))) => Ok(outcome),
             Ok(Ok(ClientAnswer::Full)) => Err(Unavailable::StoreFull.because(
-                "the store of this node has no room for values, only for deletes; the request was not carried out",
+                "the store of this node has no space for values, only for deletes; the request was not carried out",
             )),
             Ok(Ok(ClientAnswer::Interrupted) | Err(_)) => Err(no_outcome("the node was interrupted")),
             Err(_) => Err(no_outcome("the node does not answer in time")),

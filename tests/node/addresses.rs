@@ -98,7 +98,7 @@ fn a_node_that_other_hosts_reach_warns_of_what_everybody_may_do() {
     host.write("config.json", r#"[{"data": "data0", "rpc": "10.9.9.1:3000", "http": "10.9.9.1:4000"}]"#);
     let mut node = host.start();
     assert!(first_line(&mut node).contains("http://10.9.9.1:4000/"));
-    host.logs("INSECURE: other hosts reach this node, and not every connection must be encrypted");
+    host.logs("INSECURE: other hosts reach this node, and TLS is not required on every connection");
     host.logs("INSECURE: other hosts reach this node, and whoever does may read and change everything");
     stop(node);
 }

@@ -110,7 +110,7 @@ fn violated(said: &str) -> Vec<&str> {
 fn what_nodes_did_replays_and_keeps_every_rule() {
     let (status, said) = replay(&[recorded()]);
     assert_eq!(status, 0, "{said}");
-    assert!(said.contains("3 nodes, 4 lives") && !said.contains("judged"), "all of it is judged: {said}");
+    assert!(said.contains("3 nodes, 4 incarnations") && !said.contains("checked"), "all of it is checked: {said}");
     let of_first = files(recorded()).iter().filter(|path| path.to_string_lossy().contains("node0-life000000")).count();
     assert!(of_first > 1, "its life has several files: {:?}", files(recorded()));
 }
@@ -120,7 +120,7 @@ fn what_nodes_did_replays_and_keeps_every_rule() {
 fn limited(directory: &Path) -> String {
     let (status, said) = replay(&[directory]);
     assert_eq!(status, 0, "{said}");
-    assert!(said.contains("judged for senders with complete traces") && said.contains("not judged"), "{said}");
+    assert!(said.contains("checked for senders with complete traces") && said.contains("not checked"), "{said}");
     said
 }
 
@@ -137,7 +137,10 @@ fn what_is_not_told_is_not_judged_and_said() {
     let alone: Vec<&Path> = alone.iter().map(PathBuf::as_path).collect();
     let (status, said) = replay(&alone);
     assert_eq!(status, 0, "{said}");
-    assert!(said.contains("1 nodes, 2 lives") && said.contains("messages have no sender in the traces"), "{said}");
+    assert!(
+        said.contains("1 nodes, 2 incarnations") && said.contains("messages have no sender in the traces"),
+        "{said}"
+    );
 }
 
 #[test]
@@ -255,7 +258,7 @@ fn what_is_no_trace_is_said_with_its_place() {
     // The last line is cut off, as when a node is killed while it writes. The replay ignores it.
     fs::write(&path, text.lines().take(40).collect::<Vec<_>>().join("\n")).unwrap();
     let (status, said) = replay(&[&path]);
-    assert!(status == 0 && said.contains("1 nodes, 1 lives"), "{status} {said}");
+    assert!(status == 0 && said.contains("1 nodes, 1 incarnations"), "{status} {said}");
     let (status, said) = replay(&[&copy.path().join("absent")]);
     assert!(status == 2 && said.contains("cannot read"), "{status} {said}");
 }

@@ -22,7 +22,7 @@ const SYSTEM: [&str; 3] =
 /// The authorities that this system believes, if it has a list of them.
 fn of_system() -> Result<Vec<CertificateDer<'static>>, String> {
     let file = SYSTEM.iter().map(Path::new).find(|file| file.exists());
-    read(file.ok_or("this system has no list of authorities: name that of the cluster with --ca")?)
+    read(file.ok_or("this system has no trusted CAs: name the cluster's CA with --ca")?)
 }
 
 /// The certificates in a file.

@@ -66,7 +66,7 @@ pub fn judge(packages: &[(&str, PathBuf)], record: &Path, rustc: Option<OsString
     let digest = match compiler(rustc).and_then(|compiler| protocol(packages, &compiler)) {
         Ok(digest) => digest,
         Err(why) => {
-            let verdict = format!("NOT checked as far as this program can tell: {}", why.replace('\n', " "));
+            let verdict = format!("NOT checked as far as this binary can tell: {}", why.replace('\n', " "));
             return Judged { digest: "unknown".into(), checked: false, verdict };
         }
     };

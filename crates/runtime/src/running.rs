@@ -238,7 +238,7 @@ impl<M: Hosted> Running<M> {
                 differing_state::remember(&self.data, slot);
                 why
             }
-            None => format!("{why}. No answered write is lost: mend the cause, and start the node again"),
+            None => format!("{why}. No answered write is lost: fix the cause, and start the node again"),
         }
     }
 

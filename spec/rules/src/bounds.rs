@@ -37,7 +37,7 @@ pub struct Bounds {
     /// The number of slots from one snapshot to the next; 0 for none [default: 0]
     #[cfg_attr(feature = "clap", arg(long, value_name = "N", value_parser = parse::count))]
     pub snapshot_every: Option<u64>,
-    /// The timers that run out: election, step-down, resend, deadline [default: election]
+    /// The timers that fire: election, step-down, resend, deadline [default: election]
     #[cfg_attr(feature = "clap", arg(long, value_name = "NAME,..", value_parser = parse::timers))]
     pub timers: Option<TimerNames>,
     /// Make the scope smaller by always losing some messages: `heartbeats` loses heartbeats,

@@ -179,7 +179,7 @@ pub fn timer(timer: &Timer) -> String {
 
 /// A read, by the node that numbered it: `read 1 of node 0 in life 2`.
 pub fn read_id(read: &ReadId) -> String {
-    format!("read {} of node {} in life {}", read.number, usize::from(read.origin), read.incarnation)
+    format!("read {} of node {} in incarnation {}", read.number, usize::from(read.origin), read.incarnation)
 }
 
 /// The entry of a slot of the log: its operations, or `no-op`.
@@ -194,7 +194,7 @@ pub fn entry<S: Words>(entry: &Entry<S::Command>) -> String {
 pub fn operation<S: Words>(operation: &Operation<S::Command>) -> String {
     match operation {
         Operation::Open { node, incarnation } => {
-            format!("session of node {} in life {incarnation}", usize::from(*node))
+            format!("session of node {} in incarnation {incarnation}", usize::from(*node))
         }
         Operation::InSession { id, act: what, .. } => format!("{} as {id:?}", act::<S>(what)),
     }
@@ -204,7 +204,7 @@ pub fn operation<S: Words>(operation: &Operation<S::Command>) -> String {
 pub fn operation_key(key: &OperationKey) -> String {
     match key {
         OperationKey::Open { node, incarnation } => {
-            format!("the opening of the session of node {} in life {incarnation}", usize::from(*node))
+            format!("the opening of the session of node {} in incarnation {incarnation}", usize::from(*node))
         }
         OperationKey::InSession(id, _) => format!("operation {id:?}"),
     }
@@ -219,7 +219,7 @@ pub fn act<S: Words>(act: &Act<S::Command>) -> String {
         Act::Apply(what) => S::command(what),
         Act::RaiseLevel(settings) => format!("raise the feature level to {}", settings.level),
         Act::ChangeSettings(changes) => format!("set {}", listed(changes, change)),
-        Act::ChangeMembers { members, .. } => format!("let {} rule", listed(members, member)),
+        Act::ChangeMembers { members, .. } => format!("change the members to {}", listed(members, member)),
         Act::Register { node, registration, .. } => {
             format!("register node {} at {}", usize::from(*node), registration.rpc)
         }

@@ -4,7 +4,7 @@ use super::Bounds;
 use clap::{Args, Parser, Subcommand};
 use std::path::PathBuf;
 
-/// Checks every reachable state of small clusters of the replica
+/// Model checks the replica: visits every reachable state of bounded clusters (scopes)
 #[derive(Debug, Parser)]
 #[command(name = "check", version, args_conflicts_with_subcommands = true, max_term_width = 120)]
 #[command(
@@ -29,7 +29,7 @@ pub(super) struct CheckArguments {
     /// Run the larger scopes too
     #[arg(long, conflicts_with = "scopes")]
     pub(super) full: bool,
-    /// Stop at the first scope that breaks a rule, and print its shortest counterexample
+    /// Stop at the first scope that violates a property, and print its shortest counterexample
     #[arg(long, conflicts_with_all = ["record", "verify", "list"])]
     pub(super) first: bool,
     /// With --first: how many seconds to search in all; each scope gets a share of them
@@ -129,7 +129,7 @@ pub(super) enum Command {
         #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = threads)]
         threads: Option<usize>,
     },
-    /// Repeat and judge the steps that deployed nodes recorded with `node --trace`
+    /// Repeat and check the steps that deployed nodes recorded with `node --trace`
     Replay {
         /// Trace files of one cluster, or directories of such files
         #[arg(value_name = "FILE", required = true)]

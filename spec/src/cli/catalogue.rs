@@ -100,7 +100,7 @@ pub trait Catalogue: Sync {
         let others = judging.len().saturating_sub(NAMED_MAX);
         judging.truncate(NAMED_MAX);
         let others = if others > 0 { format!(" and {others} others") } else { String::new() };
-        Err(format!("scope `{name}` does not judge `{property}`; these do: {}{others}", judging.join(", ")))
+        Err(format!("scope `{name}` does not check `{property}`; these do: {}{others}", judging.join(", ")))
     }
 
     /// Checks that scope `name` can be explored. If it cannot, returns the reason in one line: for

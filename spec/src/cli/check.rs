@@ -142,7 +142,7 @@ fn hint(catalogue: &dyn Catalogue, reports: &[ScopeReport], console: &mut Consol
 fn extent(tasks: &[Task], reports: &[ScopeReport]) -> String {
     let whole = reports.iter().filter(|report| report.exhausted).count();
     if whole == tasks.len() {
-        return format!("No rule is broken. Scopes that were searched whole: all {whole}");
+        return format!("No property is violated. Scopes that were searched whole: all {whole}");
     }
     format!(
         "No violation was found in this time, but there may be one: not every state was searched.\n\

@@ -82,7 +82,7 @@ fn summary(scope: &ScopeReport) -> String {
     };
     let list = |names: Vec<&str>| if names.is_empty() { "nothing".to_string() } else { names.join(", ") };
     format!(
-        "{}: {}, {} steps, at most {} in a run, {}\nbroken: {}\nseen: {}\nRandom runs can find a violation, but not rule one out.",
+        "{}: {}, {} steps, at most {} in a run, {}\nviolated: {}\nseen: {}\nRandom runs can find a violation, but not rule one out.",
         scope.name,
         scope.why_incomplete.as_deref().unwrap_or("visited whole"),
         table::thousands(scope.generated_states),

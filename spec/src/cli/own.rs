@@ -21,7 +21,7 @@ pub(super) fn run(catalogue: &dyn Catalogue, given: OwnArguments, console: &mut 
         && !judges(&*own, OWN, property)
         && let Some(remedy) = remedy(catalogue, &bounds, property)
     {
-        return Err(format!("a scope with these bounds does not judge `{property}`: {remedy}"));
+        return Err(format!("a scope with these bounds does not check `{property}`: {remedy}"));
     }
     let scopes = vec![OWN.to_owned()];
     let arguments =

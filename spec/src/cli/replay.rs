@@ -32,7 +32,7 @@ pub(super) fn run(paths: &[PathBuf], address: Option<&str>, console: &mut Consol
     match record::fingerprint(console.root) {
         Ok(here) if here.protocol == replayed.protocol => (),
         Ok(_) => console.say(
-            "The nodes were built from other sources of the protocol than this program. That may be why steps differ.",
+            "The nodes were built from other sources of the protocol than this binary. That may be why steps differ.",
         ),
         Err(why) => console.say(&format!("Whether the nodes were built from the same protocol is not known: {why}.")),
     }
@@ -54,7 +54,7 @@ pub(super) fn run(paths: &[PathBuf], address: Option<&str>, console: &mut Consol
 /// The extent of the replay, and the verdict on each rule.
 fn summary(replayed: &Replayed, seconds: f64) -> String {
     let mut lines = vec![format!(
-        "cluster {}: {} nodes, {} lives, {} steps taken again, {} commits, {} slots chosen, {}",
+        "cluster {}: {} nodes, {} incarnations, {} steps taken again, {} commits, {} slots chosen, {}",
         replayed.cluster,
         replayed.nodes,
         replayed.lives,
@@ -73,10 +73,10 @@ fn summary(replayed: &Replayed, seconds: f64) -> String {
         } else if replayed.was_asked(rule.name) {
             "holds"
         } else {
-            "not asked"
+            "not exercised"
         };
         let limited = rule.limited.map(|why| format!("  ({why})")).unwrap_or_default();
-        lines.push(format!("{verdict:<9}  {}{limited}", rule.name));
+        lines.push(format!("{verdict:<13}  {}{limited}", rule.name));
     }
     if !replayed.broken.is_empty() {
         lines.push("The replay ended there.".into());

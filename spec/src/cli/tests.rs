@@ -249,7 +249,7 @@ fn mistakes_are_answered_in_one_line() {
     refused(&["one-slot", "--property", "dead-stays-dead", "--no-reductions"], &["no property `dead-stays-dead`"]);
     refused(
         &["one-slot", "--property", "progress"],
-        &["scope `one-slot` does not judge `progress`; these do: `two-slots`"],
+        &["scope `one-slot` does not check `progress`; these do: `two-slots`"],
     );
     refused(&["--property", "agreement"], &["<SCOPE>"]);
     refused(&["--first", "--record"], &["--first", "cannot be used with", "--record"]);
@@ -381,7 +381,7 @@ fn a_violation_is_told_and_written_and_gone_once_it_is_fixed() {
     let (status, out, err) = check_in(root.path(), &fake, &["two-slots"]);
     assert_eq!(status, 1);
     assert!(out.contains("`promises-kept` does not hold in scope `two-slots`.") && out.contains(" 6. node 1 receives"));
-    assert!(out.contains("scopes that break a rule: 1 of 1"));
+    assert!(out.contains("scopes that violate a property: 1 of 1"));
     assert!(err.contains("[1/1] two-slots: 4,408 states, 0.50 s: VIOLATED: promises-kept"), "{err}");
     let file = root.path().join("target/check/two-slots-promises-kept.txt");
     assert!(out.contains(fs::read_to_string(&file).unwrap().trim_end()));
@@ -426,7 +426,7 @@ fn the_first_scope_that_breaks_a_rule_ends_the_run_if_asked() {
 fn scopes_that_share_a_time_say_what_was_not_searched() {
     let arguments = ["--first", "--total-seconds", "5"];
     let (status, out, _) = check(&Fake::new(), &arguments);
-    assert_eq!((status, out.as_str()), (0, "No rule is broken. Scopes that were searched whole: all 2\n"));
+    assert_eq!((status, out.as_str()), (0, "No property is violated. Scopes that were searched whole: all 2\n"));
 
     let fake = Fake::new();
     *fake.runs_whole_only.lock().unwrap() = Some("two-slots".into());

@@ -47,7 +47,7 @@ pub(super) fn read_all(root: &Path, scopes: &[ScopeInfo]) -> Result<Vec<Mutant>,
     let failed = |error| format!("cannot read {DIRECTORY}: {error}");
     if !root.join(DIRECTORY).exists() {
         return Err(format!(
-            "mutants are made from the sources of this program, and there is no {DIRECTORY} in {}: \
+            "mutants are made from the sources of this binary, and there is no {DIRECTORY} in {}: \
              run `cargo run --bin check -- mutants` where the sources are",
             root.display()
         ));

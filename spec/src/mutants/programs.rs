@@ -64,7 +64,7 @@ pub(super) fn build(
         match build_joined(workshop, &group, &bodies, control) {
             Ok(program) => {
                 let seconds = began.elapsed().as_secs_f64();
-                let _ = writeln!(console.err, "{} mutants are one program, built in {seconds:.1} s", group.len());
+                let _ = writeln!(console.err, "{} mutants are one binary, built in {seconds:.1} s", group.len());
                 let seconds = seconds / group.len() as f64;
                 let of = |place| Built { program: Ok(Program { number: number(place), ..program.clone() }), seconds };
                 built.extend(group.into_iter().map(|place| (place, of(place))));
@@ -73,7 +73,7 @@ pub(super) fn build(
             // group, and try each half separately.
             Err(error) => {
                 original.clone()?;
-                let _ = writeln!(console.err, "{} mutants are not one program: {error}", group.len());
+                let _ = writeln!(console.err, "{} mutants are not one binary: {error}", group.len());
                 let (first, second) = group.split_at(group.len() / 2);
                 groups.extend([first.to_vec(), second.to_vec()]);
             }

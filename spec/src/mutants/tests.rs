@@ -192,9 +192,9 @@ fn a_toy_workspace_goes_through_the_whole_run() {
         assert!(out.contains(line), "`{line}` is not in {out}");
     }
     for line in [
-        "4 mutants are not one program: the check does not build: spec/src/model.rs:",
-        "2 mutants are not one program: the check does not build: spec/src/model.rs:",
-        "2 mutants are one program, built in ",
+        "4 mutants are not one binary: the check does not build: spec/src/model.rs:",
+        "2 mutants are not one binary: the check does not build: spec/src/model.rs:",
+        "2 mutants are one binary, built in ",
         "killed: refuted by agreement in 6 steps",
         "fixed: refuted by agreement in 6 steps",
     ] {
@@ -220,7 +220,7 @@ fn a_toy_workspace_goes_through_the_whole_run() {
     toy(root.path());
     fs::write(root.path().join("wrong-if-joined"), "").unwrap();
     let (_, _, err) = mutants(root.path(), &["killed", "masked"]);
-    assert!(err.contains("2 mutants are not one program: without a mutant, `check one-slot` ends with 1"), "{err}");
+    assert!(err.contains("2 mutants are not one binary: without a mutant, `check one-slot` ends with 1"), "{err}");
     assert!(err.contains("killed: refuted by agreement in 6 steps"), "{err}");
 
     fs::write(root.path().join("spec/mutants/malformed.patch"), "Mutant: x\n--- a\n").unwrap();

@@ -126,7 +126,7 @@ impl Model for Playback {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        vec![Property::always("all rules are kept", |model: &Playback, state: &At| {
+        vec![Property::always("all properties hold", |model: &Playback, state: &At| {
             state.steps < model.0.steps.len() || model.0.broken.is_empty()
         })]
     }

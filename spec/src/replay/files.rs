@@ -125,7 +125,7 @@ pub(super) fn find(paths: &[PathBuf]) -> Result<Traces, String> {
         };
         if begin.format != FORMAT {
             return Err(format!(
-                "{}: the trace has format {}, and this program reads format {FORMAT}",
+                "{}: the trace has format {}, and this binary reads format {FORMAT}",
                 path.display(),
                 begin.format
             ));
@@ -211,7 +211,7 @@ fn put_in_order(node: Id, parts: &mut [Part], empty: &BTreeSet<(Id, Number)>) ->
     parts.sort_by_key(|part| part.number);
     if let Some(pair) = parts.windows(2).find(|pair| pair[0].number == pair[1].number) {
         let (a, b) = (pair[0].path.display(), pair[1].path.display());
-        return Err(format!("{a} and {b} have the same node, life and number"));
+        return Err(format!("{a} and {b} have the same node, incarnation and number"));
     }
     let mut unseen_below = None;
     let mut before: Option<(Number, bool)> = None;

@@ -275,7 +275,7 @@ impl Play {
         if restarts != (life.step == 0) || taken.n != life.step {
             let (number, steps) = (taken.n, life.step);
             return Err(format!(
-                "{place}: step {number} follows after {steps} steps; the first step of a life is its start"
+                "{place}: step {number} follows after {steps} steps; the first step of an incarnation is its start"
             ));
         }
         let run = || trace::step(&life.replica, life.node, before.as_ref(), &stored, &taken.input);

@@ -190,7 +190,7 @@ impl Shown {
             step.what = format!("{} starts", step.actor);
         }
         let seconds = self.us as f64 / 1e6;
-        step.what = format!("{} [life {life}, step {taken}, {seconds:.3} s]", step.what);
+        step.what = format!("{} [incarnation {life}, step {taken}, {seconds:.3} s]", step.what);
         step.broke.clone_from(&self.broke);
         step
     }

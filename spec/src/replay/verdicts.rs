@@ -136,9 +136,9 @@ pub fn names() -> Vec<&'static str> {
 /// How far a rule about the border is judged if traces are missing.
 fn limited_at_border(name: &str) -> Option<&'static str> {
     match AT_BORDER.iter().position(|other| *other == name)? {
-        0 => Some("not judged for values that were saved before the traces begin"),
-        1 => Some("where traces are missing, judged only by what must never go back"),
-        2 => Some("judged for senders with complete traces, and for messages that the traces contain"),
+        0 => Some("not checked for values that were saved before the traces begin"),
+        1 => Some("where traces are missing, checked only by what must never go back"),
+        2 => Some("checked for senders with complete traces, and for messages that the traces contain"),
         _ => None,
     }
 }
@@ -147,9 +147,9 @@ fn limited_at_border(name: &str) -> Option<&'static str> {
 /// says whether all traces are there, and `unseen` whether votes may be missing.
 pub(super) fn rules(complete: bool, unseen: bool) -> Vec<Judged> {
     let limited = |rule: Rule| match rule {
-        Rule::Validity if !complete => Some("not judged: requests of clients may be missing from the traces"),
-        Rule::DecidedIsChosen if unseen => Some("judged only in slots whose votes are all in the traces"),
-        Rule::Agreement | Rule::OneValueABallot if !complete => Some("judged only for the votes in the traces"),
+        Rule::Validity if !complete => Some("not checked: requests of clients may be missing from the traces"),
+        Rule::DecidedIsChosen if unseen => Some("checked only in slots whose votes are all in the traces"),
+        Rule::Agreement | Rule::OneValueABallot if !complete => Some("checked only for the votes in the traces"),
         _ => None,
     };
     let border = |name: &'static str| Judged { name, limited: if complete { None } else { limited_at_border(name) } };

@@ -104,11 +104,11 @@ mod tests {
                 seconds: second as f64,
             });
         }
-        line.finish("all 2 hold");
+        line.finish("ok: 2 properties hold");
         let expected = "\
 [2/5] one-slot: 7 states, 500,000 transitions (50 k/s), longest path 3, 10.0 s
 [2/5] one-slot: 7 states, perhaps 1,234 more, 1,000,000 transitions (50 k/s), longest path 3, 20.0 s
-[2/5] one-slot: all 2 hold
+[2/5] one-slot: ok: 2 properties hold
 ";
         assert_eq!(String::from_utf8(lines).unwrap(), expected);
     }

@@ -26,7 +26,7 @@ pub fn story(example: &Counterexample) -> String {
         tell(&mut text, step, width);
     }
     if example.steps.is_empty() {
-        text.push_str("It is broken before the first step.\n");
+        text.push_str("It is violated before the first step.\n");
     }
     if example.explore.is_empty() {
         return text;
@@ -111,7 +111,7 @@ To walk through it: cargo run --bin check -- explore one-slot
     fn an_initial_state_that_breaks_a_rule_is_said_to() {
         let mut example = samples::counterexample();
         example.steps.clear();
-        assert!(story(&example).contains("It is broken before the first step.\n"));
+        assert!(story(&example).contains("It is violated before the first step.\n"));
     }
 
     #[test]

@@ -77,9 +77,9 @@ fn not_asked(text: &mut String, scopes: &[ScopeReport]) {
         }
         if !scope.properties.iter().any(|p| matches!(p.verdict, Verdict::Holds | Verdict::Violated)) {
             let name = &scope.name;
-            let _ = writeln!(text, "Scope `{name}` does not judge {rules}: none of its steps exercises that rule.");
+            let _ = writeln!(text, "Scope `{name}` does not check {rules}: none of its steps exercises that property.");
         } else if scopes.len() == 1 {
-            let _ = writeln!(text, "not asked, since no step of this scope exercises them: {rules}");
+            let _ = writeln!(text, "not exercised by any step of this scope: {rules}");
         }
     }
 }
@@ -89,7 +89,7 @@ fn notes(text: &mut String, run: &RunReport) {
     not_asked(text, &run.scopes);
     let violated = run.scopes.iter().filter(|scope| is_violated(scope)).count();
     if violated > 0 {
-        let _ = writeln!(text, "scopes that break a rule: {violated} of {}", run.scopes.len());
+        let _ = writeln!(text, "scopes that violate a property: {violated} of {}", run.scopes.len());
     } else {
         let odds = odds(run.totals.collision_odds);
         let _ = writeln!(text, "odds that a fingerprint collision hid a state: {odds}");
@@ -98,7 +98,7 @@ fn notes(text: &mut String, run: &RunReport) {
     if let Some(marks) = run.marks.as_ref().filter(|_| violated == 0) {
         let _ = writeln!(
             text,
-            "marks on the replica's branches: {} of {} reached",
+            "coverage points of the replica: {} of {} reached",
             marks.total - marks.unreached.len(),
             marks.total
         );
@@ -142,8 +142,12 @@ pub fn verdict(scope: &ScopeReport) -> String {
         parts.push(format!("NOT WITNESSED: {}", not_witnessed.join(", ")));
     }
     if parts.is_empty() {
-        let mut all = if holds.is_empty() { "nothing to hold".into() } else { format!("all {} hold", holds.len()) };
-        for (count, what) in [(witnessed.len(), "witnessed"), (named(Verdict::NotAsked).len(), "not asked")] {
+        let mut all = match holds.len() {
+            0 => "no property exercised".into(),
+            1 => "ok: 1 property holds".into(),
+            count => format!("ok: {count} properties hold"),
+        };
+        for (count, what) in [(witnessed.len(), "witnessed"), (named(Verdict::NotAsked).len(), "not exercised")] {
             if count > 0 {
                 let _ = write!(all, ", {count} {what}");
             }
@@ -215,15 +219,15 @@ mod tests {
         let expected = "\
 scope          states  transitions  longest path    time  k/s  verdict
 ─────────────  ──────  ───────────  ────────────  ──────  ───  ───────────────────────
-one-slot        4,408       20,123            31  0.50 s   40  all 2 hold, 1 witnessed
+one-slot        4,408       20,123            31  0.50 s   40  ok: 2 properties hold, 1 witnessed
     3 replicas, 1 slot, 3 ballots
-five-replicas   4,408       20,123            31  0.50 s   40  all 2 hold, 1 witnessed
+five-replicas   4,408       20,123            31  0.50 s   40  ok: 2 properties hold, 1 witnessed
     3 replicas, 1 slot, 3 ballots
 ─────────────  ──────  ───────────  ────────────  ──────  ───  ───────────────────────
 total (2)       8,816       40,246                1.00 s   40  peak memory 64 MiB
 
 odds that a fingerprint collision hid a state: 1 in 949,372,288,469
-marks on the replica's branches: 59 of 60 reached
+coverage points of the replica: 59 of 60 reached
   not reached: HoleFilled: a hole is filled
 record of the last green check: matches
 ";
@@ -237,7 +241,10 @@ record of the last green check: matches
         run.scopes[0].properties[0].verdict = Verdict::Violated;
         run.scopes[1].exhausted = false;
         let table = table(&run, false);
-        assert!(table.contains("five-replicas  ") && table.contains("scopes that break a rule: 1 of 3"), "{table}");
+        assert!(
+            table.contains("five-replicas  ") && table.contains("scopes that violate a property: 1 of 3"),
+            "{table}"
+        );
         for absent in ["one-slot", "two-slots", "HoleFilled", "odds"] {
             assert!(!table.contains(absent), "{table}");
         }
@@ -249,9 +256,9 @@ record of the last green check: matches
         run.scopes[0].properties[0].verdict = Verdict::NotAsked;
         assert!(!table(&run, false).contains("`agreement`"));
         run.scopes.truncate(1);
-        assert!(table(&run, false).contains("exercises them: `agreement`\n"));
+        assert!(table(&run, false).contains("any step of this scope: `agreement`\n"));
         run.scopes[0].properties.truncate(1);
-        assert!(table(&run, false).contains("Scope `one-slot` does not judge `agreement`: "));
+        assert!(table(&run, false).contains("Scope `one-slot` does not check `agreement`: "));
     }
 
     #[test]
@@ -261,7 +268,8 @@ record of the last green check: matches
         assert!(!table(&run, false).contains('\x1b'));
         let coloured = table(&run, true);
         assert!(
-            coloured.contains("\x1b[32mall 2 hold") && coloured.contains("\x1b[31mINCOMPLETE: not exhausted\x1b[0m")
+            coloured.contains("\x1b[32mok: 2 properties hold")
+                && coloured.contains("\x1b[31mINCOMPLETE: not exhausted\x1b[0m")
         );
     }
 
@@ -276,7 +284,7 @@ record of the last green check: matches
         assert!(verdict(&scope).contains("VIOLATED: agreement; INCOMPLETE: time limit of 5 s"));
         scope.properties.clear();
         scope.exhausted = true;
-        assert_eq!(verdict(&scope), "nothing to hold");
+        assert_eq!(verdict(&scope), "no property exercised");
     }
 
     #[test]

@@ -53,13 +53,13 @@ pub(crate) struct Cli {
     /// Without it, the variable PAXOS_TOKEN is used if it is set.
     #[arg(long, global = true, value_name = "FILE", verbatim_doc_comment)]
     token_file: Option<PathBuf>,
-    /// The authorities that sign the certificates of nodes
+    /// The CA certificates (PEM) that are trusted for nodes
     ///
     /// Without this option, the file named in the variable PAXOS_CA is used,
-    /// or else the certificate authorities that this system trusts.
+    /// or else the CAs that this system trusts.
     #[arg(long, global = true, value_name = "FILE", verbatim_doc_comment)]
     ca: Option<PathBuf>,
-    /// The certificate to show instead of a token
+    /// The TLS client certificate to present instead of a token
     #[arg(long, global = true, value_name = "FILE", requires = "cert_key")]
     cert: Option<PathBuf>,
     /// The private key of that certificate
@@ -164,7 +164,7 @@ pub(crate) enum Task {
         #[command(subcommand)]
         task: MemberTask,
     },
-    /// Shows or changes who may do what.
+    /// Shows or changes users and their permissions.
     User {
         #[command(subcommand)]
         task: UserTask,
@@ -242,7 +242,7 @@ pub(crate) enum MemberTask {
         #[command(flatten)]
         how: How,
     },
-    /// Adds a node that takes the place of another one, which may be down for good.
+    /// Adds a node that replaces another one, which may be down for good.
     ///
     /// The old node is removed at the moment at which the new one votes.
     Replace {
@@ -301,20 +301,20 @@ pub(crate) enum MemberTask {
 
 #[derive(Subcommand)]
 pub(crate) enum UserTask {
-    /// Prints each user with its rights.
+    /// Prints each user with its permissions.
     List,
-    /// Adds a user, or changes the rights of one. The token of a new user is printed, once.
+    /// Adds a user, or changes its permissions. The token of a new user is printed, once.
     Set {
         /// The name of the user; for one with a certificate, its common name.
         name: String,
         /// What the user may do: admin, health, read:PREFIX or write:PREFIX
-        #[arg(required = true, value_name = "RIGHT")]
+        #[arg(required = true, value_name = "PERMISSION")]
         rights: Vec<String>,
         /// The user has a certificate, and needs no token.
         #[arg(long)]
         certificate_only: bool,
     },
-    /// Gives a user a new token. The old one is void.
+    /// Gives a user a new token, and revokes the old one.
     Token {
         /// The name of the user.
         name: String,

@@ -30,10 +30,10 @@ pub(crate) struct Certs {
     /// file, or if `--user` or `--node` names its holder.
     #[arg(long)]
     renew: bool,
-    /// Makes another authority, which signs from now on. The present one is still believed.
+    /// Makes another CA, which signs from now on. The present one is still trusted.
     #[arg(long)]
     new_authority: bool,
-    /// Believes only the newest authority from now on.
+    /// Trusts only the newest CA from now on.
     #[arg(long, conflicts_with = "new_authority")]
     forget_old_authority: bool,
     /// Adds a certificate to the list of revoked ones, and makes no other.
@@ -56,11 +56,11 @@ impl Certs {
         let config = Config::read(&self.config).map_err(|error| error.to_string())?;
         let is_new = !self.into.join("ca.pem").exists();
         if is_new && (self.renew || self.new_authority || self.forget_old_authority || !self.revoke.is_empty()) {
-            return Err(format!("{}: there is no authority. Name its directory with --into", self.into.display()));
+            return Err(format!("{}: there is no CA. Name its directory with --into", self.into.display()));
         }
         let mut authority = Authority::open(&self.into, &config.cluster)?;
         if is_new {
-            print_line(format_args!("{} (a new authority)", self.into.join("ca.pem").display()));
+            print_line(format_args!("{} (a new CA)", self.into.join("ca.pem").display()));
         }
         if self.new_authority {
             authority = authority.renew()?;

@@ -48,7 +48,7 @@ struct Cli {
     log: LogFlags,
     #[command(flatten)]
     trace: TraceFlags,
-    /// Refuses to start unless this program was built from the protocol that was checked.
+    /// Refuses to start unless this binary was built from the protocol that was model checked.
     #[arg(long, global = true)]
     require_checked: bool,
     #[command(flatten)]
@@ -101,11 +101,11 @@ enum Task {
         /// Where the nodes keep their data. Without it they use a temporary directory.
         #[arg(long)]
         data: Option<PathBuf>,
-        /// Encrypts all connections, and lets nobody in without a token.
+        /// Uses TLS for all connections, and lets nobody in without a token.
         #[arg(long)]
         tls: bool,
     },
-    /// Makes an authority and a certificate for each node, for a cluster whose operators have none.
+    /// Makes a certificate authority (CA), and a TLS certificate for each node.
     Certs(certs::Certs),
     /// Makes an administrator's token: the cluster's first token, or a replacement for a lost
     /// token. The user's previous token is revoked.

@@ -181,7 +181,7 @@ fn refuse_insecure(config: &Config, seat: Seat, is_wanted: bool) -> Result<(), S
     if config.tls.as_ref().is_some_and(is_encrypted) {
         return Ok(());
     }
-    let why = "other hosts reach this node, and not every connection must be encrypted: whoever is on the way reads and \
+    let why = "other hosts reach this node, and TLS is not required on every connection: whoever is on the way reads and \
                changes everything";
     let always_was = matches!(seat, Seat::InFile(_)) && config.is_of_first_release();
     if is_wanted || config.tls.is_some() || always_was {

@@ -177,7 +177,7 @@ impl Desired {
             if let Some((other, _)) = of_members().find(replaces) {
                 let other = usize::from(*other);
                 return Step::Refused(format!(
-                    "node {other} is to take the place of node {number} already; `kv member remove {other}` ends that"
+                    "node {other} is to replace node {number} already; `kv member remove {other}` ends that"
                 ));
             }
         }
@@ -186,7 +186,7 @@ impl Desired {
                 (Some(Role::Voter), None) if promotion == Promotion::Votes => Step::Done(*node),
                 (Some(Role::Voter), _) => votes(*node),
                 _ if matches!(known.promotion, Promotion::Replaces(_)) => Step::Refused(format!(
-                    "node {0} has this address, and is to take the place of another one; `kv member remove {0}` ends that",
+                    "node {0} has this address, and is to replace another one; `kv member remove {0}` ends that",
                     usize::from(*node)
                 )),
                 _ => register(settings, *node, Registration { promotion, ..known.clone() }),

@@ -88,11 +88,11 @@ pub(super) fn check(config: &Config) -> Result<(), String> {
         return Ok(());
     }
     if tls.ca.is_none() {
-        return Err("ca is missing: it names the file with the authorities whose nodes are believed".into());
+        return Err("ca is missing: it names the file with the CAs that are trusted for nodes".into());
     }
     let has_datagrams = config.transport == Kind::Udp || config.nodes.iter().any(|n| n.transport == Some(Kind::Udp));
     if has_datagrams {
-        return Err("datagrams are not encrypted: write \"transport\": \"tcp\", or \"peers\": \"off\" here".into());
+        return Err("TLS does not cover datagrams: write \"transport\": \"tcp\", or \"peers\": \"off\" here".into());
     }
     Ok(())
 }

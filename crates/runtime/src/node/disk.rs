@@ -40,7 +40,7 @@ pub enum Report<M: Hosted = Machine> {
     /// The node must stop. Either a commit failed for a reason other than lack of space, so the
     /// content of the disk is unknown, or the store cannot be read.
     Failed(String),
-    /// Answers [`Order::Probe`]: whether the store has room again, and how full it is.
+    /// Answers [`Order::Probe`]: whether the store has free space again, and how full it is.
     Room(bool, Usage),
 }
 

@@ -116,7 +116,7 @@ impl<M: Hosted> DiskSpace<M> {
     pub(super) fn probed(&mut self, has_room: bool, usage: Usage, now: Instant) {
         self.note(usage);
         if has_room {
-            tracing::info!("the store has room again");
+            tracing::info!("the store has free space again");
             self.full = None;
             self.room_since = Some(now);
         } else if let Some(full) = &mut self.full {

@@ -220,7 +220,9 @@ impl Leadership {
                 let reason = match why {
                     Why::Silent | Why::NoQuorum => format!("{name} was not heard for an election timeout"),
                     Why::Outbid(higher) => format!("{} began the higher ballot {higher}", self.name(higher)),
-                    Why::Restarted => "this node's store is full, and its replica began anew".to_owned(),
+                    Why::Restarted => {
+                        "this node's store is full, and its replica restarted from what is stored".to_owned()
+                    }
                 };
                 tracing::warn!(this_node, leader, %ballot, "leader lost: {reason}");
             }

@@ -48,7 +48,7 @@ impl OpenError {
         if is_disk_full(path, error) {
             let advice = match error.kind() {
                 io::ErrorKind::FileTooLarge => "let this process write larger files (`ulimit -f`)",
-                _ => "make room",
+                _ => "free some space",
             };
             OpenError::NoRoom(path.into(), format!("{error}: {advice}"))
         } else if error.kind() == io::ErrorKind::OutOfMemory {
@@ -98,7 +98,7 @@ impl fmt::Display for OpenError {
             ),
             OpenError::Newer { path, found } => write!(
                 f,
-                "{} is in format {found}, and this program reads up to {}: run the version that wrote it, or a later one",
+                "{} is in format {found}, and this binary reads up to {}: run the version that wrote it, or a later one",
                 path.display(),
                 identity::FORMAT
             ),
@@ -108,7 +108,7 @@ impl fmt::Display for OpenError {
                 path.display()
             ),
             OpenError::NoRoom(path, why) => {
-                write!(f, "there is no room for a store in {}: {why}. Nothing was changed", path.display())
+                write!(f, "there is no space for a store in {}: {why}. Nothing was changed", path.display())
             }
             OpenError::Damaged(path, why) => write!(
                 f,
@@ -138,7 +138,7 @@ impl CommitError {
     pub(super) fn from_lmdb(path: &Path, error: heed::Error) -> CommitError {
         match &error {
             heed::Error::Mdb(MdbError::MapFull) => {
-                CommitError::Full("LMDB's map has no room for the changed pages".into())
+                CommitError::Full("LMDB's map has no space for the changed pages".into())
             }
             heed::Error::Io(io) if is_disk_full(path, io) => CommitError::Full("the disk is full".into()),
             _ => CommitError::Failed(error.to_string()),
@@ -149,7 +149,7 @@ impl CommitError {
 impl fmt::Display for CommitError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            CommitError::Full(why) => write!(f, "no room in the store: {why}"),
+            CommitError::Full(why) => write!(f, "no space in the store: {why}"),
             CommitError::Failed(why) => write!(f, "a commit failed: {why}"),
         }
     }

@@ -175,7 +175,7 @@ impl<'p> Page<'p> {
     pub(super) fn parse(bytes: &'p [u8], number: u64, kind: u16) -> Checked<Page<'p>> {
         let bad = |why: &str| format!("page {number}: {why}");
         if u64_at(bytes, 0) != number || u16_at(bytes, 10) != kind {
-            return Err(bad("another page lies in its place"));
+            return Err(bad("another page is stored at its position"));
         }
         let (lower, upper) = (usize::from(u16_at(bytes, 12)), usize::from(u16_at(bytes, 14)));
         if lower <= PAGE_HEADER || lower % 2 != 0 || lower > upper || upper > bytes.len() {

@@ -51,8 +51,8 @@ pub(super) fn verify_beside_writer(path: &Path) -> Result<Option<(Identity, u64)
 /// do not match its format version.
 fn checked_identity(path: &Path, summary: &CommitSummary) -> Result<Identity, OpenError> {
     let damaged = |why: String| OpenError::Damaged(path.into(), format!("{FILE}: {why}"));
-    let record = summary.meta.get(STAMP).ok_or_else(|| damaged("a commit lacks its stamp".into()))?;
-    let stamp: u64 = decode(STAMP, record).map_err(|why| damaged(format!("the stamp of a commit: {why}")))?;
+    let record = summary.meta.get(STAMP).ok_or_else(|| damaged("a commit lacks its commit record".into()))?;
+    let stamp: u64 = decode(STAMP, record).map_err(|why| damaged(format!("a commit record: {why}")))?;
     if stamp != summary.transaction {
         return Err(damaged(format!(
             "a meta page has the number of transaction {}, and its commit that of {stamp}",

@@ -113,7 +113,7 @@ impl SpaceBudget {
         self.capacity = full_disk::free_bytes(&self.path).saturating_add(file).saturating_sub(reserve);
         if self.lacks_disk() && !before {
             let (path, free) = (self.path.display(), self.capacity.saturating_sub(self.used));
-            tracing::warn!(%path, free, "the file system is nearly full: make room, or delete keys");
+            tracing::warn!(%path, free, "the file system is nearly full: free some space, or delete keys");
         }
     }
 

@@ -25,7 +25,7 @@ pub(super) fn upgrade<M: Hosted>(
         create_journal(path)?;
     }
     let failed = |error| match CommitError::from_lmdb(path, error) {
-        CommitError::Full(why) => OpenError::NoRoom(path.into(), format!("{why}: make room")),
+        CommitError::Full(why) => OpenError::NoRoom(path.into(), format!("{why}: free some space")),
         CommitError::Failed(why) => OpenError::Directory(path.into(), why),
     };
     let damaged = |why| OpenError::Damaged(path.into(), why);

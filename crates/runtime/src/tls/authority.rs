@@ -95,7 +95,7 @@ impl Authority {
 
     /// Makes a new authority. Those in the text `before` are believed beside it.
     fn make(directory: &Path, cluster: &str, before: &str) -> Result<Authority, String> {
-        let failed = |error: rcgen::Error| format!("cannot make an authority: {error}");
+        let failed = |error: rcgen::Error| format!("cannot make a CA: {error}");
         // Two authorities of a cluster must not have one name.
         let name = format!("{cluster} authority {:08x}", rand::random::<u32>());
         let (params, key) = (authority_params(&name), KeyPair::generate().map_err(failed)?);
@@ -130,7 +130,7 @@ impl Authority {
         let old: Vec<String> = old.map(|present| present.file.display().to_string()).collect();
         if !old.is_empty() {
             return Err(format!(
-                "signed by an earlier authority: {}. Make new ones with --renew, and copy them to their hosts. Delete those that \
+                "signed by an earlier CA: {}. Make new ones with --renew, and copy them to their hosts. Delete those that \
                  nobody needs",
                 old.join(", ")
             ));
@@ -275,11 +275,11 @@ impl Authority {
         let certificate = parsed(&pem::read_pem(file)?).map_err(wrong)?;
         let (certificate, issuer) = (certificate.tbs_certificate(), self.name()?);
         if certificate.subject() == certificate.issuer() {
-            return Err(wrong("it is an authority. Make another one with --new-authority, and forget this one".into()));
+            return Err(wrong("it is a CA. Make another one with --new-authority, and forget this one".into()));
         }
         if *certificate.issuer() != issuer {
-            let why = "it was signed by an earlier authority. Make new certificates with --renew, and then believe the \
-                       newest authority alone";
+            let why = "it was signed by an earlier CA. Make new certificates with --renew, and then trust the \
+                       newest CA alone";
             return Err(wrong(why.into()));
         }
         let (mut serials, mut others) = (vec![certificate.serial_number().as_bytes().to_vec()], String::new());

@@ -11,7 +11,7 @@ pub(super) fn of_certificate(error: &CertificateError) -> String {
             "it is not valid yet: is the clock right?".into()
         }
         CertificateError::Revoked => "it was revoked".into(),
-        CertificateError::UnknownIssuer => "it was signed by none of the authorities that are believed here".into(),
+        CertificateError::UnknownIssuer => "it was signed by no CA that is trusted here".into(),
         CertificateError::BadSignature => "its signature is wrong".into(),
         CertificateError::NotValidForNameContext { expected, presented } => {
             // `DnsName("db-1")`
@@ -30,7 +30,7 @@ fn of_alert(alert: AlertDescription) -> String {
     let why = match alert {
         AlertDescription::CertificateExpired => "it has expired",
         AlertDescription::CertificateRevoked => "it was revoked",
-        AlertDescription::UnknownCA => "it was signed by none of the authorities that are believed there",
+        AlertDescription::UnknownCA => "it was signed by no CA that is trusted there",
         AlertDescription::CertificateRequired => "there was none",
         AlertDescription::BadCertificate | AlertDescription::CertificateUnknown => "see the log there",
         other => return format!("the other side ended the handshake: {other:?}"),

@@ -167,7 +167,7 @@ impl Material {
 
     /// Verifies a peer's server certificate, which must match one of `names`.
     pub(crate) fn check_server(&self, chain: &Chain, names: &[ServerName<'static>]) -> Result<(), String> {
-        let Some((_, verifier)) = &self.to_peers else { return Err("there is no authority for nodes".into()) };
+        let Some((_, verifier)) = &self.to_peers else { return Err("there is no CA for nodes".into()) };
         let any = AnyName { verifier: verifier.clone(), names: names.to_vec() };
         let (first, rest) = chain.split_first().ok_or("there is none")?;
         in_words(any.check(first, rest, &[], UnixTime::now()))
@@ -206,7 +206,7 @@ impl Material {
 }
 
 fn check(verifier: Option<&Arc<dyn ClientCertVerifier>>, chain: &Chain) -> Result<(), String> {
-    let verifier = verifier.ok_or("there is no authority for it")?;
+    let verifier = verifier.ok_or("there is no CA for it")?;
     let (first, rest) = chain.split_first().ok_or("there is none")?;
     in_words(verifier.verify_client_cert(first, rest, UnixTime::now()))
 }

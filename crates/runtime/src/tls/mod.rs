@@ -153,7 +153,7 @@ impl Tls {
         let config = self.present().of_peers.clone();
         match accept(stream, self.peers(), config).await.map_err(|error| of_io(&error))? {
             Welcomed::Secured(stream) => Ok(stream),
-            Welcomed::Refused(_) => Err("it is not encrypted, and must be".into()),
+            Welcomed::Refused(_) => Err("it does not use TLS, and must".into()),
         }
     }
 
@@ -173,7 +173,7 @@ impl Tls {
         stream: TcpStream,
         names: &[ServerName<'static>],
     ) -> Result<Secured<TcpStream>, String> {
-        let config = self.present().to_peer(names).ok_or("there is no authority for nodes")?;
+        let config = self.present().to_peer(names).ok_or("there is no CA for nodes")?;
         let name = names.first().ok_or("the node has no name")?.clone();
         let stream = TlsConnector::from(Arc::new(config)).connect(name, secured::Begun::new(stream)).await;
         stream.map(|stream| Secured::Encrypted(Box::new(stream.into()))).map_err(|error| of_io(&error))
@@ -253,7 +253,7 @@ impl Tls {
             // Two authorities may have one name. The gauge tells of the one that ends first.
             first.entry((option, subject)).and_modify(|first| *first = days.min(*first)).or_insert(days);
             if warns && days <= WARN_DAYS {
-                tracing::warn!(file = %path.display(), subject, days, "a certificate ends soon, or has ended");
+                tracing::warn!(file = %path.display(), subject, days, "a certificate expires soon, or has expired");
             }
         }
         for ((option, subject), days) in first {

@@ -37,10 +37,10 @@ impl Nodes {
     /// A connection of node `from` to node `to`, after its handshake.
     pub fn connect(&self, from: usize, to: usize) -> Result<Link, String> {
         let names = self.0[from].names_of(to as u64, None);
-        let config = self.0[from].present().to_peer(&names).ok_or("there is no authority")?;
+        let config = self.0[from].present().to_peer(&names).ok_or("there is no CA")?;
         let name = names.into_iter().next().ok_or("the node has no name")?;
         let sender = ClientConnection::new(Arc::new(config), name).map_err(|error| error.to_string())?;
-        let config = self.0[to].present().of_peers.clone().ok_or("there is no authority")?;
+        let config = self.0[to].present().of_peers.clone().ok_or("there is no CA")?;
         let receiver = ServerConnection::new(config).map_err(|error| error.to_string())?;
         let mut link = Link { sender: sender.into(), receiver: receiver.into() };
         link.sender.set_buffer_limit(None);

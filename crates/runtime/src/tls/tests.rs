@@ -101,8 +101,8 @@ async fn a_node_takes_sound_certificates_and_says_what_is_wrong_with_others() {
         ("expired", "it has expired"),
         ("early", "not valid yet"),
         ("purpose", "not meant for this side"),
-        ("foreign", "signed by none"),
-        ("self", "signed by none"),
+        ("foreign", "signed by no CA"),
+        ("self", "signed by no CA"),
     ] {
         let own = options(directory, name, "ca.pem");
         let refused = open(&own, 1).expect_err("it would be believed by nobody");
@@ -173,12 +173,12 @@ async fn new_files_are_taken_as_a_whole_and_a_revoked_certificate_counts_no_more
     authority.revoke(&directory.join("user-twice.pem")).unwrap();
     good.look(true);
     assert_eq!(good.present().check_peer(&first), Err("it was revoked".into()));
-    assert!(authority.revoke(&directory.join("ca.pem")).is_err_and(|why| why.contains("authority")));
+    assert!(authority.revoke(&directory.join("ca.pem")).is_err_and(|why| why.contains("it is a CA")));
 
     // Two authorities side by side, and then the new one alone.
     let mut authority = authority.renew().unwrap();
     let refused = authority.revoke(&directory.join("node0.pem")).expect_err("another authority has signed it");
-    assert!(refused.contains("earlier authority"), "{refused}");
+    assert!(refused.contains("earlier CA"), "{refused}");
     authority.certify(&Wanted::User("later".into()), 90, false).unwrap();
     authority.revoke(&directory.join("user-later.pem")).unwrap();
     good.look(true);
@@ -193,7 +193,7 @@ async fn new_files_are_taken_as_a_whole_and_a_revoked_certificate_counts_no_more
     authority.forget_others().unwrap();
     good.look(true);
     assert_eq!(meet(&good, &good, 0).await, [Ok(()), Ok(())]);
-    assert!(good.present().check_peer(&chain).is_err_and(|why| why.contains("signed by none")));
+    assert!(good.present().check_peer(&chain).is_err_and(|why| why.contains("signed by no CA")));
 }
 
 #[tokio::test]

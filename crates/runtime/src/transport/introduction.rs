@@ -93,7 +93,7 @@ impl fmt::Display for Rejection {
             Rejection::Versions(true, version) => {
                 write!(
                     f,
-                    "the program of the sender is too old for the receiver: install version {version} or later there"
+                    "the binary of the sender is too old for the receiver: install version {version} or later there"
                 )
             }
             Rejection::Versions(false, version) => {
@@ -104,7 +104,7 @@ impl fmt::Display for Rejection {
             }
             Rejection::Level(level, version) => write!(
                 f,
-                "the cluster has feature level {level}, which the program of the sender does not support: install version {version} or later there"
+                "the cluster has feature level {level}, which the binary of the sender does not support: install version {version} or later there"
             ),
             Rejection::Namesake(name) => {
                 write!(f, "the sender belongs to another cluster, which is called {name:?}, too")

@@ -38,7 +38,7 @@ pub const FILE: &str = "peers.json";
 
 /// What an operator can do if the file is damaged or missing.
 const REMEDY: &str = "It says how many nodes the cluster has, and which store each peer has. Bring it back as it was, or replace this node as \
-    one that lost its disk. If no peer has ever lost or changed its disk, you may instead write the file anew, where N is the number of \
+    one that lost its disk. If no peer has ever lost or changed its disk, you may instead write a new file, where N is the number of \
     nodes in the cluster: {\"nodes\": N, \"stores\": {}}";
 
 /// The store ID that is recorded for a replaced peer until its new store is admitted. Older

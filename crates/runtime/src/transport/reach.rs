@@ -68,9 +68,9 @@ pub(super) async fn reach(
             match (&mut ended, encrypted) {
                 (Ok(Ok(_)), Ok(Err(why))) => {
                     let why = format_args!("node {node}: {why}");
-                    log_throttle::warn("a connection to a peer is not encrypted", "certificate", why);
+                    log_throttle::warn("a connection to a peer does not use TLS", "certificate", why);
                 }
-                (Ok(Err(plain)), Ok(Err(why))) if *plain != why => *plain = format!("{plain}; encrypted: {why}"),
+                (Ok(Err(plain)), Ok(Err(why))) if *plain != why => *plain = format!("{plain}; with TLS: {why}"),
                 _ => {}
             }
         }
@@ -108,7 +108,7 @@ async fn introduce(
     let hello = postcard::to_stdvec(&hello).expect("a hello has a form in bytes");
     write(&mut stream, &Versions::append_own(hello, &pins.roster.own())).await.map_err(|error| of_io(&error))?;
     let answer = read(&mut stream, Seal::NONE, HELLO_MAX).await.map_err(|error| of_io(&error))?;
-    let no_introduction = || "the answer is no introduction".to_owned();
+    let no_introduction = || "the answer is no handshake".to_owned();
     let (answer, rest) = postcard::take_from_bytes::<Answer>(&answer).map_err(|_| no_introduction())?;
     pins.refused.answered(node, matches!(answer, Err(Rejection::Store(_))));
     if matches!(answer, Err(Rejection::Removed(_))) {

@@ -277,9 +277,7 @@ pub async fn listen<M: Hosted>(
             let _ = given_up.await;
             dropped(
                 "strangers",
-                format_args!(
-                    "one of {STRANGERS_MAX} connections that had not introduced themselves was closed for a new one"
-                ),
+                format_args!("one of {STRANGERS_MAX} connections without a handshake was closed for a new one"),
             );
         }
     }
@@ -312,7 +310,7 @@ async fn receive<M: Hosted>(
                 introduced
             }
             Ok(Err(fault)) => return Some(fault),
-            Err(_) => return Some(("introduction", format!("it did not introduce itself within {HELLO_TIME:?}"))),
+            Err(_) => return Some(("introduction", format!("it sent no handshake within {HELLO_TIME:?}"))),
         }
     };
     let pins = to.upgrade()?.pins.clone();
@@ -359,7 +357,7 @@ async fn welcome(stream: TcpStream, book: &AddressBook, pins: &Pins) -> Result<(
         None => Secured::plain(stream),
     };
     let hello = read(&mut stream, Seal::NONE, HELLO_MAX).await.map_err(fault)?;
-    let no_introduction = || ("introduction", "it is no introduction".to_owned());
+    let no_introduction = || ("introduction", "it is no handshake".to_owned());
     let (hello, rest) = postcard::take_from_bytes::<Hello>(&hello).map_err(|_| no_introduction())?;
     let (versions, told) = Versions::read(rest).ok_or_else(no_introduction)?;
     // Before anything is remembered of the peer.

@@ -133,8 +133,7 @@ fn take<M: Hosted>(datagram: &[u8], book: &AddressBook, pins: &Pins, node: &Node
         return Err(fault("frame", "its checksum does not match")());
     }
     let introduction = postcard::take_from_bytes::<Hello>(body);
-    let (hello, message) =
-        introduction.map_err(|_| fault("introduction", "it does not begin with an introduction")())?;
+    let (hello, message) = introduction.map_err(|_| fault("introduction", "it does not begin with a handshake")())?;
     let src = book.check(&hello, pins).and_then(|src| pins.versions.admit_datagram(hello.from).map(|()| src));
     let src = src.map_err(|rejection| (rejection.name(), book.explain(&rejection, pins)))?;
     metrics::counter!("paxos_peer_received_bytes_total").increment(message.len() as u64);

@@ -31,8 +31,10 @@ struct LoggedSession {
 impl LoggedSession {
     fn in_words(&self) -> String {
         let LoggedSession { id, owner, used, acknowledged_below, done } = self;
-        let owner = owner
-            .map_or_else(|| "a client".into(), |(node, life)| format!("node {} in life {life}", usize::from(node)));
+        let owner = owner.map_or_else(
+            || "a client".into(),
+            |(node, life)| format!("node {} in incarnation {life}", usize::from(node)),
+        );
         let done = display::listed(done, |sequence| sequence.to_string());
         format!("{id:?} of {owner}, used in slot {used}, acknowledged below {acknowledged_below}, done: {done}")
     }

@@ -100,7 +100,7 @@ pub fn storage_goes_back<S: Judged>(before: &Durable<S>, after: &Durable<S>) -> 
         return Some(format!("lowers its stored decided mark from slot {} to slot {}", before.decided, after.decided));
     }
     if after.incarnation < before.incarnation {
-        return Some("stores an earlier life than before".into());
+        return Some("stores an earlier incarnation than before".into());
     }
     for (slot, entry) in before.log.range(..before.decided) {
         if after.log.get(slot).is_some_and(|now| now != entry) {
@@ -164,7 +164,7 @@ fn not_stored<S: Judged>(step: &ReplicaStep<'_, S>) -> Option<String> {
         return Some(format!("has promised {} in memory, but stored {}", memory.promised, stored.promised));
     }
     if memory.incarnation != stored.incarnation {
-        return Some("has another life in memory than it has stored".into());
+        return Some("has another incarnation in memory than it has stored".into());
     }
     if memory.decided < stored.decided || step.state.executor.applied != memory.decided {
         return Some("has not applied exactly the slots that it knows to be decided".into());
@@ -234,14 +234,14 @@ fn announced<S: Judged>(step: &ReplicaStep<'_, S>, message: &MessageOf<S>) -> Op
             Some(format!("acknowledges ballot {ballot} after promising {}", stored.promised))
         }
         Message::ReadIndex { read, .. } if read.origin == step.node && read.incarnation != stored.incarnation => {
-            Some("asks for a read in a life that it has not stored".into())
+            Some("asks for a read in an incarnation that it has not stored".into())
         }
         Message::Forward { operations, .. } => {
             let unstored = operations.iter().any(|operation| match operation {
                 Operation::Open { node, incarnation } => *node == step.node && *incarnation > stored.incarnation,
                 Operation::InSession { .. } => false,
             });
-            unstored.then(|| "asks for a session in a life that it has not stored".into())
+            unstored.then(|| "asks for a session in an incarnation that it has not stored".into())
         }
         Message::Request { .. }
         | Message::Reply { .. }

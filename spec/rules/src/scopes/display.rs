@@ -165,9 +165,10 @@ fn volatile<S: Words>(state: &State<S>) -> Fields {
         fields.push(("settings".into(), settings(now)));
     }
     for (id, session) in &executor.sessions {
-        let of = session
-            .owner
-            .map_or_else(|| "a client's".into(), |(node, life)| format!("node {}'s in life {life}", usize::from(node)));
+        let of = session.owner.map_or_else(
+            || "a client's".into(),
+            |(node, life)| format!("node {}'s in incarnation {life}", usize::from(node)),
+        );
         let below = session.acknowledged_below;
         let below = if below > 1 { format!(", acknowledged below {below}") } else { String::new() };
         fields.push((format!("session {id:?}"), format!("{of}, used in slot {}{below}", session.used)));
@@ -243,7 +244,7 @@ fn gateway<S: Words>(gateway: &ClientRequests<S>) -> Fields {
     let mut fields = Fields::new();
     let mut field = |name: String, text: String| fields.push((name, text));
     if let Some(life) = gateway.incarnation {
-        field("life".into(), life.to_string());
+        field("incarnation".into(), life.to_string());
     }
     match gateway.session {
         NodeSession::None => {}

@@ -147,7 +147,7 @@ fn misstated<M: Checkable>(machine: &M) -> Option<String> {
         if !machine.items(Some(place)).eq(items[index + 1..].iter().cloned()) {
             return Some(format!("`items` after {place:?} has other items than those that follow it"));
         }
-        let wrong = misread("a place", place).or_else(|| misread("an item", item));
+        let wrong = misread("a key", place).or_else(|| misread("an item", item));
         let wrong = wrong.or_else(|| mismeasured("item_size", &(place, item), M::item_size(place, item)));
         if wrong.is_some() {
             return wrong;

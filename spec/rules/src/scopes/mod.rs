@@ -366,7 +366,7 @@ impl<M: Specified> ScopeOf<M> {
         }
         bounds.extend(self.losses.words().map(|lost| format!("{lost} lost")));
         if !self.progress.is_empty() {
-            bounds.push(format!("progress judged over {} of links", plural(self.progress.len(), "set")));
+            bounds.push(format!("progress checked over {} of links", plural(self.progress.len(), "set")));
         }
         bounds.join(", ")
     }

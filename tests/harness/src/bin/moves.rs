@@ -14,7 +14,7 @@ use paxos_harness::fire::moving::{self, Settings};
 use paxos_harness::programs;
 use std::process::ExitCode;
 
-/// Moves a cluster to other nodes under load and kills, and judges what clients saw.
+/// Moves a cluster to other nodes under load and kills, and checks what clients saw.
 #[derive(Parser)]
 struct Cli {
     /// How many times the cluster moves.

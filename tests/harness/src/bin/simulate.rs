@@ -20,23 +20,23 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// Runs short simulated lives of clusters with faults, and judges them.
+/// Simulates short runs of clusters with faults, and checks them.
 #[derive(Parser)]
 struct Cli {
-    /// How long new lives are begun, in seconds.
+    /// How long new runs are begun, in seconds.
     #[arg(long, default_value_t = 60)]
     seconds: u64,
-    /// The seed of the first life; each further life has the next one. By default a random seed is
+    /// The seed of the first run; each further run has the next one. By default a random seed is
     /// chosen and printed.
     #[arg(long)]
     seed: Option<u64>,
-    /// The largest number of lives.
+    /// The largest number of runs.
     #[arg(long, default_value_t = u64::MAX)]
     lives: u64,
-    /// How many lives run at the same time. By default there are as many as processors.
+    /// How many runs go on at the same time. By default there are as many as CPUs.
     #[arg(long)]
     threads: Option<usize>,
-    /// How many lives may fail before no further one is begun.
+    /// How many runs may fail before no further one is begun.
     #[arg(long, default_value_t = 1)]
     failures: usize,
 }
@@ -87,7 +87,7 @@ fn main() -> ExitCode {
         println!("{failure}\n");
     }
     println!(
-        "{} lives in {seconds:.1} s: {:.0} a minute; {:.0} s simulated, {} events, {} operations",
+        "{} runs in {seconds:.1} s: {:.0} a minute; {:.0} s simulated, {} events, {} operations",
         total.lives,
         total.lives as f64 / seconds * 60.0,
         total.simulated.as_secs_f64(),
@@ -100,6 +100,6 @@ fn main() -> ExitCode {
     for (what, count) in &counts {
         println!("{count:10} {what}");
     }
-    println!("{} lives failed", total.failures.len());
+    println!("{} runs failed", total.failures.len());
     if total.failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

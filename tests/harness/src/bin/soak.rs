@@ -20,7 +20,7 @@ use paxos_harness::programs;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-/// Puts real nodes under load and faults, and judges what clients saw.
+/// Injects faults into real nodes under load, and checks what clients saw.
 #[derive(Parser)]
 struct Cli {
     /// How long faults go on, in seconds.
@@ -34,7 +34,7 @@ struct Cli {
     nodes: usize,
     #[arg(long, default_value_t = 12)]
     clients: u64,
-    /// The directory with the programs `node`, `logcat` and `check`. By default they are built,
+    /// The directory with the binaries `node`, `logcat` and `check`. By default they are built,
     /// with the profile of this one.
     #[arg(long)]
     programs: Option<PathBuf>,

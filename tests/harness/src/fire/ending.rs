@@ -78,9 +78,9 @@ pub(crate) fn replay_in(traces: &Path, check: &Path) -> Result<String, String> {
     if !output.status.success() {
         return Err(format!("{said}{error}"));
     }
-    // The output of `check` contains the word "judged" when traces are missing. It has then checked
+    // The output of `check` contains the word "checked" when traces are missing. It has then seen
     // only a part of the run, and could have overlooked a broken rule.
-    if said.contains("judged") {
+    if said.contains("checked") {
         return Err(format!("the traces are not whole: {said}{error}"));
     }
     Ok(said.lines().next().unwrap_or_default().to_owned())

@@ -70,7 +70,7 @@ impl Report {
 impl std::fmt::Display for Report {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Report { moves, kills, gap, operations, verdicts } = self;
-        writeln!(f, "{moves} moves to three other nodes, {kills} kills, {operations} operations judged")?;
+        writeln!(f, "{moves} moves to three other nodes, {kills} kills, {operations} operations checked")?;
         writeln!(f, "worst time without an answer: {:.2} s", gap.as_secs_f64())?;
         for (what, verdict) in verdicts {
             match verdict {
@@ -328,7 +328,7 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
     drop(mover);
     if let Some(check) = &settings.check {
         let replayed = replay_in(&directory.join(TRACES), check).map(drop);
-        verdicts.push(("all steps, taken again by the checked actor, keep its rules", replayed));
+        verdicts.push(("all steps, taken again by the checked actor, satisfy its properties", replayed));
     }
     Ok(Report { moves: settings.times, kills, gap, operations: history.operations(), verdicts })
 }

@@ -95,7 +95,7 @@ impl Report {
         if let Some(check) = &settings.check {
             let replayed = ending::replay(&mut nodes, check);
             self.replayed = replayed.as_ref().cloned().unwrap_or_default();
-            self.verdict("all steps, taken again by the checked actor, keep its rules", replayed.map(drop));
+            self.verdict("all steps, taken again by the checked actor, satisfy its properties", replayed.map(drop));
         }
     }
 
@@ -142,7 +142,7 @@ impl fmt::Display for Report {
         writeln!(f, "seed {seed}: {nodes} nodes, {clients} clients, {:.0} s of faults", seconds(self.lasted))?;
         writeln!(
             f,
-            "operations  {} judged in {:.1} s: {}",
+            "operations  {} checked in {:.1} s: {}",
             self.operations(),
             self.judging.as_secs_f64(),
             self.outcomes()

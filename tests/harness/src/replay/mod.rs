@@ -153,7 +153,7 @@ fn shows_nothing(example: &Counterexample, out_of_turn: usize) -> Option<String>
     let without_timers = |step: &Step| step.after.as_ref().is_some_and(|after| after.timers.is_none());
     if out_of_turn > 0 {
         Some(format!(
-            "{out_of_turn} messages of nodes to themselves came as no loop delivers them, which is in order, once, and in the same life"
+            "{out_of_turn} messages of nodes to themselves came as no loop delivers them, which is in order, once, and in the same incarnation"
         ))
     } else if !OF_THE_STEPS.contains(&property.as_str()) {
         Some(format!("`{property}` speaks of something else than what is compared in these steps"))

@@ -257,7 +257,7 @@ impl Life {
         up.turn = None;
         if node.paused > time {
             let until = node.paused;
-            self.record.count("turns put off by a pause");
+            self.record.count("iterations put off by a pause");
             self.wake_at(id, until);
             return Ok(());
         }
@@ -320,9 +320,9 @@ impl Life {
         }
         let (kind, committed) = match &report {
             Report::Committed(_, value, _) => ("commits", Some(value.clone())),
-            Report::Full { .. } => ("commits without room", None),
+            Report::Full { .. } => ("commits without space", None),
             Report::Failed(_) => ("failed commits", disk.committed.clone()),
-            Report::Room(..) => ("looks for room", None),
+            Report::Room(..) => ("probes for space", None),
         };
         if let Report::Committed(_, value, _) = &report
             && disk.committed.as_ref() != Some(value)

@@ -34,7 +34,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// The counter of lives whose nodes store their data in LMDB, on a real disk.
-pub const ON_DISK: &str = "lives with stores of LMDB";
+pub const ON_DISK: &str = "runs with stores of LMDB";
 /// Counters that must rise within the 200 simulation runs of a test. If one does not, then either a
 /// fault has no effect, or the runs have become less varied than intended.
 pub const EFFECTS: [&str; 21] = [
@@ -44,12 +44,12 @@ pub const EFFECTS: [&str; 21] = [
     "answers to a fetch",
     "commits",
     "commits not written at a crash",
-    "commits without room",
+    "commits without space",
     "commits written at a crash",
     "crashes of all",
     "failed commits",
     "leaders",
-    "looks for room",
+    "probes for space",
     "messages cut off",
     "messages lost",
     "messages of broken connections",
@@ -58,7 +58,7 @@ pub const EFFECTS: [&str; 21] = [
     "requests sent again",
     "snapshots installed",
     "snapshots taken",
-    "turns put off by a pause",
+    "iterations put off by a pause",
 ];
 
 /// How many events are printed of a life that failed.

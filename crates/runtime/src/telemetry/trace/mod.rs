@@ -246,7 +246,7 @@ impl<M: Hosted> Writer<M> {
             self.buffer.clear();
             self.files.cut_off();
             let directory = self.files.directory().display();
-            tracing::error!(%directory, %error, "the trace cannot be written: the node goes on without one until its replica starts anew");
+            tracing::error!(%directory, %error, "the trace cannot be written: the node goes on without one until its replica restarts");
         }
     }
 }

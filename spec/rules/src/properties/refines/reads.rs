@@ -117,7 +117,7 @@ impl<S: Judged> Reads<'_, S> {
         if after.incarnation != before.and_then(|before| before.incarnation)
             && after.incarnation.is_some_and(|life| life <= stored_or_empty(self.seen.stored_before).incarnation)
         {
-            return Err("asks for reads in a life that is not new".into());
+            return Err("asks for reads in an incarnation that is not new".into());
         }
         for (key, read) in &after.reads {
             let was = before.and_then(|before| before.reads.get(key)).filter(|was| was.client == read.client);

@@ -59,7 +59,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             clients: vec![wants(read("k")), wants(read("k")), wants(Want::Command(put(1, "k", "a", None)))],
             witnesses: vec![Witness::CommandDone, Witness::ReadAnswered, Witness::Refused],
             progress: vec![Links::among(&[0])],
-            ..alone("busy", "A node has room for one request, and refuses the others.")
+            ..alone("busy", "A node has capacity for one request, and refuses the others.")
         },
         Scope {
             slots: 6,
@@ -70,7 +70,10 @@ pub(super) fn scopes() -> Vec<Scope> {
             ],
             witnesses: vec![Witness::CommandDone, Witness::RetryAnswered, Witness::Refused],
             small: true,
-            ..alone("retry-at-a-full-node", "A client tries again at a node that has no room for a further request.")
+            ..alone(
+                "retry-at-a-full-node",
+                "A client tries again at a node that has no capacity for a further request.",
+            )
         },
     ]
 }

@@ -299,7 +299,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             witnesses: vec![Witness::NamedRule, Witness::Installed],
             ..begun(
                 "members-in-a-snapshot",
-                "A node learns from a snapshot of members that do not rule yet, and nodes restart.",
+                "A node learns from a snapshot of members that are not in effect yet, and nodes restart.",
                 Options { snapshot_every: 1, ..narrow() },
                 (&[0, 1], &[2], &[]),
                 vec![(Want::Command(put(1, "k", "a", None)), vec![Play::AdmitWithout(CLIENT, vec![2])])],
@@ -314,7 +314,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             slots: 8,
             ..begun(
                 "leader-removed",
-                "A leader lets another node rule, hands over to it, and learns that it may be switched off.",
+                "A leader is replaced by another node, hands over to it, and learns that it may be switched off.",
                 Options { pre_vote: true, ..narrow() },
                 (&[0], &[1], &[]),
                 vec![],

@@ -188,7 +188,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             progress: vec![Links::among(&[0, 1])],
             ..quiet(base(
                 "follower-session-lost",
-                "A follower's own session is evicted, and the follower may open it twice in one life.",
+                "A follower's own session is evicted, and the follower may open it twice without a restart.",
             ))
         },
         Scope {

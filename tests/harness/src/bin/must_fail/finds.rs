@@ -18,7 +18,7 @@ fn by_moves(cli: &Cli, programs: &Path, mutant: &Mutant) -> Result<String, Strin
             moving::Settings { seed, times: 4, clients: 6, node: programs.join("node"), check: None, tell: false };
         let found = match moving::run(&settings) {
             Ok(report) => report.failures(),
-            Err(why) => return Err(format!("NOT JUDGED: {why}")),
+            Err(why) => return Err(format!("NOT CHECKED: {why}")),
         };
         if let Some(why) = found.iter().find(|why| mutant.verdict == ANY || why.contains(&mutant.verdict)) {
             return Ok(format!("found with seed {seed}: {}", why.chars().take(300).collect::<String>()));
@@ -52,7 +52,7 @@ pub(crate) fn by_fire(cli: &Cli, programs: &Path, mutant: &Mutant) -> Result<Str
         let found = match fire::run(&settings) {
             Ok(report) => report.failures(),
             // Nothing was judged, so the mutant was not found.
-            Err(why) => return Err(format!("NOT JUDGED: {why}")),
+            Err(why) => return Err(format!("NOT CHECKED: {why}")),
         };
         let told = |why: &String| why.chars().take(300).collect::<String>();
         let named = found.iter().find(|why| mutant.verdict == ANY || why.contains(&mutant.verdict));
@@ -71,10 +71,10 @@ pub(crate) fn by_simulation(cli: &Cli, programs: &Path, mutant: &Mutant) -> Resu
     let mut simulate = Command::new(programs.join("simulate"));
     // The mutant may first break promises other than the one that must refute it.
     simulate.args(["--seed", "1", "--failures", "20", "--seconds"]).arg(cli.seconds.to_string());
-    let output = simulate.output().map_err(|error| format!("NOT JUDGED: {error}"))?;
+    let output = simulate.output().map_err(|error| format!("NOT CHECKED: {error}"))?;
     let told = String::from_utf8_lossy(&output.stdout);
     let failures: Vec<&str> = told.lines().filter(|line| line.starts_with("seed ")).collect();
-    let lives = told.lines().find(|line| line.contains(" lives in ")).unwrap_or("no lives");
+    let lives = told.lines().find(|line| line.contains(" runs in ")).unwrap_or("no runs");
     let first = |why: &str| why.chars().take(300).collect::<String>();
     match failures.iter().find(|why| why.contains(&mutant.verdict)) {
         Some(why) => Ok(format!("found {} times in {lives}: {}", failures.len(), first(why))),

@@ -32,10 +32,10 @@ use std::time::Instant;
 struct Cli {
     /// The names of the mutants. By default all are tried that the chosen method must find.
     names: Vec<String>,
-    /// How long each run under fire, or each simulation, takes, in seconds.
+    /// How long each run of fault injection, or each simulation, takes, in seconds.
     #[arg(long, default_value_t = 45)]
     seconds: u64,
-    /// In how many runs under fire a mutant can be found.
+    /// In how many runs of fault injection a mutant can be found.
     #[arg(long, default_value_t = 8)]
     runs: u64,
     /// The method that must find the mutants.
@@ -49,9 +49,9 @@ struct Cli {
 /// A method that finds mutants.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum By {
-    /// Real processes under fire, as by `cargo soak`.
+    /// Fault injection into real processes, as by `cargo soak`.
     Fire,
-    /// Simulated lives, as by `cargo simulate`.
+    /// Simulated runs, as by `cargo simulate`.
     Simulation,
     /// A counterexample of `check`, which the loop of the mutant repeats.
     RoundTrip,
