@@ -139,12 +139,19 @@ fn a_cluster_at_level_1_keeps_its_users_its_learner_and_its_idempotency_keys() {
     fs::rename(samples.path().join("data"), cluster.directory.path().join("data")).expect("a directory can be moved");
     (0..3).for_each(|node| cluster.start(node));
     cluster.join(expected["join"].as_str().expect("a command"));
+    let send_as = |cluster: &Cluster, node, user: &str, method: &str, path: &str, body: &str| {
+        let headers = json!({"authorization": format!("Bearer {}", expected["tokens"][user].as_str().unwrap())});
+        send(cluster, node, &json!({"method": method, "path": path, "headers": headers, "body": body}))
+    };
     let ask = |cluster: &Cluster, node, user: &str, method: &str, path: &str, body: &str| {
-        let headers =
-            json!({"authorization": format!("Bearer {}", expected["tokens"][user].as_str().expect("a token"))});
-        let answer = send(cluster, node, &json!({"method": method, "path": path, "headers": headers, "body": body}));
-        assert_eq!(answer.status, 200, "{method} {path} at node {node}: {}", answer.body);
-        answer.body
+        let Answer { status, body } = send_as(cluster, node, user, method, path, body);
+        assert_eq!(status, 200, "{method} {path} at node {node}: {body}");
+        body
+    };
+    let until_ready = |cluster: &Cluster, node| {
+        until("a node to be ready", || {
+            (send_as(cluster, node, "admin", "GET", "/readyz", "").status == 200).then_some(())
+        });
     };
 
     (0..=LEARNER).for_each(|node| until_ready(&cluster, node));
@@ -158,14 +165,18 @@ fn a_cluster_at_level_1_keeps_its_users_its_learner_and_its_idempotency_keys() {
     }
 
     // The learner can take the place of a voter: with two of the old voters it makes a majority.
-    ask(&cluster, 0, "admin", "PUT", "/members/3", r#"{"role": "voter"}"#);
+    until("the change to be accepted", || {
+        (send_as(&cluster, 0, "admin", "PUT", "/members/3", r#"{"role": "voter"}"#).status == 200).then_some(())
+    });
     until("the learner to vote", || {
         let members = ask(&cluster, LEARNER, "admin", "GET", "/members", "");
         (members["members"][LEARNER]["role"] == "voter" && members["complete"] == true).then_some(())
     });
     cluster.kill(0);
-    (1..=LEARNER).for_each(|node| until_ready(&cluster, node));
-    let written = ask(&cluster, LEARNER, "shop", "PUT", "/kvstore/a/new", r#"{"val": "after the upgrade"}"#);
+    let written = until("a write without node 0", || {
+        let answer = send_as(&cluster, LEARNER, "shop", "PUT", "/kvstore/a/new", r#"{"val": "after the upgrade"}"#);
+        (answer.status == 200).then_some(answer.body)
+    });
     assert_eq!(written["val"], "after the upgrade");
     cluster.start(0);
     until_ready(&cluster, 0);
