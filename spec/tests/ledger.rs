@@ -344,7 +344,7 @@ fn every_command_in_the_documentation_exists() {
                 ["cargo", "test", rest @ ..] => {
                     let named = rest.iter().skip_while(|word| **word != "--test").nth(1);
                     let is = |path: String| root().join(format!("{path}.rs")).exists() || root().join(path).is_dir();
-                    let declared = read("spec/Cargo.toml");
+                    let declared = read("spec/Cargo.toml") + &read("tests/released/Cargo.toml");
                     let exists = |name: &&str| {
                         is(format!("tests/{name}")) || declared.contains(&format!("[[test]]\nname = \"{name}\"\n"))
                     };

@@ -197,8 +197,8 @@ class Syntax:
         if kind == "impl_trait":
             return "impl " + " + ".join(self.bounds(inner))
         if kind == "dyn_trait":
-            lifetime = [self.lifetime(inner["lifetime"])] if inner["lifetime"] else []
-            return "dyn " + " + ".join([*map(self.trait, inner["traits"]), *lifetime])
+            outlives = [self.lifetime(inner["lifetime"])] if inner["lifetime"] else []
+            return "dyn " + " + ".join([*map(self.trait, inner["traits"]), *outlives])
         if kind == "function_pointer":
             inputs = [of for _, of in inner["sig"]["inputs"]]
             return f"{self.binder(inner)}fn{self.call(inputs, inner['sig']['output'])}"
@@ -252,7 +252,7 @@ class Syntax:
             if kind == "const":
                 result[f"const {parameter['name']}"] = [self.type(inner["type"])]
             else:
-                name = self.substitutes.get(parameter["name"], parameter["name"])
+                name = str(self.substitutes.get(parameter["name"], parameter["name"]))
                 result[name] = self.bounds(inner["bounds"]) if kind == "type" else inner["outlives"]
         for predicate in json["where_predicates"]:
             inner = predicate["bound_predicate"]
@@ -305,8 +305,8 @@ class Program:
             api.short(f"std::{path}")
         for item, paths in sorted(api.paths.items(), key=lambda entry: entry[1]):
             self.item(item, paths)
-        for crate, json in sorted(api.crates.items()):
-            for item in (api.item(crate, number) for number in sorted(map(int, json["index"]))):
+        for crate, documentation in sorted(api.crates.items()):
+            for item in (api.item(crate, number) for number in sorted(map(int, documentation["index"]))):
                 if item.kind == "impl" and item.json["crate_id"] == 0 and item.inner["trait"]:
                     self.trait_impl(item)
         for (of, _), (bounds, traits) in sorted(self.impls.items()):
@@ -451,7 +451,8 @@ class Program:
                 body.append(f"fn {member.name}{parameters}({text}){result}{clause} {{ {value} }}")
         parameters, clause = declared(merged(user, {"Self": syntax.bounds(item.inner["bounds"])}))
         own = f"Own{this.partition('<')[0]}"
-        self.lines += [f"struct {own}<T>(T);", f"impl{parameters} {this} for {own}<This>{clause} {{ {' '.join(body)} }}"]
+        self.lines.append(f"struct {own}<T>(T);")
+        self.lines.append(f"impl{parameters} {this} for {own}<This>{clause} {{ {' '.join(body)} }}")
 
     def trait_impl(self, impl: Item) -> None:
         inner = impl.inner

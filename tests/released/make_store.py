@@ -129,7 +129,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as temporary:
         directory, samples = Path(temporary) / "cluster", Path(temporary) / "samples"
         samples.mkdir()
-        with Cluster(directory, ports=PORTS[:6], **OPTIONS) as cluster:
+        with Cluster(directory, 3, PORTS[:6], **OPTIONS) as cluster:
             for node in range(3):
                 cluster.start(node, programs)
             cluster.ready(0, 1, 2)

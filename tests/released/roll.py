@@ -111,7 +111,7 @@ def finish_upgrade(cluster: Cluster) -> int:
 
 def refuse_to_go_back(cluster: Cluster, released: Path) -> None:
     """Starts node 2 with the release, which must say that it cannot read the data."""
-    command = [released / "node", "node2.json", "2"]
+    command = [str(released / "node"), "node2.json", "2"]
     ended = subprocess.run(command, cwd=cluster.directory, capture_output=True, timeout=PATIENCE, check=False)
     said = ended.stderr.decode().splitlines()[-1]
     assert ended.returncode == 1 and "format 6" in said, f"the release goes on after the upgrade: {said}"
