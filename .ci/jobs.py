@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import json
 import os
 import re
@@ -170,6 +171,16 @@ def node_mutants() -> list[Job]:
     return [*jobs, rust("node_mutants:others", (*OF_HARNESS, "spec/mutants"), others, builds=builds)]
 
 
+def upgrades() -> list[Job]:
+    """A rolling upgrade from each release, and back."""
+    line = re.findall(r"^RELEASES = (.*)", Path("tests/released/nodes.py").read_text(), re.MULTILINE)[0]
+    inputs = (*OF_NODE, "clients", "tests/released")
+    return [
+        rust(f"upgrade:{commit}", inputs, f"tests/released/roll.py --release {commit}", builds=("cargo build --bins",))
+        for commit in ast.literal_eval(line)
+    ]
+
+
 def tlc() -> list[Job]:
     """The abstract protocol in each configuration of TLC. The table in the README is an input."""
     shared = tuple(str(path) for path in sorted(Path("spec/tla").iterdir()) if path.is_file())
@@ -203,7 +214,7 @@ def catalogue() -> list[Job]:
         rust("fire:soak", OF_HARNESS, f"{HARNESS} soak -- --seconds 20 --nodes 5 --seed 1 --quiet", builds=harness),
         rust("fire:moves", OF_HARNESS, f"{HARNESS} moves -- --times 10 --seed 1 --quiet", builds=harness),
         rust("fire:simulation", OF_HARNESS, f"{HARNESS} simulate -- --seed 1000 --lives 1000", builds=harness),
-        rust("upgrade", (*OF_NODE, "clients", "tests/released"), "tests/released/roll.py"),
+        *upgrades(),
         rust(
             "slow_tests",
             (*OF_CHECK, "spec/tests", "spec/tla"),

@@ -157,8 +157,13 @@ fn the_built_node_says_what_it_is() {
     let cluster = Cluster::started(1, &[]);
     let status = until("a status", || cluster.status(0));
     assert_eq!(status["protocol"], json!({"digest": here.digest, "checked": here.checked}));
+    let (checked, total) = scopes.unzip();
+    assert_eq!(status["scopes"], json!({"checked": checked, "total": total}));
     let log = fs::read_to_string(cluster.log(0)).expect("it has a log");
-    assert!(log.contains(&said), "it says so at its start: {log}");
+    assert!(here.checked || log.contains("NOT checked"), "one that is not checked warns: {log}");
+    // That node logs only warnings. A second one logs its start and ends, as the data is in use.
+    let second = cluster.command(0).env("RUST_LOG", "info").output().expect("it runs");
+    assert!(String::from_utf8_lossy(&second.stderr).contains(&said), "{second:?}");
 }
 
 #[test]

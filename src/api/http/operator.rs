@@ -48,6 +48,7 @@ pub(super) async fn status(service: &Service, request: &HttpRequest, _: &str) ->
         "version": env!("CARGO_PKG_VERSION"),
         "level": {"present": replica.level, "supported": LEVEL},
         "protocol": {"digest": checked_build::DIGEST, "checked": checked_build::CHECKED},
+        "scopes": {"checked": checked_build::SCOPES_CHECKED, "total": checked_build::SCOPES_TOTAL},
         "members": members,
         "refuses": refuses,
         "refused_by": refused_by,
