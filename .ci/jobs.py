@@ -83,8 +83,9 @@ OF_HARNESS = (*OF_CHECK, *OF_NODE, "tests/harness")
 
 # ---- Builds of deep jobs
 
-# Started without cargo, which would wait for the lock of another build.
-CHECK = '"${CARGO_TARGET_DIR:-target}/debug/check"'
+# Binaries are started without cargo, which would wait for the lock of another build.
+BUILT = '"${CARGO_TARGET_DIR:-target}"/debug'
+CHECK = f"{BUILT}/check"
 BUILD_CHECK = "cargo build --bin check"
 # To verify any one scope shows that the record is that of these sources.
 RENEW_RECORD = f"{CHECK} --verify two-replicas >/dev/null || {CHECK_AND_RENEW}"
@@ -97,8 +98,7 @@ SEED_MUTANTS_CACHE = (
     f"tar -xC {MUTANTS_CACHE}.new; mv {MUTANTS_CACHE}.new {MUTANTS_CACHE}; }}"
 )
 # Not for release: that build takes longer than the runs.
-HARNESS = "cargo run --quiet --package paxos-harness --bin"
-BUILD_HARNESS = "cargo build --bins && cargo build --package paxos-harness --bins"
+BUILD_HARNESS = "cargo build --workspace --exclude work-queue --bins"
 
 
 def apt(is_installed: str, packages: str) -> tuple[str, ...]:
@@ -161,13 +161,13 @@ def mutants() -> list[Job]:
 def node_mutants() -> list[Job]:
     """Nodes with one known bug each, which fault injection must find."""
     own = sorted(Path("tests/fire/mutants").glob("*.patch"))
-    builds = (BUILD_HARNESS,)
+    builds, must_fail = (BUILD_HARNESS,), f"{BUILT}/must_fail"
     jobs = [
-        rust(f"node_mutants:{patch.stem}", (*OF_HARNESS, str(patch)), f"cargo must-fail {patch.stem}", builds=builds)
+        rust(f"node_mutants:{patch.stem}", (*OF_HARNESS, str(patch)), f"{must_fail} {patch.stem}", builds=builds)
         for patch in own
     ]
     # Whatever else the tool lists: mutants of the check that show in real nodes too.
-    others = 'cargo must-fail --list | grep -vxFf <(basename -s .patch tests/fire/mutants/*) | xargs cargo must-fail'
+    others = f"{must_fail} --list | grep -vxFf <(basename -s .patch tests/fire/mutants/*) | xargs {must_fail}"
     return [*jobs, rust("node_mutants:others", (*OF_HARNESS, "spec/mutants"), others, builds=builds)]
 
 
@@ -211,9 +211,9 @@ def catalogue() -> list[Job]:
         rust("original", OF_CHECK, f"{CHECK} original", builds=(BUILD_CHECK,)),
         # The default scopes again, by stateright's own checker and with another salt.
         rust("stateright", OF_SEARCH, f"{CHECK} --verify --salt 1 --breadth-first", builds=(BUILD_CHECK, RENEW_RECORD)),
-        rust("fire:soak", OF_HARNESS, f"{HARNESS} soak -- --seconds 20 --nodes 5 --seed 1 --quiet", builds=harness),
-        rust("fire:moves", OF_HARNESS, f"{HARNESS} moves -- --times 10 --seed 1 --quiet", builds=harness),
-        rust("fire:simulation", OF_HARNESS, f"{HARNESS} simulate -- --seed 1000 --lives 1000", builds=harness),
+        rust("fire:soak", OF_HARNESS, f"{BUILT}/soak --seconds 20 --nodes 5 --seed 1 --quiet", builds=harness),
+        rust("fire:moves", OF_HARNESS, f"{BUILT}/moves --times 10 --seed 1 --quiet", builds=harness),
+        rust("fire:simulation", OF_HARNESS, f"{BUILT}/simulate --seed 1000 --lives 1000", builds=harness),
         *upgrades(),
         rust(
             "slow_tests",
