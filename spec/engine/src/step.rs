@@ -97,7 +97,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     }
 
     /// Runs the handler for an input.
-    #[inline]
+    #[inline(never)]
     pub(crate) fn take(&self, local: u32, input: InputNumber) -> Step {
         let before = self.local(local);
         let node = before.node;

@@ -7,12 +7,17 @@
 //! This crate is optimised in every profile, so its tests are in `spec/tests/rules/`, where they
 //! build quickly. Items marked `#[doc(hidden)]` are public only for those tests and for
 //! `paxos-spec`, and may change in any release.
+//!
+//! `paxos-spec` is not optimised. A generic function that it calls would be compiled there a second
+//! time, and run slowly. So the large ones are `#[inline(never)]`: rustc then reuses the code that
+//! this crate has compiled for the key-value store.
 
 #![forbid(unsafe_code)]
 
 pub mod bounds;
 pub mod display;
 pub mod properties;
+pub mod recorded;
 pub mod refinement;
 mod released_names;
 pub mod scopes;

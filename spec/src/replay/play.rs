@@ -9,13 +9,14 @@ use super::verdicts::{self, AT_BORDER, Broken, Replayed};
 use super::{SHOWN, asked};
 use crate::display;
 use crate::engine::{NO_PANIC, panic_text};
-use crate::properties::step::{Extent, Seen, broken_anyway};
+use crate::properties::step::Seen;
 use paxos_model::kv::Kv;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::MessageOf;
 use paxos_model::replica::{Replica, State, Timer};
 use paxos_model::trace::line::{At, Begin, Digest, Line, Outputs, Taken};
-use paxos_model::trace::{self, Input, OutputOf};
+use paxos_model::trace::{Input, OutputOf};
+use paxos_rules::recorded;
 use rustc_hash::FxHashSet;
 use stateright::actor::{Command as Output, Id};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -278,7 +279,7 @@ impl Play {
                 "{place}: step {number} follows after {steps} steps; the first step of an incarnation is its start"
             ));
         }
-        let run = || trace::step(&life.replica, life.node, before.as_ref(), &stored, &taken.input);
+        let run = || recorded::step(&life.replica, life.node, before.as_ref(), &stored, &taken.input);
         let step = match catch_unwind(AssertUnwindSafe(run)) {
             Ok(step) => step,
             Err(said) => {
@@ -397,8 +398,7 @@ impl Play {
     ) {
         let seen = Seen { node: life.node, input, before, stored_before, after, stored_after, sends };
         self.history.rules_asked.extend(asked::by_step(&seen).chain([AT_BORDER[3], NO_PANIC]));
-        let configuration = life.replica.configurations.at(0);
-        for (rule, why) in broken_anyway(&life.replica, configuration, &seen, Extent::AtWhatChanges) {
+        for (rule, why) in recorded::broken(&life.replica, &seen) {
             self.broken.add(rule, why);
         }
     }
@@ -492,8 +492,8 @@ mod tests {
             let msg = Message::Accept { ballot: ballot(1, 1), slot: 0, entry: entry(val) };
             Input::Deliver { src: 1.into(), msg }
         };
-        let started = trace::step(&life.replica, node, None, &None, &Input::Start).state.expect("it has a state");
-        let step = trace::step(&life.replica, node, Some(&started), &None, &accept("a"));
+        let started = recorded::step(&life.replica, node, None, &None, &Input::Start).state.expect("it has a state");
+        let step = recorded::step(&life.replica, node, Some(&started), &None, &accept("a"));
         let (after, (sends, saved)) = (step.state.expect("it votes"), sorted(step.outputs));
         let broken = |input| {
             let mut play = Play::of(history(), None, BTreeMap::new());

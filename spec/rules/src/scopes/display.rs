@@ -25,6 +25,7 @@ use std::fmt::Display;
 /// Describes a replica as labelled rows: its durable and volatile state, and the timers that are
 /// set. The row "not saved yet" lists what has changed since the last save, and would be lost in a
 /// crash.
+#[inline(never)]
 pub fn local<'a, M: Specified>(
     state: &ParticipantStateOf<M>,
     stored: &Option<Stored<AuditOf<M>>>,

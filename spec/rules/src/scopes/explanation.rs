@@ -16,6 +16,7 @@ use paxos_model::replica::message::{Message, Outcome};
 use stateright::actor::Id;
 
 /// Why the last step of a path, or the state that it leads to, breaks `property`.
+#[inline(never)]
 pub fn why<M: Specified>(system: &SystemOf<M>, path: &[Action], property: &str) -> String {
     let states = engine::walk(system, path);
     let records = engine::replay(system, path);

@@ -242,6 +242,7 @@ impl<M: Specified> ScopeOf<M> {
     ///
     /// Returns the violation if the scripted steps before the search already break a property: see
     /// [`Scope::begin`].
+    #[inline(never)]
     pub fn system(&self, variation: Variation<'_>) -> Result<SystemOf<M>, Box<Broken<M>>> {
         let beginning = self.begin(variation.sought)?;
         let mut nodes = self.nodes();

@@ -240,6 +240,7 @@ impl<M: Specified> Ghost<ParticipantOf<M>> for Referee<M> {
         RecordOf::new(self.judge.collapse)
     }
 
+    #[inline(never)]
     fn effect(&self, step: &StepView<'_, ParticipantOf<M>>) -> Option<Effect<M>> {
         if step.first {
             return None;
@@ -251,11 +252,13 @@ impl<M: Specified> Ghost<ParticipantOf<M>> for Referee<M> {
         Some(effect).filter(|effect| !effect.is_nothing())
     }
 
+    #[inline(never)]
     fn observe(&self, record: &RecordOf<M>, effect: &Effect<M>) -> Observed<RecordOf<M>> {
         let (after, broken) = self.judge.observe(record, effect);
         Observed { record: (after != *record).then_some(after), broken: mask(&broken) }
     }
 
+    #[inline(never)]
     fn breaks(&self, step: &StepView<'_, ParticipantOf<M>>) -> u32 {
         if step.first {
             return 0;
@@ -312,6 +315,7 @@ impl<M: Specified> Ghost<ParticipantOf<M>> for Referee<M> {
         self.scope.witnesses.iter().map(witness).chain(self.demands.iter().map(always)).collect()
     }
 
+    #[inline(never)]
     fn evaluate(&self, index: usize, view: &View<'_, ParticipantOf<M>, Self>) -> bool {
         if let Some(witness) = self.scope.witnesses.get(index) {
             return Self::WITNESSES[*witness as usize].2(view, &self.scope);
@@ -323,6 +327,7 @@ impl<M: Specified> Ghost<ParticipantOf<M>> for Referee<M> {
         }
     }
 
+    #[inline(never)]
     fn facts_of_node(
         &self,
         node: usize,
@@ -335,10 +340,12 @@ impl<M: Specified> Ghost<ParticipantOf<M>> for Referee<M> {
         )
     }
 
+    #[inline(never)]
     fn facts_of_message(&self, src: Id, message: &MsgOf<M>) -> Vec<TopicFacts<Topic, Facts>> {
         topic_facts(Facts::of_message::<M>(&self.judge.everybody, src, message))
     }
 
+    #[inline(never)]
     fn facts_of_record(&self, record: &RecordOf<M>) -> Vec<TopicFacts<Topic, Facts>> {
         topic_facts(Facts::of_record_with_voters(&self.judge.everybody, &self.judge.ruling(record), record))
     }
@@ -351,6 +358,7 @@ impl<M: Specified> Ghost<ParticipantOf<M>> for Referee<M> {
         told.facts.bears(told.topic, told.part == Part::Asked, given)
     }
 
+    #[inline(never)]
     fn evaluate_facts<'a>(&self, _: usize, topic: Topic, facts: impl Iterator<Item = &'a Facts>) -> bool {
         self.clause_broken(topic, facts).is_none()
     }

@@ -17,6 +17,7 @@ use paxos_model::trace::Input;
 use stateright::actor::{Actor, Id};
 
 /// The steps of a path, in words. Each names the rules that it breaks, with the reasons.
+#[inline(never)]
 pub fn steps<M: Specified>(system: &SystemOf<M>, path: &[Action]) -> Vec<StoryStep> {
     let states = engine::walk(system, path);
     let records = engine::replay(system, path);
@@ -53,6 +54,7 @@ pub fn step<M: Specified>(system: &SystemOf<M>, number: usize, record: &StepReco
 }
 
 /// The steps of a scripted beginning that ends in a violation, in words.
+#[inline(never)]
 pub fn played<M: Specified>(parties: &[ParticipantOf<M>], broken: &Broken<M>) -> Vec<StoryStep> {
     let who = |node: usize| {
         parties.get(node).map_or_else(|| format!("client {node}"), |party| format!("{} {node}", party.name()))

@@ -42,6 +42,7 @@ struct Stage<'a, M: Specified> {
 ///
 /// Returns a violation if a step breaks a rule, a handler panics, or the script cannot be carried
 /// out. Then there is no state to explore from.
+#[inline(never)]
 pub fn play<M: Specified>(
     parties: &[ParticipantOf<M>],
     judge: &Judge<M>,
