@@ -10,7 +10,7 @@
 //! again.
 
 use super::ballot::{Ballot, Slot};
-use super::message::{Message, MessageOf};
+use super::message::{Message, MessageOf, Payload};
 use super::operation::{Act, Entry, Operation};
 use super::snapshot_items::SnapshotItem;
 use super::{Handler, Role};
@@ -33,31 +33,15 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     pub(super) fn is_of_unknown_level(&self, message: &MessageOf<S>) -> bool {
         let supported = self.replica.level;
         let is_above = |entry| raises_above(supported, entry);
-        match message {
-            Message::Accept { entry, .. } => is_above(entry),
-            Message::Decided { entries, .. } => entries.iter().any(is_above),
-            Message::Promise { votes, .. } => votes.iter().any(|vote| is_above(&vote.entry)),
-            Message::Part { pieces, .. } => pieces
+        match message.properties().payload {
+            Payload::Entries(entries) => entries.iter().any(is_above),
+            Payload::Votes(votes) => votes.iter().any(|vote| is_above(&vote.entry)),
+            Payload::Chunk(_, pieces) => pieces
                 .iter()
                 .any(|(_, item)| matches!(item, SnapshotItem::Settings(settings) if settings.level > supported)),
-            Message::Request { .. }
-            | Message::Reply { .. }
-            | Message::Forward { .. }
-            | Message::ReadIndex { .. }
-            | Message::ReadSlot { .. }
-            | Message::PreVote { .. }
-            | Message::PreVoted { .. }
-            | Message::Prepare { .. }
-            | Message::Accepted { .. }
-            | Message::Heartbeat { .. }
-            | Message::HeartbeatAck { .. }
-            | Message::Fetch { .. }
-            | Message::AskLevel { .. }
-            | Message::KnownLevel { .. }
-            | Message::HandOver { .. }
-            | Message::TakeOver { .. }
-            | Message::Compare { .. }
-            | Message::Compared { .. } => false,
+            Payload::Numbers | Payload::Request(_) | Payload::Outcome | Payload::Operations(_) | Payload::Key(_) => {
+                false
+            }
         }
     }
 

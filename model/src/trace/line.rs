@@ -198,30 +198,7 @@ where
     P: Value,
     I: Value,
 {
-    match message {
-        Message::Request { .. } => "Request",
-        Message::Reply { .. } => "Reply",
-        Message::Forward { .. } => "Forward",
-        Message::ReadIndex { .. } => "ReadIndex",
-        Message::ReadSlot { .. } => "ReadSlot",
-        Message::PreVote { .. } => "PreVote",
-        Message::PreVoted { .. } => "PreVoted",
-        Message::Prepare { .. } => "Prepare",
-        Message::Promise { .. } => "Promise",
-        Message::Accept { .. } => "Accept",
-        Message::Accepted { .. } => "Accepted",
-        Message::Heartbeat { .. } => "Heartbeat",
-        Message::HeartbeatAck { .. } => "HeartbeatAck",
-        Message::Fetch { .. } => "Fetch",
-        Message::Decided { .. } => "Decided",
-        Message::Part { .. } => "Part",
-        Message::AskLevel { .. } => "AskLevel",
-        Message::KnownLevel { .. } => "KnownLevel",
-        Message::HandOver { .. } => "HandOver",
-        Message::TakeOver { .. } => "TakeOver",
-        Message::Compare { .. } => "Compare",
-        Message::Compared { .. } => "Compared",
-    }
+    message.properties().name
 }
 
 /// A digest of the change between two saved states. It is cheap when little has changed.

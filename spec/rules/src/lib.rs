@@ -16,6 +16,7 @@
 
 pub mod bounds;
 pub mod display;
+mod messages;
 pub mod properties;
 pub mod recorded;
 pub mod refinement;

@@ -1,14 +1,14 @@
 //! Estimates the memory that requests and messages take. Queues use these estimates to limit their
 //! size in bytes.
 //!
-//! Each `match` here is exhaustive, so whoever adds a message or operation must decide whether it
-//! can be large. The size of a command comes from the state machine: see [`Hosted::memory`].
+//! The size of a message follows from its [`Payload`]. The size of a command comes from the state
+//! machine: see [`Hosted::memory`].
 
 use crate::RequestOf;
 use crate::machine::Hosted;
 use paxos_model::replica::configuration::Role;
 use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::{Act, Entry, Message, MessageOf, Operation, Request};
+use paxos_model::replica::message::{Act, Entry, MessageOf, Operation, Payload, Request};
 use paxos_model::replica::registration::Registration;
 use paxos_model::replica::settings::Change;
 use stateright::actor::Id;
@@ -26,34 +26,16 @@ pub(super) fn of_request<M: Hosted>(request: &RequestOf<M>) -> usize {
 
 /// About how many bytes of memory `message` takes.
 pub(super) fn of_message<M: Hosted>(message: &MessageOf<M>) -> usize {
-    match message {
-        Message::Forward { operations, .. } => of_operations::<M>(operations),
-        Message::Accept { entry, .. } => of_entry::<M>(entry),
-        Message::Promise { votes, .. } => {
-            OVERHEAD_BYTES + votes.iter().map(|vote| of_entry::<M>(&vote.entry)).sum::<usize>()
-        }
-        Message::Decided { entries, .. } => entries.iter().map(of_entry::<M>).sum(),
-        Message::Part { pieces, .. } => {
+    match message.properties().payload {
+        Payload::Request(request) => of_request::<M>(request),
+        Payload::Operations(operations) => of_operations::<M>(operations),
+        Payload::Entries(entries) => entries.iter().map(of_entry::<M>).sum(),
+        Payload::Votes(votes) => OVERHEAD_BYTES + votes.iter().map(|vote| of_entry::<M>(&vote.entry)).sum::<usize>(),
+        Payload::Chunk(_, pieces) => {
             let bytes = |(key, item): &(_, _)| Executor::<M>::piece_bytes(key, item);
             OVERHEAD_BYTES + pieces.iter().map(bytes).sum::<usize>()
         }
-        Message::Request { request, .. } => of_request::<M>(request),
-        Message::Reply { .. }
-        | Message::ReadIndex { .. }
-        | Message::ReadSlot { .. }
-        | Message::PreVote { .. }
-        | Message::PreVoted { .. }
-        | Message::Prepare { .. }
-        | Message::Accepted { .. }
-        | Message::Heartbeat { .. }
-        | Message::HeartbeatAck { .. }
-        | Message::Fetch { .. }
-        | Message::AskLevel { .. }
-        | Message::KnownLevel { .. }
-        | Message::HandOver { .. }
-        | Message::TakeOver { .. }
-        | Message::Compare { .. }
-        | Message::Compared { .. } => OVERHEAD_BYTES,
+        _ => OVERHEAD_BYTES,
     }
 }
 

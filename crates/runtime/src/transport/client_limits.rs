@@ -3,11 +3,11 @@
 //! Keys and values forwarded by a peer are untrusted. If an entry with an unstorable key entered
 //! the log, every node would stop when applying it, and again after each restart.
 //!
-//! Each `match` here is exhaustive, so whoever adds a message or operation must decide what to
-//! check in it. Commands are checked by the state machine: see [`Hosted::is_allowed`].
+//! A [`Payload`] for which there is no check here is refused. Commands are checked by the state
+//! machine: see [`Hosted::is_allowed`].
 
 use crate::machine::Hosted;
-use paxos_model::replica::message::{Act, Message, MessageOf, Operation};
+use paxos_model::replica::message::{Act, MessageOf, Operation, Payload, Properties};
 use paxos_model::replica::registration::Registration;
 use paxos_model::replica::settings::Settings;
 use paxos_model::replica::snapshot_items::{SnapshotItem, SnapshotItemOf, SnapshotKey, SnapshotKeyOf};
@@ -15,34 +15,20 @@ use paxos_model::replica::snapshot_items::{SnapshotItem, SnapshotItemOf, Snapsho
 /// Whether `message` may come from another node: nodes exchange messages of its kind, and each key
 /// and value in it is within the limits for clients.
 pub(super) fn lets_in<M: Hosted>(message: &MessageOf<M>) -> bool {
-    match message {
-        // Nodes do not exchange these: what a client or an operator asks stays within one node.
-        Message::Request { .. } | Message::Reply { .. } | Message::HandOver { .. } => false,
-        Message::Forward { operations, .. } => operations.iter().all(operation::<M>),
-        Message::Accept { entry, .. } => entry.operations().iter().all(operation::<M>),
-        Message::Promise { votes, .. } => votes.iter().flat_map(|vote| vote.entry.operations()).all(operation::<M>),
-        Message::Decided { entries, .. } => entries.iter().flat_map(|entry| entry.operations()).all(operation::<M>),
-        Message::Fetch { arriving, .. } => {
-            arriving.iter().filter_map(|arrived| arrived.after.as_ref()).all(snapshot_key::<M>)
+    let Properties { between_nodes, payload, .. } = message.properties();
+    between_nodes
+        && match payload {
+            Payload::Numbers => true,
+            Payload::Operations(operations) => operations.iter().all(operation::<M>),
+            Payload::Entries(entries) => entries.iter().flat_map(|entry| entry.operations()).all(operation::<M>),
+            Payload::Votes(votes) => votes.iter().flat_map(|vote| vote.entry.operations()).all(operation::<M>),
+            Payload::Key(key) => key.is_none_or(snapshot_key::<M>),
+            Payload::Chunk(after, pieces) => {
+                after.is_none_or(snapshot_key::<M>)
+                    && pieces.iter().all(|(key, item)| snapshot_key::<M>(key) && snapshot_item::<M>(key, item))
+            }
+            _ => false,
         }
-        Message::Compare { after, .. } | Message::Compared { after, .. } => after.iter().all(snapshot_key::<M>),
-        Message::Part { after, pieces, .. } => {
-            after.iter().all(snapshot_key::<M>)
-                && pieces.iter().all(|(key, item)| snapshot_key::<M>(key) && snapshot_item::<M>(key, item))
-        }
-        // These hold numbers only.
-        Message::ReadIndex { .. }
-        | Message::ReadSlot { .. }
-        | Message::PreVote { .. }
-        | Message::PreVoted { .. }
-        | Message::Prepare { .. }
-        | Message::Accepted { .. }
-        | Message::Heartbeat { .. }
-        | Message::HeartbeatAck { .. }
-        | Message::AskLevel { .. }
-        | Message::KnownLevel { .. }
-        | Message::TakeOver { .. } => true,
-    }
 }
 
 /// The most members of a cluster, and the most settings that one operation changes.

@@ -31,6 +31,8 @@ pub const NEWEST: u16 = 4;
 /// The protocol version that added the messages for feature levels, leadership transfer and state
 /// comparison. It stays fixed when [`NEWEST`] is raised.
 const WITH_FEATURE_LEVELS: u16 = 4;
+/// For each feature level, the first protocol version that has its messages.
+const OF_LEVEL: [u16; LEVEL as usize + 1] = [PROTOCOL, WITH_FEATURE_LEVELS];
 
 /// What a node says about its versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -133,7 +135,7 @@ impl PeerVersions {
         peer: Id,
         message: &Message<C, R, Q, A, P, I>,
     ) -> bool {
-        let needed = needed(message);
+        let needed = OF_LEVEL[message.level() as usize];
         let spoken = |versions: &Versions| versions.in_common().is_some_and(|version| version >= needed);
         needed == PROTOCOL || self.told().get(&(usize::from(peer) as u64)).is_some_and(spoken)
     }
@@ -166,36 +168,6 @@ impl PeerVersions {
         let connected = self.connections().clone();
         let is_here = |peer: &u64| connected.get(peer).is_some_and(|count| *count > 0);
         self.told().iter().filter(|(peer, _)| is_here(peer)).map(|(peer, versions)| (*peer, versions.level)).collect()
-    }
-}
-
-/// The first version of the protocol that has `message`.
-fn needed<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value>(message: &Message<C, R, Q, A, P, I>) -> u16 {
-    match message {
-        Message::AskLevel { .. }
-        | Message::KnownLevel { .. }
-        | Message::HandOver { .. }
-        | Message::TakeOver { .. }
-        | Message::Compare { .. }
-        | Message::Compared { .. } => WITH_FEATURE_LEVELS,
-        // A forwarded operation may be one that the first release does not know.
-        Message::Forward { .. } if !message.is_of_first_release() => WITH_FEATURE_LEVELS,
-        Message::Forward { .. }
-        | Message::Request { .. }
-        | Message::Reply { .. }
-        | Message::ReadIndex { .. }
-        | Message::ReadSlot { .. }
-        | Message::PreVote { .. }
-        | Message::PreVoted { .. }
-        | Message::Prepare { .. }
-        | Message::Promise { .. }
-        | Message::Accept { .. }
-        | Message::Accepted { .. }
-        | Message::Heartbeat { .. }
-        | Message::HeartbeatAck { .. }
-        | Message::Fetch { .. }
-        | Message::Decided { .. }
-        | Message::Part { .. } => PROTOCOL,
     }
 }
 

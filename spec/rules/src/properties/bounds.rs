@@ -14,6 +14,7 @@ use super::record::RecordOf;
 use super::seen::Seen;
 use super::specified::Specified;
 use crate::display;
+use crate::messages::{Load, row};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::message::{
@@ -129,29 +130,12 @@ fn piece_bytes<S: Judged>((place, piece): &(SnapshotKeyOf<S>, SnapshotItemOf<S>)
 /// How a message exceeds the limit in bytes. A single item may exceed it; several items may not.
 fn together<S: Judged>(options: &Options, message: &MessageOf<S>) -> Option<String> {
     let of = |operations: &[Operation<S::Command>]| operations.iter().map(bytes::<S>).sum::<usize>();
-    let (count, bytes) = match message {
-        Message::Accept { entry, .. } => (entry.operations().len(), of(entry.operations())),
-        Message::Forward { operations, .. } => (operations.len(), of(operations)),
-        Message::Decided { entries, .. } => (entries.len(), entries.iter().map(|entry| of(entry.operations())).sum()),
-        Message::Part { pieces, .. } => (pieces.len(), pieces.iter().map(piece_bytes::<S>).sum()),
-        Message::Request { .. }
-        | Message::Reply { .. }
-        | Message::ReadIndex { .. }
-        | Message::ReadSlot { .. }
-        | Message::PreVote { .. }
-        | Message::PreVoted { .. }
-        | Message::Prepare { .. }
-        | Message::Promise { .. }
-        | Message::Accepted { .. }
-        | Message::Heartbeat { .. }
-        | Message::HeartbeatAck { .. }
-        | Message::Fetch { .. }
-        | Message::AskLevel { .. }
-        | Message::KnownLevel { .. }
-        | Message::HandOver { .. }
-        | Message::TakeOver { .. }
-        | Message::Compare { .. }
-        | Message::Compared { .. } => return None,
+    let (count, bytes) = match row(message).load {
+        Load::Proposed(entry) => (entry.operations().len(), of(entry.operations())),
+        Load::Forwarded(operations) => (operations.len(), of(operations)),
+        Load::Decisions(entries) => (entries.len(), entries.iter().map(|entry| of(entry.operations())).sum()),
+        Load::Chunk(pieces) => (pieces.len(), pieces.iter().map(piece_bytes::<S>).sum()),
+        Load::Nothing | Load::Votes(_) => return None,
     };
     (count > 1 && bytes > options.bytes_max).then(|| {
         let (max, message) = (options.bytes_max, display::message::<S>(message));
@@ -170,30 +154,10 @@ fn too_much_again<S: Judged>(options: &Options, seen: &Seen<'_, S>) -> Option<St
     let led = matches!(seen.before.role, Role::Leading(_));
     let mut again: BTreeMap<Id, (usize, usize)> = BTreeMap::new();
     for (dst, message) in seen.sends {
-        let operations: &[_] = match message {
-            Message::Accept { entry, .. } if led => entry.operations(),
-            Message::Forward { operations, .. } => operations,
-            Message::Request { .. }
-            | Message::Reply { .. }
-            | Message::ReadIndex { .. }
-            | Message::ReadSlot { .. }
-            | Message::PreVote { .. }
-            | Message::PreVoted { .. }
-            | Message::Prepare { .. }
-            | Message::Promise { .. }
-            | Message::Accept { .. }
-            | Message::Accepted { .. }
-            | Message::Heartbeat { .. }
-            | Message::HeartbeatAck { .. }
-            | Message::Fetch { .. }
-            | Message::Decided { .. }
-            | Message::Part { .. }
-            | Message::AskLevel { .. }
-            | Message::KnownLevel { .. }
-            | Message::HandOver { .. }
-            | Message::TakeOver { .. }
-            | Message::Compare { .. }
-            | Message::Compared { .. } => continue,
+        let operations: &[_] = match row(message).load {
+            Load::Proposed(entry) if led => entry.operations(),
+            Load::Forwarded(operations) => operations,
+            Load::Nothing | Load::Proposed(_) | Load::Votes(_) | Load::Decisions(_) | Load::Chunk(_) => continue,
         };
         let (count, taken) = again.entry(*dst).or_default();
         *count += 1;
@@ -263,28 +227,7 @@ fn sent<S: Judged>(options: &Options, delivered: Option<&MessageOf<S>>, message:
         Message::ReadIndex { .. } if matches!(delivered, Some(Message::ReadIndex { relayed: true, .. })) => {
             Some("passes on a read that was passed on before".into())
         }
-        Message::Request { .. }
-        | Message::Reply { .. }
-        | Message::Forward { .. }
-        | Message::ReadIndex { .. }
-        | Message::ReadSlot { .. }
-        | Message::PreVote { .. }
-        | Message::PreVoted { .. }
-        | Message::Prepare { .. }
-        | Message::Promise { .. }
-        | Message::Accept { .. }
-        | Message::Accepted { .. }
-        | Message::Heartbeat { .. }
-        | Message::HeartbeatAck { .. }
-        | Message::Fetch { .. }
-        | Message::Decided { .. }
-        | Message::Part { .. }
-        | Message::AskLevel { .. }
-        | Message::KnownLevel { .. }
-        | Message::HandOver { .. }
-        | Message::TakeOver { .. }
-        | Message::Compare { .. }
-        | Message::Compared { .. } => None,
+        _ => None,
     }
 }
 

@@ -9,6 +9,7 @@ use super::judged::Judged;
 use super::participants::Stored;
 use super::seen::Seen;
 use crate::display;
+use crate::messages::{Stance, row};
 use paxos_model::machine::StateMachine;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::{Message, MessageOf, Operation};
@@ -46,43 +47,12 @@ pub fn broken<S: Judged>(step: &ReplicaStep<'_, S>) -> Option<String> {
 /// nothing and trigger no message.
 pub fn heeds_another_ballot<S: Judged>(seen: &Seen<'_, S>, before: &State<S>) -> Option<String> {
     let (_, message) = seen.delivered()?;
-    let wanted = match (&before.role, message) {
-        (Role::Polling { ballot, .. }, Message::PreVoted { ballot: answered }) => ballot == answered,
-        (Role::Preparing(proposer), Message::Promise { ballot: answered, .. }) => proposer.ballot == *answered,
-        (
-            Role::Leading(leader),
-            Message::Accepted { ballot: answered, .. }
-            | Message::HeartbeatAck { ballot: answered, .. }
-            | Message::KnownLevel { ballot: answered, .. },
-        ) => leader.ballot == *answered,
-        (
-            _,
-            Message::PreVoted { .. }
-            | Message::Promise { .. }
-            | Message::Accepted { .. }
-            | Message::HeartbeatAck { .. }
-            | Message::KnownLevel { .. },
-        ) => false,
-        (
-            _,
-            Message::Request { .. }
-            | Message::Reply { .. }
-            | Message::Forward { .. }
-            | Message::ReadIndex { .. }
-            | Message::ReadSlot { .. }
-            | Message::PreVote { .. }
-            | Message::Prepare { .. }
-            | Message::Accept { .. }
-            | Message::Heartbeat { .. }
-            | Message::Fetch { .. }
-            | Message::Decided { .. }
-            | Message::Part { .. }
-            | Message::AskLevel { .. }
-            | Message::HandOver { .. }
-            | Message::TakeOver { .. }
-            | Message::Compare { .. }
-            | Message::Compared { .. },
-        ) => true,
+    let wanted = match (&before.role, row(message).stance) {
+        (Role::Polling { ballot, .. }, Stance::ToPoller(answered)) => *ballot == answered,
+        (Role::Preparing(proposer), Stance::ToCandidate(answered)) => proposer.ballot == answered,
+        (Role::Leading(leader), Stance::ToLeader(answered)) => leader.ballot == answered,
+        (_, Stance::ToPoller(_) | Stance::ToCandidate(_) | Stance::ToLeader(_)) => false,
+        (_, Stance::Neutral | Stance::Polls(_) | Stance::Owns(_)) => true,
     };
     let heeded = !seen.sends.is_empty() || seen.before != seen.after;
     (!wanted && heeded)

@@ -28,12 +28,12 @@ pub use catalogue::any_machine::scopes as for_machine;
 pub use network::{Losses, arrives_once};
 
 use crate::engine::{Settings, System};
+use crate::messages::row;
 use crate::properties::audit::{AuditOf, Tagged};
 use crate::properties::judge::Judge;
 use crate::properties::participants::{ClientOf, ItemOf, ParticipantOf, WantOf};
 use crate::properties::progress::Links;
 use crate::properties::specified::Specified;
-use network::{dies_beyond_horizon, dies_for_good, dies_without_contact, operations};
 use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::{Configuration, Configurations, Role};
 use paxos_model::replica::message::{Act, Operation};
@@ -128,7 +128,7 @@ pub struct ScopeOf<M: Specified> {
 pub struct Variation<'a> {
     /// A number that goes into every fingerprint.
     pub salt: u64,
-    /// Whether dead messages are removed (`dies_for_good`).
+    /// Whether dead messages are removed.
     pub reduce: bool,
     /// If set, the only property that the run checks. Violations of other properties in the scope's
     /// setup script (`prefix`) are then ignored. `None` checks all properties.
@@ -213,7 +213,7 @@ impl<M: Specified> ScopeOf<M> {
                     judge.scripts.insert(Id::from(index), items.clone());
                 }
                 ClientOf::Source(messages) => {
-                    judge.operations.extend(messages.iter().flat_map(|(_, message)| operations(message)).cloned())
+                    judge.operations.extend(messages.iter().flat_map(|(_, message)| row(message).forwarded()).cloned())
                 }
             }
         }
@@ -262,12 +262,7 @@ impl<M: Specified> ScopeOf<M> {
             restarts,
             restarts_max: self.restarts,
             caps: self.elections.clone(),
-            reducible: match (self.timers.step_down, self.options.horizon < self.slots) {
-                (true, true) => |message| dies_without_contact(message) && dies_beyond_horizon(message),
-                (true, false) => dies_without_contact,
-                (false, true) => dies_beyond_horizon,
-                (false, false) => dies_for_good,
-            },
+            reducible: network::reducible::<M>(self.timers.step_down, self.options.horizon < self.slots),
             once: |_, message| arrives_once(message),
             lost: self.losses.lost::<M>(),
             timers: |_, _| true,

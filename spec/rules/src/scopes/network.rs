@@ -1,105 +1,30 @@
 //! How the network of a scope treats each kind of message: which arrive at most once, which are
 //! always lost, and which the search may drop once they have no effect.
 
+use crate::messages::{Fate, row};
 use crate::properties::participants::MsgOf;
 use crate::properties::specified::Specified;
 use paxos_model::machine::Value;
-use paxos_model::replica::message::{Message, Operation};
+use paxos_model::replica::message::Message;
 use stateright::actor::Id;
 
 /// Whether a message is delivered at most once. This is true of requests from clients and
-/// operators, which arrive over a connection. Replies also use a connection, but the model may
-/// duplicate them: an over-approximation.
+/// operators, which arrive over a connection.
 pub fn arrives_once<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value>(
     message: &Message<C, R, Q, A, P, I>,
 ) -> bool {
-    matches!(message, Message::Request { .. } | Message::HandOver { .. })
+    row(message).fate == Fate::Once
 }
 
-/// Whether a message of this kind, once dead, stays dead forever. A message is *dead* if delivering
-/// it now would have no effect. To reduce the number of states, the search removes dead messages
-/// from the network, but only those for which this function returns true.
-///
-/// Messages of the other kinds stay in flight, since one that does nothing now may do something
-/// later. For example, a forwarded request may reach a node that leads by then. The property
-/// `dead-stays-dead` checks that this function is right.
-pub(super) fn dies_for_good<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value>(
-    message: &Message<C, R, Q, A, P, I>,
-) -> bool {
-    match message {
-        Message::Prepare { .. }
-        | Message::Promise { .. }
-        | Message::Accept { .. }
-        | Message::Accepted { .. }
-        | Message::HeartbeatAck { .. }
-        | Message::ReadSlot { .. }
-        | Message::KnownLevel { .. }
-        | Message::Reply { .. } => true,
-        Message::Request { .. }
-        | Message::Forward { .. }
-        | Message::ReadIndex { .. }
-        | Message::PreVote { .. }
-        | Message::PreVoted { .. }
-        | Message::Heartbeat { .. }
-        | Message::Decided { .. }
-        | Message::Part { .. }
-        | Message::AskLevel { .. }
-        | Message::HandOver { .. }
-        | Message::TakeOver { .. }
-        | Message::Compare { .. }
-        | Message::Compared { .. }
-        | Message::Fetch { .. } => false,
-    }
-}
-
-/// As [`dies_for_good`], for scopes where leaders may step down. There a leader forgets which nodes
-/// it has heard from and which feature levels they reported. A duplicate `HeartbeatAck`, `Accepted`
-/// or `KnownLevel` that has no effect now may restore that knowledge later, so it must stay in
-/// flight.
-pub(super) fn dies_without_contact<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value>(
-    message: &Message<C, R, Q, A, P, I>,
-) -> bool {
-    let is_forgotten =
-        matches!(message, Message::HeartbeatAck { .. } | Message::Accepted { .. } | Message::KnownLevel { .. });
-    !is_forgotten && dies_for_good(message)
-}
-
-/// As [`dies_for_good`], for scopes where a replica may be too far behind to vote or to count a
-/// promise. An `Accept` or `Promise` that it ignores now may have an effect once it has caught up,
-/// so these messages must stay in flight.
-pub(super) fn dies_beyond_horizon<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value>(
-    message: &Message<C, R, Q, A, P, I>,
-) -> bool {
-    !matches!(message, Message::Accept { .. } | Message::Promise { .. }) && dies_for_good(message)
-}
-
-/// The operations that a client's message brings to a leader.
-pub(super) fn operations<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value>(
-    message: &Message<C, R, Q, A, P, I>,
-) -> &[Operation<C>] {
-    match message {
-        Message::Forward { operations, .. } => operations,
-        Message::Prepare { .. }
-        | Message::Promise { .. }
-        | Message::Accept { .. }
-        | Message::Accepted { .. }
-        | Message::Heartbeat { .. }
-        | Message::HeartbeatAck { .. }
-        | Message::PreVote { .. }
-        | Message::PreVoted { .. }
-        | Message::Fetch { .. }
-        | Message::Decided { .. }
-        | Message::Part { .. }
-        | Message::ReadIndex { .. }
-        | Message::ReadSlot { .. }
-        | Message::Request { .. }
-        | Message::AskLevel { .. }
-        | Message::KnownLevel { .. }
-        | Message::HandOver { .. }
-        | Message::TakeOver { .. }
-        | Message::Compare { .. }
-        | Message::Compared { .. }
-        | Message::Reply { .. } => &[],
+/// Tells the messages that the search may remove once they are dead. `steps_down` says whether a
+/// leader may step down in the scope, and `falls_behind` whether a replica may be too far behind to
+/// vote.
+pub(super) fn reducible<M: Specified>(steps_down: bool, falls_behind: bool) -> fn(&MsgOf<M>) -> bool {
+    match (steps_down, falls_behind) {
+        (true, true) => |message| row(message).fate == Fate::Dies,
+        (true, false) => |message| matches!(row(message).fate, Fate::Dies | Fate::Horizon),
+        (false, true) => |message| matches!(row(message).fate, Fate::Dies | Fate::Contact),
+        (false, false) => |message| matches!(row(message).fate, Fate::Dies | Fate::Contact | Fate::Horizon),
     }
 }
 

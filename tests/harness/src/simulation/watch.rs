@@ -81,26 +81,7 @@ impl Watch {
                 stored.decided > *slot || stored.accepted.get(slot).is_some_and(|accepted| accepted >= ballot)
             }),
             // Only an acceptor's answers in phases 1 and 2 are compared with the store.
-            Message::Request { .. }
-            | Message::Reply { .. }
-            | Message::Forward { .. }
-            | Message::ReadIndex { .. }
-            | Message::ReadSlot { .. }
-            | Message::PreVote { .. }
-            | Message::PreVoted { .. }
-            | Message::Prepare { .. }
-            | Message::Accept { .. }
-            | Message::Heartbeat { .. }
-            | Message::HeartbeatAck { .. }
-            | Message::Fetch { .. }
-            | Message::Decided { .. }
-            | Message::Part { .. }
-            | Message::AskLevel { .. }
-            | Message::KnownLevel { .. }
-            | Message::HandOver { .. }
-            | Message::TakeOver { .. }
-            | Message::Compare { .. }
-            | Message::Compared { .. } => true,
+            _ => true,
         };
         let told = || format!("durable before visible: node {node} sends {message:?}, and stored is {stored:?}");
         if sound { Ok(()) } else { Err(told()) }

@@ -2,6 +2,7 @@
 //! recorded history of a state. The facts are grouped by *topic*: a part of the abstract protocol's
 //! state that some clauses of the invariant read.
 
+use crate::messages::row;
 use crate::properties::audit::AuditOf;
 use crate::properties::effect::digest;
 use crate::properties::record::RecordOf;
@@ -131,7 +132,7 @@ impl Facts {
             return Vec::new();
         }
         let mut known = Known::<AuditOf<M>>::default();
-        let end = refines::end_of_message::<AuditOf<M>>(message);
+        let end = row(message).end();
         let domain = Domain::of_quorums(Quorums::new(), Vec::new(), 0..end);
         refines::tells::<AuditOf<M>>(&domain, &mut known, None, src, message);
         let known = hashed::<M>(known);

@@ -48,7 +48,7 @@ pub use known::{Known, Value, quorums_always};
 pub(crate) use outcome::remembers;
 #[doc(hidden)]
 pub use outcome::{has_come_about, is_sent};
-pub(crate) use premises::{end_of_message, premises};
+pub(crate) use premises::premises;
 pub(super) use premises::{stores, tells};
 
 /// How a step departs from the abstract protocol, if it does.

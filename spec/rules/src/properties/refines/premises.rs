@@ -2,6 +2,7 @@
 //! the replica had stored, what it held in memory, and the message that arrived.
 
 use super::known::{Known, is_member, left, quorums_of};
+use crate::messages::row;
 use crate::properties::judged::Judged;
 use crate::properties::participants::Stored;
 use crate::properties::seen::{Extent, Seen};
@@ -188,7 +189,8 @@ fn domain<S: Judged>(
     let stored = stored.iter().filter_map(|stored| stored.as_ref()?.log.get_max().map(|(slot, _)| slot + 1)).max();
     let end = before.map_or(0, end_of_state).max(end_of_state(after)).max(stored.unwrap_or(0));
     let delivered = seen.delivered().map(|(_, message)| message);
-    let messages = delivered.into_iter().chain(seen.sends.iter().map(|(_, message)| message)).map(end_of_message::<S>);
+    let messages =
+        delivered.into_iter().chain(seen.sends.iter().map(|(_, message)| message)).map(|message| row(message).end());
     let end = messages.filter(|slot| *slot <= end + AHEAD).fold(end, Slot::max) + 1;
     let first = match extent {
         Extent::Everywhere => 0,
@@ -208,33 +210,6 @@ fn end_of_state<S: Judged>(state: &State<S>) -> Slot {
     log.max(role).max(state.durable.decided)
 }
 
-/// The end of the slots that a message mentions.
-pub(crate) fn end_of_message<S: Judged>(message: &MessageOf<S>) -> Slot {
-    match message {
-        Message::Promise { first, votes, .. } => votes.iter().map(|vote| vote.slot + 1).max().unwrap_or(0).max(*first),
-        Message::Accept { slot, .. } | Message::Accepted { slot, .. } => slot + 1,
-        Message::Heartbeat { decided, .. } => *decided,
-        Message::Decided { from, entries } => from + entries.len() as Slot,
-        Message::Part { slot, .. } => *slot,
-        Message::Request { .. }
-        | Message::Reply { .. }
-        | Message::Forward { .. }
-        | Message::ReadIndex { .. }
-        | Message::ReadSlot { .. }
-        | Message::PreVote { .. }
-        | Message::PreVoted { .. }
-        | Message::Prepare { .. }
-        | Message::HeartbeatAck { .. }
-        | Message::Fetch { .. }
-        | Message::AskLevel { .. }
-        | Message::KnownLevel { .. }
-        | Message::HandOver { .. }
-        | Message::TakeOver { .. }
-        | Message::Compare { .. }
-        | Message::Compared { .. } => 0,
-    }
-}
-
 /// The lowest slot that the step can affect: the minimum of the replica's first undecided slot and
 /// the first slots that the step's messages mention. All earlier slots are decided, and the step
 /// leaves them unchanged.
@@ -243,32 +218,5 @@ fn first_of<S: Judged>(seen: &Seen<'_, S>, before: Option<&State<S>>) -> Slot {
     let own = stored(seen.stored_before).min(stored(seen.stored_after)).min(seen.after.durable.decided);
     let own = before.map_or(own, |state| own.min(state.durable.decided));
     let messages = seen.delivered().into_iter().map(|(_, message)| message).chain(seen.sends.iter().map(|(_, m)| m));
-    messages.filter_map(first_of_message::<S>).fold(own, Slot::min)
-}
-
-/// The first slot that a message mentions. Slots that it only counts as decided are left out.
-fn first_of_message<S: Judged>(message: &MessageOf<S>) -> Option<Slot> {
-    match message {
-        Message::Promise { first, .. } => Some(*first),
-        Message::Accept { slot, .. } | Message::Accepted { slot, .. } => Some(*slot),
-        Message::Heartbeat { decided, .. } => Some(*decided),
-        Message::Decided { from, .. } => Some(*from),
-        Message::Request { .. }
-        | Message::Reply { .. }
-        | Message::Forward { .. }
-        | Message::ReadIndex { .. }
-        | Message::ReadSlot { .. }
-        | Message::PreVote { .. }
-        | Message::PreVoted { .. }
-        | Message::Prepare { .. }
-        | Message::HeartbeatAck { .. }
-        | Message::Fetch { .. }
-        | Message::Part { .. }
-        | Message::AskLevel { .. }
-        | Message::KnownLevel { .. }
-        | Message::HandOver { .. }
-        | Message::TakeOver { .. }
-        | Message::Compare { .. }
-        | Message::Compared { .. } => None,
-    }
+    messages.filter_map(|message| row(message).first()).fold(own, Slot::min)
 }

@@ -10,10 +10,10 @@
 
 use super::messages::messages;
 use super::states::{Bounds, Local};
+use crate::messages::{Load, Stance, row};
 use crate::properties::audit::{Audit, Tagged};
 use crate::properties::effect::digest;
 use crate::properties::participants::Msg;
-use crate::properties::refines::end_of_message;
 use crate::scopes::display;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::durable::Durable;
@@ -128,38 +128,26 @@ impl<'a> Closed<'a> {
     }
 
     fn is_told_beyond(&self, message: &Msg) -> bool {
-        let beyond = end_of_message::<Audit>(message) > self.bounds.first + SLOTS + 1;
-        beyond
-            || match message {
-                // These messages ask for no promise and no vote, and decide nothing.
-                Message::Request { .. }
-                | Message::Reply { .. }
-                | Message::Forward { .. }
-                | Message::ReadIndex { .. }
-                | Message::ReadSlot { .. }
-                | Message::Fetch { .. }
-                | Message::KnownLevel { .. }
-                | Message::HandOver { .. }
-                | Message::Compare { .. }
-                | Message::Compared { .. } => true,
-                Message::PreVote { promised, .. } => self.is_another(*promised),
-                // `PreVoted` only echoes the ballot of the `PreVote`, which the candidate chose
-                // above its own promise. That ballot may lie outside of the ballots that this scope
-                // lists, so it is not compared with them.
-                Message::PreVoted { .. } => false,
-                Message::Prepare { ballot }
-                | Message::Accepted { ballot, .. }
-                | Message::Heartbeat { ballot, .. }
-                | Message::HeartbeatAck { ballot, .. }
-                | Message::AskLevel { ballot }
-                | Message::TakeOver { ballot, .. } => self.is_another(*ballot),
-                Message::Promise { ballot, votes, .. } => {
-                    self.is_another(*ballot) || votes.iter().any(|vote| self.is_other(&vote.entry))
-                }
-                Message::Accept { ballot, entry, .. } => self.is_another(*ballot) || self.is_other(entry),
-                Message::Decided { entries, .. } => entries.iter().any(|entry| self.is_other(entry)),
-                Message::Part { .. } => false,
+        let row = row(message);
+        let by_ballot = match row.stance {
+            // These messages ask for no promise and no vote, and decide nothing.
+            Stance::Neutral => matches!(row.load, Load::Nothing | Load::Forwarded(_)),
+            Stance::ToLeader(_) if matches!(message, Message::KnownLevel { .. }) => true,
+            // `PreVoted` only echoes the ballot of the `PreVote`, which the candidate chose above
+            // its own promise. That ballot may lie outside of the ballots that this scope lists, so
+            // it is not compared with them.
+            Stance::ToPoller(_) => false,
+            Stance::Polls(ballot) | Stance::Owns(ballot) | Stance::ToCandidate(ballot) | Stance::ToLeader(ballot) => {
+                self.is_another(ballot)
             }
+        };
+        let by_value = match row.load {
+            Load::Proposed(entry) => self.is_other(entry),
+            Load::Votes(votes) => votes.iter().any(|vote| self.is_other(&vote.entry)),
+            Load::Decisions(entries) => entries.iter().any(|entry| self.is_other(entry)),
+            Load::Nothing | Load::Forwarded(_) | Load::Chunk(_) => false,
+        };
+        row.end() > self.bounds.first + SLOTS + 1 || by_ballot || by_value
     }
 
     fn is_another(&self, ballot: Ballot) -> bool {

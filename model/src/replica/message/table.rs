@@ -1,0 +1,100 @@
+//! The properties of each kind of message, stated once: its name, the feature level that has it,
+//! who exchanges it, and what it carries.
+//!
+//! Traces, the choice of the peers that may be sent a message, the estimate of its size, and the
+//! checks of what a peer sends all follow from this table.
+
+use super::{Entry, Message, Operation, Request, Vote};
+use crate::machine::Value;
+use crate::replica::snapshot_items::{SnapshotItem, SnapshotKey};
+use std::slice;
+
+/// A message's row of the table.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Properties<'a, C: Value, R: Value, Q: Value, P: Value, I: Value> {
+    /// The name of its kind, as traces have it.
+    pub name: &'static str,
+    /// The lowest feature level that a node must support to read a message of this kind. See
+    /// [`Message::level`] for a message with its content.
+    pub level: u32,
+    /// Whether nodes send it to each other. What a client or an operator asks stays within a node.
+    pub between_nodes: bool,
+    /// What it carries.
+    pub payload: Payload<'a, C, R, Q, P, I>,
+}
+
+/// The part of a message that holds keys and values, and so can be large or invalid.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum Payload<'a, C: Value, R: Value, Q: Value, P: Value, I: Value> {
+    /// Nothing but numbers.
+    Numbers,
+    /// A client's request.
+    Request(&'a Request<C, Q>),
+    /// The outcome of a client's request.
+    Outcome,
+    /// Operations that are in no entry yet.
+    Operations(&'a [Operation<C>]),
+    /// Entries of the log.
+    Entries(&'a [Entry<C>]),
+    /// Votes, each with its entry.
+    Votes(&'a [Vote<C>]),
+    /// A position in a snapshot; `None` for its beginning.
+    Key(Option<&'a SnapshotKey<P>>),
+    /// A snapshot chunk: the key after which it begins, and its items.
+    Chunk(Option<&'a SnapshotKey<P>>, &'a [(SnapshotKey<P>, SnapshotItem<I, R>)]),
+}
+
+const NODES: bool = true;
+const LOCAL: bool = false;
+
+impl<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value> Message<C, R, Q, A, P, I> {
+    /// This message's row of the table.
+    #[inline]
+    pub fn properties(&self) -> Properties<'_, C, R, Q, P, I> {
+        use Payload::{Chunk, Entries, Key, Numbers, Operations, Votes};
+        let (name, level, between_nodes, payload) = match self {
+            Message::Request { request, .. } => ("Request", 0, LOCAL, Payload::Request(request)),
+            Message::Reply { .. } => ("Reply", 0, LOCAL, Payload::Outcome),
+            Message::Forward { operations, .. } => ("Forward", 0, NODES, Operations(operations)),
+            Message::ReadIndex { .. } => ("ReadIndex", 0, NODES, Numbers),
+            Message::ReadSlot { .. } => ("ReadSlot", 0, NODES, Numbers),
+            Message::PreVote { .. } => ("PreVote", 0, NODES, Numbers),
+            Message::PreVoted { .. } => ("PreVoted", 0, NODES, Numbers),
+            Message::Prepare { .. } => ("Prepare", 0, NODES, Numbers),
+            Message::Promise { votes, .. } => ("Promise", 0, NODES, Votes(votes)),
+            Message::Accept { entry, .. } => ("Accept", 0, NODES, Entries(slice::from_ref(entry))),
+            Message::Accepted { .. } => ("Accepted", 0, NODES, Numbers),
+            Message::Heartbeat { .. } => ("Heartbeat", 0, NODES, Numbers),
+            Message::HeartbeatAck { .. } => ("HeartbeatAck", 0, NODES, Numbers),
+            Message::Fetch { arriving: at, .. } => {
+                ("Fetch", 0, NODES, Key(at.as_ref().and_then(|at| at.after.as_ref())))
+            }
+            Message::Decided { entries, .. } => ("Decided", 0, NODES, Entries(entries)),
+            Message::Part { after, pieces, .. } => ("Part", 0, NODES, Chunk(after.as_ref(), pieces)),
+            Message::AskLevel { .. } => ("AskLevel", 1, NODES, Numbers),
+            Message::KnownLevel { .. } => ("KnownLevel", 1, NODES, Numbers),
+            Message::HandOver { .. } => ("HandOver", 1, LOCAL, Numbers),
+            Message::TakeOver { .. } => ("TakeOver", 1, NODES, Numbers),
+            Message::Compare { after, .. } => ("Compare", 1, NODES, Key(after.as_ref())),
+            Message::Compared { after, .. } => ("Compared", 1, NODES, Key(after.as_ref())),
+        };
+        Properties { name, level, between_nodes, payload }
+    }
+
+    /// The lowest feature level that a node must support to read this message, with all it holds.
+    pub fn level(&self) -> u32 {
+        let Properties { level, payload, .. } = self.properties();
+        match payload {
+            Payload::Operations(operations) => operations.iter().map(Operation::level).fold(level, u32::max),
+            // A leader proposes what is new only once every member knows it.
+            _ => level,
+        }
+    }
+
+    /// Whether nodes of the first release know this message, with all that it holds.
+    pub fn is_of_first_release(&self) -> bool {
+        self.level() == 0
+    }
+}
