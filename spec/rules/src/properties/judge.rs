@@ -63,6 +63,7 @@ impl<M: Specified> Judge<M> {
     /// Adds the effect of a step to a copy of `record`, and checks the rules that depend on the
     /// history. Returns the new record and the violated rules, each with an explanation.
     /// [`Judge::broken_anyway`] checks the rules that need no history.
+    #[inline(never)]
     pub fn observe(&self, record: &RecordOf<M>, effect: &Effect<M>) -> (RecordOf<M>, Vec<(Rule, String)>) {
         let mut after = record.clone();
         let mut broken = Vec::new();

@@ -24,6 +24,7 @@ pub fn breaks_promises<S: Judged>(seen: &Seen<'_, S>) -> Option<String> {
 }
 
 /// The rules that a step breaks whatever happened before it, each with a sentence that says how.
+#[inline(never)]
 pub fn broken_anyway<S: Judged>(
     replica: &Replica<S>,
     configuration: &Configuration,

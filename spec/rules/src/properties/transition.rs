@@ -62,6 +62,7 @@ pub fn heeds_another_ballot<S: Judged>(seen: &Seen<'_, S>, before: &State<S>) ->
 /// Describes how the stored state has regressed from `before` to `after`, if it has. Any number of
 /// steps may lie between the two.
 #[doc(hidden)]
+#[inline(never)]
 pub fn storage_goes_back<S: Judged>(before: &Durable<S>, after: &Durable<S>) -> Option<String> {
     if after.promised < before.promised {
         return Some(format!("lowers its stored promise from {} to {}", before.promised, after.promised));

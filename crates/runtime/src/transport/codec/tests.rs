@@ -242,12 +242,20 @@ proptest! {
         prop_assert_ne!(codec::decode(&bytes[..cut.index(bytes.len())]), Some(message));
     }
 
-    /// The model and the transport each list the messages of the first release.
+    /// The first release has the first 16 variants, and the first byte of a message is its variant.
     #[test]
     fn a_node_of_the_first_release_is_sent_exactly_the_messages_that_it_knows(message in prop_oneof![4 => message(), 1 => clients_message()]) {
         let versions = PeerVersions::default();
         versions.admit(1, Versions::RELEASED).expect("it speaks protocol 3");
         prop_assert_eq!(versions.can_read(1.into(), &message), message.is_of_first_release());
+        let variant = postcard::to_stdvec(&message).expect("it has a form in bytes")[0];
+        prop_assert_eq!(message.properties().level == 0, variant < 16);
+    }
+
+    #[test]
+    fn a_message_has_the_name_of_its_variant(message in prop_oneof![4 => message(), 1 => clients_message()]) {
+        let text = format!("{message:?}");
+        prop_assert_eq!(text.split(' ').next(), Some(message.properties().name));
     }
 
     /// The replica enforces its byte limits with the estimate `operation_bytes`. So the estimate
