@@ -218,12 +218,12 @@ mod tests {
     fn the_table_is_aligned_and_says_everything() {
         let expected = "\
 scope          states  transitions  longest path    time  k/s  verdict
-─────────────  ──────  ───────────  ────────────  ──────  ───  ───────────────────────
+─────────────  ──────  ───────────  ────────────  ──────  ───  ──────────────────────────────────
 one-slot        4,408       20,123            31  0.50 s   40  ok: 2 properties hold, 1 witnessed
     3 replicas, 1 slot, 3 ballots
 five-replicas   4,408       20,123            31  0.50 s   40  ok: 2 properties hold, 1 witnessed
     3 replicas, 1 slot, 3 ballots
-─────────────  ──────  ───────────  ────────────  ──────  ───  ───────────────────────
+─────────────  ──────  ───────────  ────────────  ──────  ───  ──────────────────────────────────
 total (2)       8,816       40,246                1.00 s   40  peak memory 64 MiB
 
 odds that a fingerprint collision hid a state: 1 in 949,372,288,469
