@@ -5,7 +5,7 @@
 //! and then messages are delivered until none is left.
 //!
 //! One node gets a head start in elections: its election timeout is [`ELECTION_ROUNDS`] rounds, and
-//! those of all other nodes are [`SPREAD`] rounds longer. Deployed nodes draw each timeout at
+//! those of all other nodes are `SPREAD` rounds longer. Deployed nodes draw each timeout at
 //! random, so such a gap occurs sooner or later, provided that the configured range is wide enough.
 //!
 //! In that schedule, all other nodes have the same timeout. A second schedule gives every node a

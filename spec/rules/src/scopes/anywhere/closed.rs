@@ -1,12 +1,12 @@
 //! Checks that no case is missing from the replica states and messages that [`super::states`] and
-//! [`super::messages`] enumerate.
+//! `messages.rs` enumerate.
 //!
 //! After a step from an enumerated state, the new state and each message sent must either be
 //! enumerated too, or exceed the bounds as `is_beyond` and `is_told_beyond` define them. Anything
 //! else shows that the enumeration misses a kind of vote, promise, decision or proposal.
 //!
 //! States are compared only in the fields that the proved invariant (`spec/proof/`) mentions.
-//! Handlers read other fields, too; [`super::work`] tries different values for those.
+//! Handlers read other fields, too; `work.rs` tries different values for those.
 
 use super::messages::messages;
 use super::states::{Bounds, Local};
