@@ -117,6 +117,7 @@ fn print(
     }
     for (slot, entry) in &durable.log {
         let state = match durable.accepted.get(slot) {
+            Some(ballot) if ballot.round == 0 => "marked for a new cluster".to_owned(),
             Some(ballot) => format!("voted in {ballot}"),
             None => "decided".to_owned(),
         };

@@ -13,7 +13,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// A new cluster raises the feature level after this time: no node of it is of the first release.
+/// A cluster at level 0 raises its feature level after this time: no embedded node is of the first
+/// release.
 const RAISE_LEVEL_AFTER_MS: u64 = 1000;
 
 /// What all nodes of a cluster are started with.

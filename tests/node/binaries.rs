@@ -171,7 +171,9 @@ fn logcat_prints_a_line_a_slot() {
     assert!(printed.contains("# snapshot of slot 0: 0 keys, 0 deleted, 0 sessions; entries from 0 on"), "{printed}");
     // The form that programs know since the first release.
     let write = r#"Apply(Write { puts: [Put { key: "k", val: "value0", ver: None }], atomic: false })"#;
-    assert!(printed.lines().any(|line| line.contains(": s") && line.ends_with(write)), "{printed}");
+    // The node's own registration may share the slot.
+    let mut operations = printed.lines().filter_map(|line| line.splitn(3, ": ").nth(2)).flat_map(|all| all.split("; "));
+    assert!(operations.any(|operation| operation.starts_with('s') && operation.ends_with(write)), "{printed}");
     let words = Command::new(env!("CARGO_BIN_EXE_logcat")).arg("--words").arg(cluster.data(0)).output();
     let words = text(&words.expect("the program runs").stdout);
     assert!(words.contains("put \"k\"=\"value0\" as s") && !words.contains("Apply("), "{words}");
@@ -227,6 +229,27 @@ fn a_whole_cluster_runs_in_one_process() {
     }
     let four = Command::new(env!("CARGO_BIN_EXE_node")).args(["dev", "--nodes=4"]).output().expect("the program runs");
     assert!(four.status.code() == Some(2) && text(&four.stderr).contains("1, 2, 3, 5 or 7"), "{four:?}");
+}
+
+#[test]
+fn a_cluster_in_one_process_keeps_the_feature_level_of_its_first_start() {
+    for (first, level) in [(&[][..], 1), (&["--initial-feature-level=0"], 0)] {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let data = format!("--data={}", directory.path().join("dev").display());
+        // The second start has other ports.
+        for arguments in [first, &[]] {
+            let (child, urls) = dev(&[&[data.as_str()], arguments].concat());
+            for url in urls.iter().map(|url| url.replace("kvstore/", "config")) {
+                let config = until("the settings", || request(&url, "GET", None).filter(|it| it.status == 200));
+                assert_eq!(config.body["level"], level);
+            }
+            send_signal(&child, "TERM");
+            assert!(wait(child).success());
+        }
+    }
+    let mut unknown = Command::new(env!("CARGO_BIN_EXE_node"));
+    let unknown = unknown.args(["dev", "--initial-feature-level=2"]).output().expect("the program runs");
+    assert_eq!(unknown.status.code(), Some(2), "{unknown:?}");
 }
 
 #[test]

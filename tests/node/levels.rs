@@ -14,11 +14,10 @@ pub(crate) fn until_ready(cluster: &Cluster, node: usize) {
     until("a node to be ready", || cluster.ask(node, "GET", "/readyz", None).filter(|answer| answer.status == 200));
 }
 
-/// Three nodes at feature level 1.
+/// Three ready nodes of a new cluster, which is at feature level 1.
 pub(crate) fn raised(fields: &[(&str, Value)]) -> Cluster {
     let cluster = Cluster::started(3, fields);
     (0..3).for_each(|node| until_ready(&cluster, node));
-    until("the level to be raised", || cluster.ask(1, "POST", "/upgrade", None).filter(|answer| answer.status == 200));
     cluster
 }
 
@@ -29,7 +28,7 @@ fn config(cluster: &Cluster, node: usize) -> Value {
 
 #[test]
 fn settings_are_changed_for_all_nodes_once_the_level_is_raised() {
-    let mut cluster = Cluster::started(3, &[("window", json!(8))]);
+    let mut cluster = Cluster::started(3, &[("window", json!(8)), ("initial_feature_level", json!(0))]);
     (0..3).for_each(|node| until_ready(&cluster, node));
     let change = || cluster.ask(2, "PUT", "/config", Some(json!({"window": 16, "snapshot_every": 32})));
     let early = change().expect("an answer");
@@ -210,6 +209,6 @@ fn nodes_that_do_not_answer_are_listed_among_the_versions() {
 
 #[test]
 fn the_level_is_raised_by_itself_if_the_configuration_says_when() {
-    let cluster = Cluster::started(3, &[("raise_level_after_ms", json!(200))]);
+    let cluster = Cluster::started(3, &[("raise_level_after_ms", json!(200)), ("initial_feature_level", json!(0))]);
     until("the level to be raised", || (cluster.status(2)?["level"]["present"] == 1).then_some(()));
 }

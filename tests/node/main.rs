@@ -15,6 +15,7 @@ mod clients;
 mod cluster;
 mod damaged_stores;
 mod fire;
+mod founding;
 mod hostile;
 mod http;
 mod kv;

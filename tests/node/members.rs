@@ -33,7 +33,7 @@ fn wait(cluster: &Cluster) {
 
 #[test]
 fn a_cluster_grows_from_one_to_five_and_shrinks_again() {
-    let mut cluster = Cluster::started(1, &[("snapshot_every", json!(64))]);
+    let mut cluster = Cluster::started(1, &[("snapshot_every", json!(64)), ("initial_feature_level", json!(0))]);
     let (status, _, why) = kv(&cluster.stores, &["member", "add", "127.0.0.1:1"]);
     assert!(status == 2 && why.contains("kv upgrade finish"), "{why}");
     until("the level to be raised", || cluster.ask(0, "POST", "/upgrade", None).filter(|answer| answer.status == 200));
@@ -141,7 +141,6 @@ fn a_node_that_was_off_finds_the_others_at_their_new_addresses() {
 #[test]
 fn all_nodes_change_their_addresses_at_once() {
     let mut cluster = Cluster::started(1, &[]);
-    until("the level to be raised", || cluster.ask(0, "POST", "/upgrade", None).filter(|answer| answer.status == 200));
     for _ in 0..2 {
         add(&mut cluster, &["add"]);
         wait(&cluster);

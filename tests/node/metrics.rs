@@ -137,8 +137,9 @@ fn the_table_of_dropped_messages_in_the_documentation_is_that_of_the_node() {
 
 #[test]
 fn the_table_of_the_configuration_in_the_documentation_is_that_of_the_node() {
-    let Value::Object(fields) = serde_json::to_value(Config::default()).expect("the configuration can be encoded")
-    else {
+    // An initial feature level is encoded only if it is set.
+    let defaults = Config::default().with_initial_feature_level(Config::default().initial_feature_level());
+    let Value::Object(fields) = serde_json::to_value(defaults).expect("the configuration can be encoded") else {
         panic!("a configuration is an object")
     };
     let rows = rows(CONFIGURATION_PAGE, "## The cluster");

@@ -78,10 +78,11 @@ fn a_node_is_not_replaced_while_another_one_is_missing_unless_the_loss_is_accept
 
 /// Node 2 loses its disk. The operator tells node 1 to accept node 2's new store, but node 0 still
 /// refuses that store. All three nodes then run, but the cluster would not survive the loss of
-/// node 1. So `/readyz`, the status, the metrics and the log must report the refusal.
+/// node 1. So `/readyz`, the status, the metrics and the log must report the refusal. It lasts at
+/// feature level 0 only: at level 1, node 0 learns of the new store from the log.
 #[test]
 fn a_node_that_refuses_a_new_store_is_named_wherever_an_operator_looks() {
-    let mut cluster = Cluster::started(3, &[]);
+    let mut cluster = Cluster::started(3, &[("initial_feature_level", json!(0))]);
     until("a write", || cluster.put(0, "k", "yes", None).filter(|answer| answer.status == 200));
     (0..2).for_each(|node| until_known(&cluster, node, 2));
     cluster.kill(2);
@@ -134,4 +135,21 @@ fn a_peer_that_still_has_its_store_is_not_replaced() {
     assert!(status == Some(1) && said.contains("still has the store"), "{said}");
     cluster.start(0);
     read_everywhere(&cluster);
+}
+
+#[test]
+fn one_of_two_nodes_is_replaced_although_the_log_names_its_old_store() {
+    let mut cluster = Cluster::started(2, &[]);
+    until("node 1 to register", || {
+        cluster.ask(0, "GET", "/members", None)?.body["members"][1]["store"].as_str().map(drop)
+    });
+    until("a write", || cluster.put(0, "k", "yes", None).filter(|answer| answer.status == 200));
+    cluster.kill(1);
+    std::fs::remove_dir_all(cluster.data(1)).expect("the disk can be lost");
+    assert!(cluster.terminate(0).success());
+    let (status, said) = replace(&cluster, &["0", "1"]);
+    assert_eq!(status, Some(0), "{said}");
+    (0..2).for_each(|node| cluster.start(node));
+    let read = until("a read", || cluster.get(1, "k").filter(|answer| answer.status == 200));
+    assert_eq!(read.body["val"], "yes");
 }

@@ -61,7 +61,8 @@ pub fn cluster_of<M: Hosted>(config: &Config) -> String {
 
 /// Opens the store of node `number`, and the file in which the node records its peers' store IDs.
 /// The options come from `config.nodes[index]`. `joins` is true for a node that joins an existing
-/// cluster: its membership comes from the log instead of the configuration.
+/// cluster: its membership comes from the log instead of the configuration. Any other store that
+/// this call creates starts a new cluster at [`Config::initial_feature_level`].
 pub fn open_store<M: Hosted>(
     config: &Config,
     index: usize,
@@ -74,14 +75,20 @@ pub fn open_store<M: Hosted>(
         refuse_network(data, allow_network_disk)?;
         let bytes_max = config.store_max_mib << 20;
         let store = DiskStore::of_machine(data, &cluster_of::<M>(config), number, bytes_max);
-        let store = store.map_err(|error| error.to_string())?;
+        let mut store = store.map_err(|error| error.to_string())?;
         let used = store.is_used().map_err(|error| error.to_string())?;
         if joins {
             return Ok((store, Pins::open_in_log(data, used)?));
         }
-        let pins = match Pins::open(Some(data), config.nodes.len() as u64, used) {
+        let is_first_start = level::prepare_store(&mut store, data, config.initial_feature_level())?;
+        let nodes = config.nodes.len() as u64;
+        let pins = match Pins::open(Some(data), nodes, used && !is_first_start) {
             // The file may have been changed since the log names the members.
-            Err(_) if store.names_members().map_err(|error| error.to_string())? => Pins::open_in_log(data, used)?,
+            Err(_) if store.names_members().map_err(|error| error.to_string())? => {
+                let pins = Pins::open_in_log(data, used)?;
+                level::refuse_second_cluster(&pins, nodes, number)?;
+                pins
+            }
             pins => pins?,
         };
         Ok((store, pins))
@@ -168,7 +175,7 @@ impl<M: Hosted> Running<M> {
         let kind = own.transport.unwrap_or(config.transport);
         let queues = [tcp::connect(&book, &pins), udp::connect(&book, &datagrams)];
         let [by_tcp, by_udp] = queues.clone();
-        let network = Network::of_machine(kind, by_tcp, by_udp).with_versions(pins.versions.clone());
+        let network = Network::of_machine(kind, by_tcp, by_udp).with_pins(&pins);
         let peers: Arc<dyn Peers<M>> = Arc::new(network);
         let (configuration, options) = (Configuration::of_voters(file.len()), config.options());
         let in_file = Arc::new(CommonSettings::of_file(&configuration, &options));

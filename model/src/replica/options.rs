@@ -30,7 +30,8 @@ pub struct Options {
     /// replica can vote on a full window of new slots before it hears that the `window` slots
     /// before them were decided.
     pub horizon: u64,
-    /// The most operations in one entry of the log; at least 1.
+    /// The most operations in one entry of the log; at least 1. The entry that founds a cluster
+    /// always has two.
     pub batch_max: usize,
     /// A size limit in bytes; at least 1. It applies separately to:
     ///

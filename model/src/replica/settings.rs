@@ -8,7 +8,8 @@
 //!
 //! The cluster's level is never lowered. A leader proposes to raise it only once every member has
 //! said that it supports the next level ([`super::level`]). Until the level is raised, each node
-//! can be downgraded to the previous release.
+//! can be downgraded to the previous release. A new cluster starts at level 1: see
+//! [`super::founding`].
 
 use super::ballot::Slot;
 use super::configuration::{Configuration, Configurations, Role};

@@ -3,6 +3,7 @@
 //! The script decides which messages are delivered, repeated or lost, and when a timer fires.
 
 mod cluster;
+mod founding;
 mod leading;
 mod network;
 mod phrases;

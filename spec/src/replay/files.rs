@@ -185,11 +185,14 @@ fn has_settings(begin: &Begin<Kv>) -> bool {
     }
 }
 
-/// Whether a node starts that has stored nothing but the number from which it counts its lives.
+/// Whether a node starts that has stored nothing but its first incarnation number, and perhaps the
+/// founder's mark.
 fn is_new(at: &At<Kv>) -> bool {
     match at {
         At::Start(None) => true,
-        At::Start(Some(stored)) => **stored == Durable { incarnation: stored.incarnation, ..Durable::default() },
+        At::Start(Some(stored)) => [Durable::default(), Durable::of_founder(0)]
+            .into_iter()
+            .any(|first| **stored == Durable { incarnation: stored.incarnation, ..first }),
         At::Middle { .. } => false,
     }
 }

@@ -3,6 +3,7 @@
 
 use super::verdicts::Broken;
 use crate::display;
+use crate::properties::founding::{founds, is_vote};
 use crate::properties::judge::Rule;
 use imbl::ordmap::DiffItem;
 use paxos_model::kv::{Command, Kv};
@@ -38,6 +39,8 @@ pub(super) struct History {
     pub(super) unseen_below: Slot,
     /// The members whose traces are complete from the beginning.
     pub(super) whole: BTreeSet<Id>,
+    /// The members that began with a store for a new cluster.
+    founders: BTreeSet<Id>,
     /// The names of the rules that had something to judge.
     pub(super) rules_asked: BTreeSet<&'static str>,
     /// The number of steps that all nodes have completed.
@@ -67,6 +70,7 @@ impl History {
             snapshots: BTreeMap::new(),
             asked: FxHashSet::default(),
             unseen_below: 0,
+            founders: BTreeSet::new(),
             rules_asked: BTreeSet::new(),
             steps: 0,
         }
@@ -137,7 +141,9 @@ impl History {
                 DiffItem::Add(slot, ballot) | DiffItem::Update { new: (slot, ballot), .. } => (*slot, *ballot),
                 DiffItem::Remove(..) => continue,
             };
-            if let Some(entry) = after.log.get(&slot) {
+            if !is_vote(slot, ballot) {
+                self.founders.insert(node);
+            } else if let Some(entry) = after.log.get(&slot) {
                 self.vote(node, slot, ballot, entry, broken);
             }
         }
@@ -243,12 +249,17 @@ impl History {
         }
         let unasked = |operation: &&Operation<_>| match operation {
             Operation::Open { node, .. } => !self.is_member(*node),
-            Operation::InSession { act, .. } => self.is_unasked(act),
+            Operation::InSession { act, .. } => self.is_unasked(act) && !(self.has_founders() && founds(slot, entry)),
         };
         if let Some(operation) = entry.operations().iter().find(|operation| self.is_complete() && unasked(operation)) {
             let operation = display::operation::<Kv>(operation);
             broken.add(Rule::Validity, format!("slot {slot} holds `{operation}`, which no client asked for"));
         }
+    }
+
+    /// Whether a quorum began with stores for a new cluster. It may then raise the level unasked.
+    fn has_founders(&self) -> bool {
+        self.at(0).is_quorum(&self.founders)
     }
 
     fn is_unasked(&self, act: &Act<Command>) -> bool {

@@ -20,6 +20,7 @@ use clap::error::ErrorKind;
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use paxos::checked_build;
 use paxos::config::{Config, Listen, NodeConfig};
+use paxos::model::replica::settings::LEVEL;
 use paxos::storage::process_limits;
 use serve::Seat;
 use std::io::{self, Write};
@@ -104,6 +105,9 @@ enum Task {
         /// Uses TLS for all connections, and lets nobody in without a token.
         #[arg(long)]
         tls: bool,
+        /// The feature level at which a new cluster starts.
+        #[arg(long, value_name = "LEVEL", default_value_t = LEVEL, value_parser = clap::value_parser!(u32).range(..=i64::from(LEVEL)))]
+        initial_feature_level: u32,
     },
     /// Makes a certificate authority (CA), and a TLS certificate for each node.
     Certs(certs::Certs),
@@ -240,8 +244,8 @@ fn run(cli: Cli) -> Result<(), String> {
             let config = config.map_err(|error| error.to_string())?;
             serve::block_on(serve::one_node(config, Seat::Joins(node, cluster_id), &cli.trace, cli.allowed))
         }
-        Some(Task::Dev { nodes, data, tls }) => {
-            serve::block_on(serve::dev_cluster(nodes, data, tls, &cli.trace, cli.allowed))
+        Some(Task::Dev { nodes, data, tls, initial_feature_level }) => {
+            serve::block_on(serve::dev_cluster(nodes, data, tls, initial_feature_level, &cli.trace, cli.allowed))
         }
         Some(Task::Certs(certs)) => certs.run(),
         Some(Task::Token { from, index, user }) => token::token(&from, index, &user),

@@ -100,6 +100,7 @@ pub(crate) async fn dev_cluster(
     count: usize,
     data: Option<PathBuf>,
     encrypts: bool,
+    initial_level: u32,
     trace: &TraceFlags,
     allowed: Allowed,
 ) -> Result<(), String> {
@@ -122,7 +123,7 @@ pub(crate) async fn dev_cluster(
         nodes.push(NodeConfig { data, rpc: address(&bound.tcp)?, store: address(&bound.http)?, transport: None });
         sockets.push(bound);
     }
-    let mut config = Config::of_nodes(nodes);
+    let mut config = Config::of_nodes(nodes).with_initial_feature_level(initial_level);
     limit_connections(&mut config, count)?;
     limit_store(&mut config, count)?;
     let token = if encrypts { Some(secure(&mut config, &root)?) } else { None };

@@ -22,9 +22,10 @@ pub(crate) struct Attacked {
 }
 
 impl Attacked {
-    /// Configures three nodes, and starts those in `started`.
+    /// Configures three nodes, and starts those in `started`. The cluster is at feature level 0,
+    /// because [`introduction`] has the form of the first release, which level 1 refuses outright.
     pub(crate) fn new(started: &[usize], fields: &[(&str, Value)]) -> Attacked {
-        let mut cluster = Cluster::new(3, fields);
+        let mut cluster = Cluster::new(3, &[fields, &[("initial_feature_level", 0.into())]].concat());
         let text = std::fs::read_to_string(&cluster.config).expect("a configuration");
         let config: Value = serde_json::from_str(&text).expect("JSON");
         let address = |node: &Value| node["rpc"].as_str().and_then(|rpc| rpc.parse().ok()).expect("an address");

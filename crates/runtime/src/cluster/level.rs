@@ -1,23 +1,64 @@
-//! Raises the feature level automatically after an upgrade, if `raise_level_after_ms` is set. The
-//! feature level is a cluster-wide number that enables the features of newer releases. Until it is
-//! raised, any node can still be downgraded to the previous release.
+//! The feature level: a cluster-wide number that enables the features of newer releases. Until it
+//! is raised, any node can still be downgraded to the previous release.
 //!
-//! The leader waits until all peers are connected and support the new level. Once that has been
-//! true for `raise_level_after_ms` without interruption, it requests the change. Its replica then
-//! asks every member to confirm its support, and only then proposes the change.
+//! A new cluster starts at the newest level. [`paxos_model::replica::founding`] has the rule; the
+//! node only marks the store that it creates.
+//!
+//! An existing cluster is raised automatically if `raise_level_after_ms` is set. The leader waits
+//! until all peers are connected and support the new level. Once that has been true for
+//! `raise_level_after_ms` without interruption, it requests the change. Its replica then asks every
+//! member to confirm its support, and only then proposes the change.
 
 use crate::cluster::maintenance::submit_apart;
 use crate::machine::Hosted;
 use crate::node::NodeHandle;
+use crate::storage::Store;
 use crate::transport::PeerVersions;
+use crate::transport::pins::{self, Pins};
+use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::Act;
 use paxos_model::replica::settings::{LEVEL, Settings};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// The time between two looks at what the peers support.
 const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Returns whether the node with the directory `data` starts for the first time. If so, and if new
+/// clusters start above level 0, saves the founder's mark in `store`.
+///
+/// Call this before [`Pins::open`]. Every release creates the file of the pins at its first start,
+/// so a store beside that file is never marked, even if it is empty. A crash before the file exists
+/// leaves a first start.
+pub(crate) fn prepare_store<M: Hosted>(store: &mut impl Store<M>, data: &Path, level: u32) -> Result<bool, String> {
+    let file = data.join(pins::FILE);
+    if file.try_exists().map_err(|error| format!("{} cannot be read: {error}", file.display()))? {
+        return Ok(false);
+    }
+    let marked = Arc::new(Durable::of_founder(store.identity().store.0 as u64));
+    match store.load().map_err(|error| error.to_string())? {
+        Some(stored) => return Ok(stored == marked),
+        None if level > 0 => store.commit(&marked).map_err(|error| format!("the store cannot be written: {error}"))?,
+        None => {}
+    }
+    Ok(true)
+}
+
+/// Refuses a file that was edited to list `nodes` nodes, of which node `this_node` has never met a
+/// majority. Started from that file, they would found a second cluster.
+pub(crate) fn refuse_second_cluster(pins: &Pins, nodes: u64, this_node: u64) -> Result<(), String> {
+    let is_known = |node: u64| node == this_node || pins.known(node).is_some() || pins.expected().any(|it| it == node);
+    let unknown = (0..nodes).filter(|node| !is_known(*node)).count() as u64;
+    if 2 * unknown > nodes {
+        return Err(format!(
+            "the configuration has {nodes} nodes, and this node has never met {unknown} of them: the members of a cluster cannot be \
+             changed by editing its configuration. Configure the nodes as they were, and add others with `kv member add`"
+        ));
+    }
+    Ok(())
+}
 
 /// Returns the peers that are not connected, or do not support this program's feature level. The
 /// nodes are numbered `0..members`, and `this_node` is skipped.

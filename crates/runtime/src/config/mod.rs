@@ -8,6 +8,7 @@
 //! that list to check the documentation.
 
 mod address;
+mod initial_level;
 mod json;
 mod node;
 mod tls;
@@ -101,7 +102,8 @@ options! {
         };
 
     /// Further options of the nodes, in the same order. [`Config::parse`] reads them from `nodes`.
-    #[serde(skip)]
+    /// They also hold [`Config::initial_feature_level`], since `Config` can gain no field.
+    #[serde(rename = "initial_feature_level", with = "initial_level", skip_serializing_if = "initial_level::is_unset")]
     details: Vec<NodeDetails> = Vec::new();
 
     /// How nodes send messages to each other.
@@ -263,7 +265,9 @@ impl Config {
             let Nodes { nodes } = json::parse(text)?;
             (config, nodes)
         };
+        let level = initial_level::of(&config.details);
         config.details = nodes.into_iter().map(NodeDetails::from).collect();
+        initial_level::set(&mut config.details, level);
         config.validate()?;
         Ok(config)
     }
@@ -308,6 +312,8 @@ impl Config {
     /// Checks all options.
     pub fn validate(&self) -> Result<(), ConfigError> {
         self.check_options()?;
+        between(0..=settings::LEVEL, self.initial_feature_level())
+            .or_else(|why| error(format!("initial_feature_level: {why}")))?;
         node::check_nodes(self)?;
         // The replica checks what is derived from the options for it.
         self.options().validate().or_else(error)

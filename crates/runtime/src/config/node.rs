@@ -36,17 +36,19 @@ pub struct NodeDetails {
     /// Where peers are reached if the log has old addresses: `host:port` by the number of the node.
     pub peers: BTreeMap<u64, String>,
     spelling: Spelling,
+    /// See [`Config::initial_feature_level`].
+    pub(super) initial_level: Option<u32>,
 }
 
 impl NodeDetails {
     /// Whether the first release had a name for everything that the file says of the node.
     pub(super) fn are_of_first_release(&self) -> bool {
-        self.listen == Listen::default() && !self.spelling.http
+        self.listen == Listen::default() && !self.spelling.http && self.initial_level.is_none()
     }
 
     /// The details of a node that listens there.
     pub(super) fn listening(listen: Listen) -> NodeDetails {
-        NodeDetails { listen, peers: BTreeMap::new(), spelling: Spelling { badger: false, http: true } }
+        NodeDetails { listen, spelling: Spelling { badger: false, http: true }, ..NodeDetails::default() }
     }
 }
 
@@ -109,7 +111,7 @@ impl TryFrom<NodeOptions> for NodeConfig {
 impl From<NodeOptions> for NodeDetails {
     fn from(options: NodeOptions) -> Self {
         let spelling = Spelling { badger: options.badger.is_some(), http: options.http.is_some() };
-        NodeDetails { listen: options.listen, peers: BTreeMap::new(), spelling }
+        NodeDetails { listen: options.listen, spelling, ..NodeDetails::default() }
     }
 }
 

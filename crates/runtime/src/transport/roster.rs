@@ -308,7 +308,8 @@ pub(crate) async fn follow(
         let present = log.borrow_and_update().clone();
         if let Some(settings) = &present.settings {
             pins.versions.set_level(settings.level);
-            for (node, store) in new_stores(before.as_deref(), settings) {
+            let stores = new_stores(before.as_deref(), settings).into_iter();
+            for (node, store) in stores.filter(|(node, _)| *node != book.me.from) {
                 pins.follow_log(node, store, before.is_some());
             }
         }

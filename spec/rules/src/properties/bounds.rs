@@ -9,6 +9,7 @@
 
 pub use crate::released_names::bounds::beyond_window;
 
+use super::founding::founds;
 use super::judged::Judged;
 use super::record::RecordOf;
 use super::seen::Seen;
@@ -34,7 +35,9 @@ pub fn broken<S: Judged>(
     state: &State<S>,
 ) -> Option<String> {
     let delivered = seen.delivered().map(|(_, message)| message);
-    let messages = || seen.sends.iter().map(|(_, message)| message);
+    // The founding entry has a fixed size, and cannot be split.
+    let is_founding = |message: &_| matches!(message, Message::Accept { slot, entry, .. } if founds(*slot, entry));
+    let messages = || seen.sends.iter().map(|(_, message)| message).filter(|message| !is_founding(*message));
     held(options, configuration, state)
         .or_else(|| outlived(state))
         .or_else(|| beyond_window_bytes(options, seen.input, state))

@@ -10,6 +10,7 @@ use super::answers;
 use super::audit::{AuditOf, Tagged};
 use super::bounds;
 use super::effect::Effect;
+use super::founding;
 use super::logged_settings::LoggedSettings;
 use super::participants::{ItemOf, WantOf, item_of};
 use super::record::RecordOf;
@@ -158,7 +159,10 @@ impl<M: Specified> Judge<M> {
         }
         for (slot, ballot, entry) in &effect.proposed {
             record.propose(*slot, *ballot, entry);
-            if let Some((level, member)) = settings::unsupported(&self.levels, entry) {
+            // `founded-if-new` judges the founding entry, for which a quorum suffices.
+            if !founding::founds(*slot, entry)
+                && let Some((level, member)) = settings::unsupported(&self.levels, entry)
+            {
                 let member = usize::from(member);
                 let why = format!(
                     "node {node} proposes in slot {slot} to raise the feature level to {level}, which node {member} does not support"

@@ -5,14 +5,15 @@
 //! [`step`] checks the rules that need only the step itself. [`judge`] checks the rules that also
 //! need the history of the run.
 //!
-//! Three more rules are checked on states instead of steps: [`progress`], `timers-set` ([`timers`])
-//! and `inductive-invariant` ([`invariant`]).
+//! More rules are checked on states instead of steps: [`progress`], `timers-set` ([`timers`]),
+//! `inductive-invariant` ([`invariant`]) and `founded-if-new` ([`founding`]).
 
 pub mod again;
 pub mod answers;
 pub mod audit;
 pub mod bounds;
 pub mod effect;
+pub mod founding;
 pub mod invariant;
 pub mod judge;
 pub mod judged;

@@ -101,7 +101,7 @@ pub enum Rule {
     /// [`sent_once`](super::sent_once).
     SentOnce,
     /// `level-is-supported`: the feature level is raised only once every member supports the new
-    /// level. See [`settings`](super::settings).
+    /// level, unless the cluster is new. See [`settings`](super::settings).
     LevelIsSupported,
     /// `members`: a node that proposes in a slot uses the membership that the log defines for that
     /// slot, and a learner becomes a voter only once it has caught up. See

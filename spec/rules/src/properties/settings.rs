@@ -5,7 +5,8 @@
 //!
 //! `level-is-supported` requires that:
 //!
-//! - The level is raised only once every member supports the new level.
+//! - The level is raised only once every member supports the new level. A new cluster is founded
+//!   by a quorum instead: see [`super::founding`].
 //! - No replica applies a level that it does not support.
 //! - A replica at level 0 sends only messages that the first release understands. The messages
 //!   needed to raise the level are exempt.

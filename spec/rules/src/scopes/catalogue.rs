@@ -8,6 +8,7 @@ mod clients;
 mod corners;
 mod decisions;
 mod disks;
+mod founding;
 mod handovers;
 mod intruders;
 mod invariant;
@@ -190,6 +191,7 @@ pub fn scopes() -> Vec<Scope> {
     all.extend(snapshots::scopes());
     all.extend(partitions::scopes());
     all.extend(levels::scopes());
+    all.extend(founding::scopes());
     all.extend(members::scopes());
     all.extend(invariant::scopes());
     for scope in all.iter_mut().filter(|scope| LONG.contains(&scope.name)) {

@@ -7,6 +7,7 @@ use super::display::{self, want};
 use super::referee::{INDUCTIVE_INVARIANT, Referee, SUCCESSORS};
 use crate::engine::{self, Action, State, StepRecord};
 use crate::properties::audit::AuditOf;
+use crate::properties::founding::FOUNDED_IF_NEW;
 use crate::properties::judge::Rule;
 use crate::properties::participants::{ClientOf, ItemOf, ParticipantOf, WantOf};
 use crate::properties::record::ProgressOf;
@@ -63,6 +64,7 @@ fn why_in_state<M: Specified>(system: &SystemOf<M>, state: &State, property: &st
     match property {
         "timers-set" => Referee::timer_amiss(&view),
         SUCCESSORS => Referee::complete_too_early(&view),
+        FOUNDED_IF_NEW => referee.founded_wrongly(&view),
         INDUCTIVE_INVARIANT => {
             let mut told = view.facts_by_topic().into_iter();
             let clause = told.find_map(|(topic, facts)| referee.clause_broken(topic, facts.into_iter()))?;

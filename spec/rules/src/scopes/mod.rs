@@ -30,6 +30,7 @@ pub use network::{Losses, arrives_once};
 use crate::engine::{Settings, System};
 use crate::messages::row;
 use crate::properties::audit::{AuditOf, Tagged};
+use crate::properties::founding;
 use crate::properties::judge::Judge;
 use crate::properties::participants::{ClientOf, ItemOf, ParticipantOf, WantOf};
 use crate::properties::progress::Links;
@@ -41,6 +42,7 @@ use paxos_model::replica::{Options, Replica, Timer};
 use prefix::{Beginning, Broken, Play};
 use referee::Referee;
 use stateright::actor::Id;
+use std::collections::BTreeSet;
 use witness::Witness;
 
 /// The timers that may fire in a scope.
@@ -182,6 +184,11 @@ impl<M: Specified> ScopeOf<M> {
         replicas.chain(self.clients.iter().cloned().map(ParticipantOf::Client)).collect()
     }
 
+    /// The nodes that begin with a store for a new cluster.
+    fn founders(&self) -> BTreeSet<Id> {
+        self.prefix.iter().filter_map(Play::founder::<AuditOf<M>>).map(|(node, _)| node.into()).collect()
+    }
+
     /// The items of all scripts.
     fn items(&self) -> impl Iterator<Item = &ItemOf<M>> {
         self.clients.iter().flat_map(|client| match client {
@@ -217,6 +224,8 @@ impl<M: Specified> ScopeOf<M> {
                 }
             }
         }
+        let founders = self.prefix.iter().filter_map(Play::founder);
+        judge.operations.extend(founders.map(|(node, first)| founding::operation_of(&nodes[node], &first)));
         let names = |operation: &Operation<Tagged<M::Command>>| {
             matches!(operation, Operation::InSession { act: Act::ChangeMembers { .. }, .. })
         };
@@ -272,7 +281,8 @@ impl<M: Specified> ScopeOf<M> {
 
     /// The number of different operations that leaders are given without a client's script.
     fn values(&self) -> usize {
-        let all = self.judge().operations;
+        let mut all = self.judge().operations;
+        all.truncate(all.len() - self.founders().len());
         all.iter().enumerate().filter(|(index, operation)| !all[..*index].contains(operation)).count()
     }
 
@@ -335,6 +345,9 @@ impl<M: Specified> ScopeOf<M> {
         if !self.differing.is_empty() {
             let nodes = list(&mut self.differing.iter().map(|(node, _)| *node));
             bounds.push(format!("other options at node {nodes}"));
+        }
+        if !self.founders().is_empty() {
+            bounds.push(format!("a new store at node {}", list(&mut self.founders().into_iter().map(usize::from))));
         }
         if !self.old.is_empty() {
             bounds.push(format!("feature level 0 at node {}", list(&mut self.old.iter().copied())));

@@ -20,7 +20,9 @@ use crate::properties::record::RecordOf;
 use crate::properties::specified::Specified;
 use crate::properties::step::Seen;
 use paxos_model::kv::Kv;
+use paxos_model::machine::StateMachine;
 use paxos_model::replica::Timer;
+use paxos_model::replica::durable::Durable;
 use paxos_model::trace::Input;
 use stateright::actor::Id;
 use std::collections::BTreeSet;
@@ -54,11 +56,26 @@ pub enum Play {
     ///
     /// The first field is the node. The second is a number that distinguishes the new store from
     /// the node's earlier stores: see
-    /// [`Durable::of_new_store`](paxos_model::replica::durable::Durable::of_new_store).
+    /// [`Durable::of_new_store`]. The highest numbers are left to [`Play::found`].
     ReplaceDisk(usize, u64),
 }
 
+/// The store numbers from this one on are those of founders: see [`Play::found`].
+const FOUNDERS: u64 = u64::MAX << 16;
+
 impl Play {
+    /// `node` starts for the first time, with a store that was created for a new cluster: see
+    /// [`Durable::of_founder`].
+    pub fn found(node: usize) -> Play {
+        Play::ReplaceDisk(node, FOUNDERS + 4 * node as u64)
+    }
+
+    /// The node and its first store, if the line is a [`Play::found`].
+    pub(super) fn founder<S: StateMachine>(&self) -> Option<(usize, Durable<S>)> {
+        let Play::ReplaceDisk(node, number) = self else { return None };
+        (*number >= FOUNDERS).then(|| (*node, Durable::of_founder(number - FOUNDERS + 4)))
+    }
+
     /// The line in words.
     pub fn tell(&self) -> String {
         let without = |cut: &[usize]| {
@@ -80,6 +97,7 @@ impl Play {
                 format!("{}, with what is sent to node {} late", admit(client), nodes.join(", "))
             }
             Play::Restart(node) => format!("node {node} crashes and starts again"),
+            Play::ReplaceDisk(node, FOUNDERS..) => format!("node {node} starts with a store for a new cluster"),
             Play::ReplaceDisk(node, _) => format!("node {node} loses its disk, and starts again with a new one"),
         };
         what + ", and all that follows happens"

@@ -9,6 +9,7 @@ use crate::engine::{
 };
 use crate::properties::audit::AuditOf;
 use crate::properties::effect::Effect;
+use crate::properties::founding::{self, FOUNDED_IF_NEW};
 use crate::properties::invariant::{self, ClauseFacts, Facts, Topic};
 use crate::properties::judge::{Judge, Rule};
 use crate::properties::participants::{MsgOf, ParticipantOf, ParticipantStateOf, Stored};
@@ -47,6 +48,7 @@ enum Demand {
     TimersSet,
     Progress,
     Successors,
+    Founding,
     Invariant,
 }
 
@@ -57,6 +59,7 @@ impl Demand {
             Demand::TimersSet => ("timers-set", Depends::Each),
             Demand::Progress => ("progress", Depends::Locals),
             Demand::Successors => (SUCCESSORS, Depends::Locals),
+            Demand::Founding => (FOUNDED_IF_NEW, Depends::Both),
             Demand::Invariant => (INDUCTIVE_INVARIANT, Depends::Facts),
         }
     }
@@ -81,7 +84,8 @@ impl<M: Specified> Referee<M> {
         let schedules = Memo::of(scope.nodes());
         let progress = (!scope.progress.is_empty()).then_some(Demand::Progress);
         let successors = judge.names_members.then_some(Demand::Successors);
-        let asked = [Some(Demand::TimersSet), progress, successors, Some(Demand::Invariant)];
+        let founding = (!scope.founders().is_empty()).then_some(Demand::Founding);
+        let asked = [Some(Demand::TimersSet), progress, successors, founding, Some(Demand::Invariant)];
         let demands = asked.into_iter().flatten().collect();
         Referee { scope, judge, demands, schedules, progress: DashMap::default(), asked: AtomicU32::new(0) }
     }
@@ -198,6 +202,13 @@ impl<M: Specified> Referee<M> {
                 )
             })
         })
+    }
+
+    /// Says how the cluster starts at the wrong feature level, if it does.
+    pub fn founded_wrongly(&self, view: &View<'_, ParticipantOf<M>, Referee<M>>) -> Option<String> {
+        let old = view.locals().filter(|local| self.scope.old.contains(&local.node));
+        let decided = old.filter_map(|local| Some((local.node, local.state.replica()?.durable.decided)));
+        founding::broken(&self.judge.configuration, &self.scope.founders(), view.record(), decided)
     }
 
     fn timer_amiss_at(local: &Local<ParticipantOf<M>>) -> Option<String> {
@@ -323,6 +334,7 @@ impl<M: Specified> Ghost<ParticipantOf<M>> for Referee<M> {
         match self.demands[index - self.scope.witnesses.len()] {
             Demand::Progress => self.makes_progress(view),
             Demand::Successors => Self::complete_too_early(view).is_none(),
+            Demand::Founding => self.founded_wrongly(view).is_none(),
             Demand::TimersSet | Demand::Invariant => unreachable!("it is asked of each node, or of facts"),
         }
     }

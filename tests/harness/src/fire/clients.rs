@@ -403,11 +403,6 @@ impl Client<'_> {
     }
 }
 
-/// Asks a node to raise the feature level. Returns whether it is raised.
-pub(crate) fn raise_level(sender: &Sender, load: &Load) -> bool {
-    matches!(sender.send(load.stores[0], ("POST", "/upgrade", ""), &[], 1000), Attempt::Answer(200, _))
-}
-
 /// Writes `count` keys of 30 KB, so that a snapshot does not fit into one message. Returns whether
 /// all of them were written.
 pub(crate) fn fill(sender: &Sender, to: SocketAddr, count: u64) -> bool {

@@ -144,11 +144,6 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
             return Err("the nodes do not begin".into());
         }
     }
-    while settings.members && !clients::raise_level(&sender, &load) {
-        if Instant::now() > end {
-            return Err("the feature level is not raised".into());
-        }
-    }
     let steps = schedule::schedule(
         settings.seed,
         settings.nodes,

@@ -298,7 +298,7 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
     for number in 0..COUNT {
         mover.start(number, vec!["config.json".into(), number.to_string()])?;
     }
-    mover.ask(("POST", "/upgrade", ""), 2000, |_| Some(()))?;
+    mover.ask(("GET", "/readyz", ""), 2000, |_| Some(()))?;
     if !clients::fill(&mover.sender, load.stores[0], 20) {
         return Err("the nodes do not begin".into());
     }

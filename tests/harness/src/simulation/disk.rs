@@ -9,6 +9,7 @@ use paxos::storage::disk::DiskStore;
 use paxos::storage::identity::Identity;
 use paxos::storage::memory::MemoryStore;
 use paxos::storage::{CommitError, OpenError, Store, Usage};
+use paxos_model::replica::durable::Durable;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -35,6 +36,8 @@ enum Under {
 /// The store of a node. It outlives the node's processes.
 pub(crate) struct Disk {
     under: Under,
+    /// Whether the store gets the founder's mark when it is first opened.
+    founds: bool,
     /// What the disk has no room for at present.
     pub(crate) full: Option<Full>,
     /// Whether the disk reports that it is nearly full.
@@ -72,13 +75,22 @@ impl Outputs {
 
 impl Disk {
     /// An empty store for node `node`. It lies below `directory` if there is one, and in memory
-    /// otherwise.
-    pub(crate) fn new(directory: Option<&Path>, node: u64) -> Disk {
+    /// otherwise. If `founds`, it is created for a new cluster.
+    pub(crate) fn new(directory: Option<&Path>, node: u64, founds: bool) -> Disk {
         let under = match directory {
             Some(directory) => Under::Lmdb(None, directory.join(node.to_string()), node),
             None => Under::Memory(MemoryStore::new(CLUSTER, node)),
         };
-        Disk { under, full: None, nearly_full: false, fails: None, committed: None, outputs: None, seen_before: false }
+        Disk {
+            under,
+            founds,
+            full: None,
+            nearly_full: false,
+            fails: None,
+            committed: None,
+            outputs: None,
+            seen_before: false,
+        }
     }
 
     /// Opens the store, as a new process of the node does.
@@ -88,6 +100,9 @@ impl Disk {
             *store = None;
             let opened = DiskStore::open(path, CLUSTER, *node, BYTES_MAX);
             *store = Some(Box::new(opened.map_err(|error| error.to_string())?));
+        }
+        if std::mem::take(&mut self.founds) {
+            self.write(&Arc::new(Durable::of_founder(0))).map_err(|error| error.to_string())?;
         }
         Ok(())
     }

@@ -74,13 +74,18 @@ pub(crate) struct Life {
 /// A simulation run uses encrypted links if its seed is a multiple of this number and its network
 /// delivers messages in order.
 const ENCRYPTED: u64 = 2;
+/// Of this many runs, two have nodes whose stores were created for a new cluster.
+const FOUNDED: u64 = 7;
 
 impl Life {
     #[allow(clippy::disallowed_methods, reason = "any moment will do, and there is no other way to have one")]
     pub(crate) fn new(seed: u64, plan: Plan, random: Random, record: Record) -> Life {
         let directory = plan.on_disk.then(|| tempfile::tempdir().expect("there is room for a temporary directory"));
         let path = directory.as_ref().map(tempfile::TempDir::path);
-        let node = |id| Node { disk: Disk::new(path, id), processes: 0, up: None, paused: 0, slow: 1, shown: 0 };
+        // All nodes have stores for a new cluster, or all but node 0, or none.
+        let founds = |id| seed % FOUNDED == 0 || seed % FOUNDED == 1 && id > 0;
+        let node =
+            |id| Node { disk: Disk::new(path, id, founds(id)), processes: 0, up: None, paused: 0, slow: 1, shown: 0 };
         Life {
             began: Instant::now(),
             now: 0,

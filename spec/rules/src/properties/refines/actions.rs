@@ -1,6 +1,7 @@
 //! Finds the actions of the abstract protocol that a step of a replica consists of.
 
 use super::known::{Known, Value, decision, is_decided, leader, leads_in, left, value_in_words};
+use crate::properties::founding;
 use crate::properties::judged::Judged;
 use crate::properties::seen::Seen;
 use crate::properties::transition::stored_or_empty;
@@ -62,7 +63,7 @@ pub(super) fn take_actions<S: Judged>(
     let is_new = |(slot, ballot): &(&Slot, &Ballot)| {
         known.accepted.get(&(node, **slot)).is_none_or(|(accepted, _)| accepted != *ballot)
     };
-    let votes: Vec<(Slot, Ballot)> = stored.accepted.iter().filter(is_new).map(|(s, b)| (*s, *b)).collect();
+    let votes: Vec<(Slot, Ballot)> = founding::votes(&stored).filter(is_new).map(|(s, b)| (*s, *b)).collect();
     // A vote in a higher ballot is a promise as well.
     if stored.promised > known.promised(node) && !votes.iter().any(|(_, ballot)| *ballot == stored.promised) {
         take(known, Action::Promise { node, ballot: stored.promised })?;

@@ -5,6 +5,7 @@ use super::known::{Known, Value, begun, is_decided, leader, leads_in, left, valu
 use super::premises::reports;
 use super::reads;
 use crate::display;
+use crate::properties::founding::{self, is_vote};
 use crate::properties::judged::Judged;
 use crate::properties::seen::Seen;
 use crate::properties::transition::stored_or_empty;
@@ -41,7 +42,7 @@ fn is_stored<S: Judged>(domain: &Domain, known: &Known<S>, node: Id, stored: &Du
         return Err(format!("stores the promise {}, but promised {}", stored.promised, known.promised(node)));
     }
     let accepted = |slot: &Slot, ballot: &Ballot| (*slot, (*ballot, stored.log.get(slot).cloned()));
-    let accepted = stored.accepted.iter().map(|(slot, ballot)| accepted(slot, ballot));
+    let accepted = founding::votes(stored).map(|(slot, ballot)| accepted(slot, ballot));
     let own = known.accepted.iter().filter(|((voter, _), _)| *voter == node);
     let own = own.map(|((_, slot), vote)| (*slot, vote.clone()));
     if !own.eq(accepted) {
@@ -75,7 +76,7 @@ pub fn is_sent<S: Judged>(
             votes.is_sorted_by(|a, b| a.slot < b.slot)
                 && votes.iter().all(|vote| is_looked_at(&vote.slot))
                 && domain.slots.clone().filter(|slot| slot >= first).all(|slot| {
-                    let vote = votes.iter().find(|vote| vote.slot == slot);
+                    let vote = votes.iter().find(|vote| vote.slot == slot && is_vote(slot, vote.ballot));
                     let vote = vote.map(|vote| (vote.ballot, Some(vote.entry.clone())));
                     known.reports.get(&(node, *ballot, slot)) == Some(&vote)
                 })
@@ -215,7 +216,8 @@ fn is_known<S: Judged>(domain: &Domain, known: &Known<S>, node: Id, after: &Stat
                     let higher = |vote: &&(Ballot, Value<S>)| top.is_none_or(|top| vote.0 > top.0);
                     top = vote.as_ref().filter(higher).or(top);
                 }
-                let remembered = proposer.votes.get(&slot).map(|(ballot, entry)| (*ballot, Some(entry.clone())));
+                let remembered = proposer.votes.get(&slot).filter(|(ballot, _)| is_vote(slot, *ballot));
+                let remembered = remembered.map(|(ballot, entry)| (*ballot, Some(entry.clone())));
                 if remembered.as_ref() != top {
                     return Err(format!(
                         "remembers {} as the highest vote in slot {slot}, but {} was reported",

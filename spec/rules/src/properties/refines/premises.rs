@@ -3,6 +3,7 @@
 
 use super::known::{Known, is_member, left, quorums_of};
 use crate::messages::row;
+use crate::properties::founding::{self, is_vote};
 use crate::properties::judged::Judged;
 use crate::properties::participants::Stored;
 use crate::properties::seen::{Extent, Seen};
@@ -73,7 +74,7 @@ pub(super) fn reports<S: Judged>(stored: &Durable<S>) -> bool {
 pub(in crate::properties) fn stores<S: Judged>(known: &mut Known<S>, node: Id, stored: &Durable<S>) {
     known.promised.insert(node, stored.promised);
     known.log.insert(node, (known.first..stored.decided).map(|slot| stored.log.get(&slot).cloned()).collect());
-    for (slot, ballot) in &stored.accepted {
+    for (slot, ballot) in founding::votes(stored) {
         let value = stored.log.get(slot).cloned();
         known.accepted.insert((node, *slot), (*ballot, value.clone()));
         known.proposals.insert((*ballot, *slot, value.clone()));
@@ -90,7 +91,7 @@ fn knows<S: Judged>(domain: &Domain, known: &mut Known<S>, state: &State<S>) {
             // So every node that promised is taken to have reported that vote.
             for node in &proposer.promised {
                 for slot in domain.slots.clone().filter(|slot| *slot >= proposer.first) {
-                    let vote = proposer.votes.get(&slot);
+                    let vote = proposer.votes.get(&slot).filter(|(ballot, _)| is_vote(slot, *ballot));
                     let vote = vote.map(|(ballot, entry)| (*ballot, Some(entry.clone())));
                     known.reports.insert((*node, proposer.ballot, slot), vote);
                 }
@@ -126,7 +127,7 @@ pub(in crate::properties) fn tells<S: Judged>(
     match message {
         Message::Promise { ballot, first, votes } => {
             for slot in domain.slots.clone().filter(|slot| slot >= first) {
-                let vote = votes.iter().find(|vote| vote.slot == slot);
+                let vote = votes.iter().find(|vote| vote.slot == slot && is_vote(slot, vote.ballot));
                 let vote = vote.map(|vote| (vote.ballot, Some(vote.entry.clone())));
                 known.reports.entry((src, *ballot, slot)).or_insert(vote);
             }

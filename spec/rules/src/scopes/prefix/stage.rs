@@ -134,7 +134,8 @@ impl<'a, M: Specified> Stage<'a, M> {
             }
             Play::Restart(node) => self.step(*node, Input::Start)?,
             Play::ReplaceDisk(node, number) => {
-                self.now.seats[*node].stored = Some(Stored::new(Durable::of_new_store(*number)));
+                let first = play.founder().map_or_else(|| Durable::of_new_store(*number), |(_, first)| first);
+                self.now.seats[*node].stored = Some(Stored::new(first));
                 self.step(*node, Input::Start)?;
             }
         }

@@ -1,0 +1,47 @@
+//! The feature level at which a new cluster starts.
+
+use crate::cluster::Cluster;
+use crate::phrases::options;
+use paxos_model::replica::Timer;
+use paxos_model::replica::durable::Durable;
+use paxos_model::replica::message::Entry;
+
+/// Three nodes, of which `founders` have stores for a new cluster.
+fn with_founders(founders: &[usize]) -> Cluster {
+    let mut cluster = Cluster::new(3, options());
+    for node in founders {
+        cluster.disks[*node] = Some(Durable::of_founder(400 + 4 * *node as u64).into());
+        cluster.restart(*node);
+    }
+    cluster
+}
+
+#[test]
+fn founders_that_all_answer_found_the_cluster_at_once() {
+    let mut cluster = with_founders(&[0, 1, 2]);
+    cluster.elect(1);
+    for node in &cluster.nodes {
+        let settings = node.executor.settings.as_ref().expect("the level is raised");
+        assert_eq!((settings.level, settings.since, settings.cluster_id), (1, 1, 101));
+    }
+}
+
+#[test]
+fn a_majority_of_founders_waits_one_resend_tick_for_the_others() {
+    let mut cluster = with_founders(&[0, 1]);
+    cluster.cut.insert(2);
+    cluster.timeout(0, Timer::Election);
+    cluster.settle();
+    assert!(!cluster.leads(0));
+    cluster.settle_after_resend();
+    assert_eq!([0, 1].map(|node| cluster.nodes[node].executor.level()), [1, 1]);
+}
+
+#[test]
+fn an_older_store_that_answers_settles_the_cluster_at_level_0() {
+    for leader in [0, 2] {
+        let mut cluster = with_founders(&[0, 1]);
+        cluster.elect(leader);
+        assert_eq!([0, 1, 2].map(|node| cluster.entry(node, 0)), [Some(&Entry::Noop); 3]);
+    }
+}
