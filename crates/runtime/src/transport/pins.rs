@@ -45,6 +45,9 @@ const REMEDY: &str = "It says how many nodes the cluster has, and which store ea
 /// releases read this placeholder as an ordinary ID. They also refuse the peer, because no real
 /// store has this ID.
 const EXPECTED: StoreId = StoreId(0);
+/// The placeholder for a peer whose next store is admitted at once. Without an entry, the peer's
+/// old store would be pinned again from the log.
+const ANY: StoreId = StoreId(1);
 
 /// The content of the file.
 #[derive(Debug, Serialize, Deserialize)]
@@ -174,9 +177,9 @@ impl Pins {
                 Reason::NotSafeYet
             }
             Some(pinned) if pinned == store => return true,
+            None | Some(ANY) if self.pin(&mut known, node, store) => return true,
+            None | Some(ANY) => Reason::NotSaved,
             Some(_) => Reason::Unexpected,
-            None if self.pin(&mut known, node, store) => return true,
-            None => Reason::NotSaved,
         };
         self.refused.refuse(node, reason);
         false
@@ -217,7 +220,7 @@ impl Pins {
 
     /// The pinned store of `node`. None if there is none, or if a new one is expected.
     pub fn known(&self, node: u64) -> Option<StoreId> {
-        self.lock().stores.get(&node).copied().filter(|store| *store != EXPECTED)
+        self.lock().stores.get(&node).copied().filter(|store| ![EXPECTED, ANY].contains(store))
     }
 
     /// Accepts `store` as the store of the peer `node`, because the log has registered it.
@@ -226,12 +229,19 @@ impl Pins {
     /// `is_changed`. That flag is true if this node saw the registration change while running. It
     /// is false for the registrations that this node first sees after it starts.
     ///
+    /// A peer that was declared replaced keeps its placeholder, unless `store` is the new one with
+    /// which it has introduced itself: a node that catches up also sees the old store register.
+    ///
     /// Admitting a new store is safe once this node knows every value that the old store may have
     /// helped to choose. Those values precede the new store's registration in the log. This node
     /// has applied the registration, so it has applied them, too.
     pub(super) fn follow_log(&self, node: u64, store: StoreId, is_changed: bool) {
         let mut known = self.lock();
         let pinned = known.stores.get(&node).copied();
+        let is_replaced = matches!(pinned, Some(EXPECTED | ANY));
+        if is_replaced && self.newcomers.borrow().get(&node) != Some(&store) {
+            return;
+        }
         if (pinned.is_none() || is_changed) && pinned != Some(store) && self.pin(&mut known, node, store) {
             self.newcomers.send_if_modified(|newcomers| newcomers.remove(&node).is_some());
             self.refused.admit(node);
@@ -257,10 +267,10 @@ impl Pins {
     }
 
     /// Removes the pin of the peer `node`, so that the next store ID that the peer presents is
-    /// pinned. Returns false if there was no pin.
+    /// pinned, whichever store the log names. Returns false if there was no pin.
     pub fn forget(&self, node: u64) -> io::Result<bool> {
         let mut known = self.lock();
-        let was = known.stores.remove(&node).is_some();
+        let was = known.stores.insert(node, ANY).is_some_and(|before| before != ANY);
         self.write(&mut known)?;
         Ok(was)
     }
@@ -353,6 +363,20 @@ mod tests {
         drop(pins);
         let pins = open(directory.path()).unwrap();
         assert!(pins.admit(1, new) && !pins.admit(1, old));
+    }
+
+    #[test]
+    fn the_log_does_not_bring_back_the_store_of_a_replaced_peer() {
+        let pins = Pins::open(None, 3, false).unwrap();
+        let [old, new] = [7, 8].map(StoreId);
+        assert!(pins.admit(1, old) && pins.forget(1).unwrap() && !pins.expect_new(2).unwrap());
+        for (node, is_changed) in [(1, false), (1, true), (2, false), (2, true)] {
+            pins.follow_log(node, old, is_changed);
+        }
+        assert_eq!((pins.known(1), pins.known(2)), (None, None));
+        assert!(pins.admit(1, new) && !pins.admit(1, old) && !pins.admit(2, new));
+        pins.follow_log(2, new, true);
+        assert!(pins.admit(2, new));
     }
 
     #[test]
