@@ -83,7 +83,7 @@ impl Life {
         let directory = plan.on_disk.then(|| tempfile::tempdir().expect("there is room for a temporary directory"));
         let path = directory.as_ref().map(tempfile::TempDir::path);
         // All nodes have stores for a new cluster, or all but node 0, or none.
-        let founds = |id| seed % FOUNDED == 0 || seed % FOUNDED == 1 && id > 0;
+        let founds = |id| seed.is_multiple_of(FOUNDED) || seed % FOUNDED == 1 && id > 0;
         let node =
             |id| Node { disk: Disk::new(path, id, founds(id)), processes: 0, up: None, paused: 0, slow: 1, shown: 0 };
         Life {
