@@ -192,13 +192,15 @@ fn explore(all: &[Bounds], ways: &[Way]) -> Found {
         parts.extend(ways.iter().map(|way| Part { bounds, node, way }));
     }
     let (next, done) = (AtomicUsize::new(0), Mutex::new(BTreeMap::new()));
+    let first_broken = AtomicUsize::new(usize::MAX);
     let work = || {
         loop {
             let number = next.fetch_add(1, Ordering::Relaxed);
             let Some(part) = parts.get(number) else { break };
-            let (found, states) = part.explore();
+            let (found, states) = part.explore(|| first_broken.load(Ordering::Relaxed) < number);
             if found.broken.is_some() {
                 next.store(parts.len(), Ordering::Relaxed);
+                first_broken.fetch_min(number, Ordering::Relaxed);
             }
             done.lock().expect("no worker panics").insert(number, (found, states));
         }
@@ -223,8 +225,9 @@ fn explore(all: &[Bounds], ways: &[Way]) -> Found {
 }
 
 impl Part<'_> {
-    /// Takes every step from every state. Also returns the fingerprints of the states.
-    fn explore(&self) -> (Found, BTreeSet<u64>) {
+    /// Takes every step from every state. Also returns the fingerprints of the states. Stops
+    /// once an earlier part has a violation (`is_moot`), since the result is dropped then.
+    fn explore(&self, is_moot: impl Fn() -> bool) -> (Found, BTreeSet<u64>) {
         let Part { bounds, node, way: (options, is_at_work) } = self;
         let configuration = Configuration::of_voters(NODES);
         let (mut found, mut states) = (Found::default(), BTreeSet::new());
@@ -238,7 +241,7 @@ impl Part<'_> {
         let locals = locals(&replica, bounds, *node);
         let closed = Closed::new(bounds, &replica, *node, &locals);
         let all = if *is_at_work { at_work(&replica, bounds, *node, &locals) } else { locals };
-        for (state, stored) in all {
+        for (state, stored) in all.into_iter().take_while(|_| !is_moot()) {
             let stored = Some(Arc::new(stored));
             if !is_allowed(&configuration, &resting(*node, (&state, &stored), &AT_REST)) {
                 continue;
