@@ -14,7 +14,8 @@ use std::{
 };
 
 const DIRECTORY: &str = "target/mutants";
-const BUILD_SECONDS: u64 = 1200;
+/// Longer than a run of CI, which builds mutants at idle priority.
+const BUILD_SECONDS: u64 = 1800;
 
 /// The copy of a workspace. A workspace has one, which one process uses at a time.
 #[derive(Debug)]
