@@ -92,7 +92,8 @@ fn exact_changes(patch: &str, root: &Path) -> Option<Vec<Change>> {
 fn apply_exactly<'a>(hunk: &'a Hunk, lines: &mut Vec<&'a str>) -> Option<()> {
     let without = |other| hunk.lines.iter().filter(move |(kind, _)| *kind != other).map(|(_, line)| line.as_str());
     let old: Vec<&str> = without(Kind::Added).collect();
-    // Git binds a hunk at line 1 to the start of the file, and one without context below to the end.
+    // Git binds a hunk at line 1 to the start of the file, and one without context below to
+    // the end.
     let (at_start, at_end) = (hunk.line <= 1, hunk.lines.last()?.0 != Kind::Kept);
     let fits = |start: &usize| {
         lines[*start..].starts_with(&old) && (!at_start || *start == 0) && (!at_end || start + old.len() == lines.len())

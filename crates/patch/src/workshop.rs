@@ -59,15 +59,15 @@ impl Workshop {
     pub fn build(&self, binaries: &[&str], options: &[&str]) -> Result<PathBuf, String> {
         let target = self.root.join(DIRECTORY).join("build");
         let mut cargo = cargo();
-        // With all packages selected, dependencies get the features that they have in the workspace.
+        // With all packages selected, dependencies get the same features as in the workspace.
         cargo.args(["build", "--quiet", "--locked", "--workspace", "--message-format", "short"]).args(options);
         cargo.args(binaries.iter().flat_map(|binary| ["--bin", binary])).arg("--target-dir").arg(&target);
         // Incremental compilation pays, because consecutive builds differ little.
         cargo.env("CARGO_INCREMENTAL", "1").env("CARGO_TERM_COLOR", "never").current_dir(&self.copy);
         if cfg!(unix) {
-            // Cargo would give the packages of the copy and of the workspace the same file names, and
-            // take a mutant for the original. A workspace wrapper goes into these names, and `env`
-            // is one that does nothing.
+            // Cargo would give the packages of the copy and of the workspace the same file names,
+            // and take a mutant for the original. A workspace wrapper goes into these names, and
+            // `env` is one that does nothing.
             cargo.env("RUSTC_WORKSPACE_WRAPPER", "env");
             // One build at a time can use a build directory, so CI names another.
             if std::env::var_os("CARGO_BUILD_BUILD_DIR").is_none() {
