@@ -3,7 +3,7 @@
 //! must work again, and the histories of the clients are judged.
 //!
 //! The simulation uses the real node's code for the replica, the logic of the event loop, the
-//! stores and the codec. It simulates time, the threads and channels of `src/node/run.rs`, the
+//! stores and the codec. It simulates time, the threads and channels of the runtime, the
 //! sockets of the transport, and HTTP.
 //!
 //! A life depends only on its seed and on the source code. So the same seed gives the same events
