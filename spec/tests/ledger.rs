@@ -211,7 +211,7 @@ fn every_rule_of_a_replay_has_its_row() {
 
 #[test]
 fn every_name_in_backquotes_exists() {
-    let packages = set(["paxos-client", "paxos-digest", "paxos-model", "paxos-spec"]);
+    let packages = set(["paxos-client", "paxos-digest", "paxos-model", "paxos-rules", "paxos-runtime", "paxos-spec"]);
     let programs = set(["paxos-check", "paxos-kv", "paxos-logcat", "paxos-node"]);
     let known = [scope_names(), mutant_names(), properties(), packages, programs, set(replay::names())];
     let known: BTreeSet<String> = known.into_iter().flatten().collect();

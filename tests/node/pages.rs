@@ -19,8 +19,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// What pages say of other programs than those of this workspace.
-const OPTIONS_OF_OTHERS: &str = "--bin --example --features --git --help --ignored --lib --nocapture --path \
-    --release --retry --retry-all-errors --root --test --test-threads --tries --version";
+const OPTIONS_OF_OTHERS: &str = "--all-targets --bin --example --features --git --help --ignored --lib --nocapture \
+    --path --release --retry --retry-all-errors --root --test --test-threads --tries --version --workspace";
 const NAMES_OF_OTHERS: &str = "HttpClient HttpURLConnection net/http proxy_next_upstream retryPost";
 /// The first directories of absolute paths. Any other path that begins with `/` is a route.
 const ROOTS: &str = "dev etc opt proc tmp usr var";
