@@ -165,6 +165,7 @@ fn scopes_of(judged_in: &str) -> BTreeSet<String> {
         "scopes with local reads" => those(&|scope| scope.judge().reads_locally),
         "scopes with snapshots" => those(&|scope| scope.options.snapshot_every > 0),
         "scopes in which members change" => those(&|scope| scope.judge().names_members),
+        "scopes with stores for a new cluster" => those(&|scope| scope.bounds().contains("a new store at")),
         "scopes with a script" => those(&|scope| !scope.prefix.is_empty()),
         "scopes whose bounds say so" => those(&|scope| scope.bounds().contains("progress checked")),
         name if name.starts_with('`') => BTreeSet::new(),
