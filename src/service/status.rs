@@ -6,7 +6,7 @@ use super::permission::Required;
 use super::state::{About, Service};
 use paxos_model::replica::settings::Settings;
 use paxos_runtime::cluster::Member;
-use paxos_runtime::node::Status;
+use paxos_runtime::node::{Status, gauges};
 use paxos_runtime::telemetry::metrics;
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -80,7 +80,7 @@ impl Service {
     /// The metrics of this process, as the installed recorder renders them.
     pub(crate) async fn metrics(&self, context: &Context<'_>) -> Result<String, Error> {
         let NodeStatus { about, replica, members, refuses, store_bytes, .. } = self.status(context).await?;
-        metrics::tell_node(about.node, &replica, self.node.queued(), store_bytes);
+        gauges::tell_node(about.node, &replica, self.node.queued(), store_bytes);
         for peer in members.into_keys().filter(|peer| *peer != about.node) {
             metrics::tell_refused(about.node, peer, refuses.iter().any(|(node, _)| *node == peer));
         }

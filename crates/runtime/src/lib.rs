@@ -8,7 +8,6 @@
 
 pub mod addresses;
 pub mod cluster;
-mod compat;
 pub mod config;
 pub mod machine;
 pub mod node;

@@ -49,6 +49,8 @@ mod disk_space;
 mod driver;
 #[doc(hidden)]
 pub mod fake;
+#[doc(hidden)]
+pub mod gauges;
 mod handle;
 mod leadership;
 mod output_router;
@@ -67,4 +69,16 @@ pub use pending_requests::{ClientAnswer, Overloaded, PendingRequests};
 pub(crate) use run::start_boxed;
 pub use run::{Ended, start};
 
-pub use crate::compat::node::{Answered, Ask, Clients, Core, Outlet};
+// The names that these types have in the first release.
+pub use {
+    ClientAnswer as Answered, NumberedRequest as Ask, OutputRouter as Outlet, PendingRequests as Clients,
+    ReplicaDriver as Core,
+};
+
+impl ReplicaDriver {
+    /// Now [`ReplicaDriver::take_request`].
+    #[deprecated(note = "now `take_request`")]
+    pub fn take_ask(&mut self, ask: Ask, now: std::time::Instant) {
+        self.take_request(ask, now);
+    }
+}

@@ -30,11 +30,13 @@
 //! | Which of a peer's addresses is used? | `reach.rs` |
 //! | When is a connection given up, and when is it tried again? | `tcp.rs` |
 
+mod address_book;
 mod arrivals;
 mod client_limits;
 pub mod codec;
 mod direct_writer;
 mod element_limit;
+mod follow;
 mod introduction;
 mod network;
 mod peer_queue;
@@ -42,6 +44,7 @@ pub mod pins;
 mod queued_messages;
 mod reach;
 mod refused_stores;
+mod rejection;
 mod roster;
 pub mod tcp;
 mod tcp_frames;
@@ -49,12 +52,15 @@ pub mod udp;
 pub mod versions;
 
 pub use crate::config::Kind;
-pub use introduction::{AddressBook, Rejection};
+pub use address_book::AddressBook;
+pub(crate) use follow::follow_log;
 pub use network::Network;
 pub use peer_queue::PeerQueues;
-pub(crate) use roster::{Own, follow as follow_log};
+pub use rejection::Rejection;
+pub(crate) use roster::Own;
 pub use versions::PeerVersions;
 #[doc(hidden)]
 pub use {reach::answers, refused_stores::RefusedStores, roster::Roster};
 
-pub use crate::compat::transport::{Book, Lanes};
+// The names that these types have in the first release.
+pub use {AddressBook as Book, PeerQueues as Lanes};

@@ -5,9 +5,9 @@
 //! sends them. While the queue is empty, the node loop may write to the connection itself
 //! (`direct_writer.rs`).
 
+use super::address_book::AddressBook;
 use super::codec::Seal;
 use super::direct_writer::{DirectWriter, StreamOwner, Written};
-use super::introduction::AddressBook;
 use super::queued_messages::{Added, QUEUED_BYTES, QueuedMessages};
 use crate::telemetry::log_throttle::{count_dropped, dropped};
 use crate::tls::WritingHalf;

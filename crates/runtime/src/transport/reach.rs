@@ -1,8 +1,9 @@
 //! Finds an address at which a peer answers, and introduces this node there.
 
+use super::address_book::AddressBook;
 use super::codec::{Hello, Seal};
-use super::introduction::{AddressBook, Rejection};
 use super::pins::Pins;
+use super::rejection::Rejection;
 use super::tcp_frames::{Answer, HELLO_MAX, read, write};
 use super::versions::Versions;
 use crate::addresses::Name;

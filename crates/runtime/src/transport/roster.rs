@@ -7,9 +7,7 @@
 //! changes. So each peer announces its address in the connection handshake, and that address is
 //! preferred until the local log catches up. The peer's other known addresses are fallbacks.
 
-use super::introduction::AddressBook;
-use super::peer_queue::PeerQueues;
-use super::pins::Pins;
+use super::address_book::AddressBook;
 use crate::config::split;
 use crate::node::Common;
 use crate::storage::identity::StoreId;
@@ -18,7 +16,6 @@ use paxos_model::replica::settings::Settings;
 use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::watch;
 
@@ -38,8 +35,8 @@ pub(super) enum Standing {
 
 /// What is known of the peers.
 #[derive(Clone, Debug, Default)]
-struct Known {
-    log: Common,
+pub(super) struct Known {
+    pub(super) log: Common,
     /// The addresses that peers told of themselves.
     told: BTreeMap<u64, ToldAddress>,
 }
@@ -59,7 +56,7 @@ struct ToldAddress {
 /// The peers of this node.
 #[derive(Debug, Default)]
 pub struct Roster {
-    known: watch::Sender<Known>,
+    pub(super) known: watch::Sender<Known>,
     own: Own,
     /// Whether the log has that address.
     is_registered: AtomicBool,
@@ -273,7 +270,7 @@ impl Known {
     }
 
     /// The likeliest address of each peer.
-    fn addresses(&self, book: &AddressBook) -> BTreeMap<u64, String> {
+    pub(super) fn addresses(&self, book: &AddressBook) -> BTreeMap<u64, String> {
         let first = |node: u64| Some((node, self.all_addresses(node, book).into_iter().next()?));
         match &self.log.settings {
             None => book.addresses.keys().chain(self.told.keys()).filter_map(|node| first(*node)).collect(),
@@ -286,45 +283,11 @@ impl Known {
 }
 
 /// The stores that the log names, without those that it named `before`.
-fn new_stores(before: Option<&Settings>, now: &Settings) -> Vec<(u64, StoreId)> {
+pub(super) fn new_stores(before: Option<&Settings>, now: &Settings) -> Vec<(u64, StoreId)> {
     let store = |settings: &Settings, node| settings.registration(node).map(|registration| registration.store.clone());
     let is_new = |node| before.is_none_or(|before| store(before, node) != store(now, node));
     let new = now.registered.iter().filter(|(node, _)| is_new(*node));
     new.filter_map(|(node, registration)| Some((usize::from(*node) as u64, registration.store.parse().ok()?))).collect()
-}
-
-/// Watches `log`, the cluster settings that this node has applied. When they change, updates the
-/// peers' send queues, their pinned store IDs and the feature level that peers must support. Runs
-/// until the task is aborted.
-pub(crate) async fn follow(
-    book: Arc<AddressBook>,
-    pins: Arc<Pins>,
-    queues: [PeerQueues; 2],
-    mut log: watch::Receiver<Common>,
-) {
-    let mut known = pins.roster.known.subscribe();
-    let mut before: Option<Arc<Settings>> = None;
-    loop {
-        let present = log.borrow_and_update().clone();
-        if let Some(settings) = &present.settings {
-            pins.versions.set_level(settings.level);
-            let stores = new_stores(before.as_deref(), settings).into_iter();
-            for (node, store) in stores.filter(|(node, _)| *node != book.me.from) {
-                pins.follow_log(node, store, before.is_some());
-            }
-        }
-        before.clone_from(&present.settings);
-        pins.roster.known.send_modify(|known| known.log = present);
-        let addresses = known.borrow_and_update().addresses(&book);
-        queues.iter().for_each(|queues| queues.follow(&addresses));
-        let changed = tokio::select! {
-            changed = log.changed() => changed,
-            changed = known.changed() => changed,
-        };
-        if changed.is_err() {
-            return;
-        }
-    }
 }
 
 #[cfg(test)]
@@ -334,6 +297,7 @@ mod tests {
     use paxos_model::replica::Options;
     use paxos_model::replica::configuration::Configuration;
     use paxos_model::replica::registration::Registration;
+    use std::sync::Arc;
 
     fn book(count: u64) -> AddressBook {
         let me = Hello { protocol: PROTOCOL, cluster: "c".into(), nodes: count, from: 0, to: 0, store: StoreId(1) };

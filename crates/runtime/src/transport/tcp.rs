@@ -6,11 +6,12 @@
 //! A connection begins with an introduction ([`Hello`]). The peer answers with its own, or with the
 //! reason why it rejects the node. After that come frames, each with one message.
 
+use super::address_book::AddressBook;
 use super::codec::{self, Hello, MESSAGE_MAX, Seal};
-use super::introduction::{AddressBook, Rejection};
 use super::peer_queue::{PeerQueueEnd, PeerQueues};
 use super::pins::Pins;
 use super::reach::{NotReached, Reached, reach};
+use super::rejection::Rejection;
 use super::roster::{Changes, Standing};
 use super::tcp_frames::{Answer, HELLO_MAX, read, write};
 use super::versions::{NEWEST, Versions};

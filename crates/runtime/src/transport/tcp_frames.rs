@@ -4,7 +4,7 @@
 //! carries one message.
 
 use super::codec::{self, HEADER, Hello, Seal};
-use super::introduction::Rejection;
+use super::rejection::Rejection;
 use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 

@@ -1,7 +1,7 @@
 //! Messages over UDP: each datagram holds an introduction and one message.
 
+use super::address_book::AddressBook;
 use super::codec::{self, HEADER, Hello, Seal};
-use super::introduction::AddressBook;
 use super::peer_queue::{PeerQueueEnd, PeerQueues};
 use super::pins::Pins;
 use crate::addresses::Name;

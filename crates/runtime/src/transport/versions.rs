@@ -14,7 +14,7 @@
 //! does not support the cluster's current level.
 
 use super::codec::PROTOCOL;
-use super::introduction::Rejection;
+use super::rejection::Rejection;
 use super::roster::Told;
 use paxos_model::machine::Value;
 use paxos_model::replica::message::Message;
