@@ -101,7 +101,7 @@ impl Identity {
         if required.is_granted_by(&self.permissions) {
             return Ok(());
         }
-        Err(denied(Rejection::Denied, format!("{} has no permission to {required}", self.name)))
+        Err(denied(Rejection::Denied, format!("{} has no right to {required}", self.name)))
     }
 
     /// The mark in the name of a session that this user has opened.

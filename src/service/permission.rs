@@ -72,16 +72,16 @@ impl Display for Keys {
     }
 }
 
-/// Completes "has no permission to".
+/// Completes "has no right to", and names the permission that is missing.
 impl Display for Required {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Required::User => f.write_str("ask"),
-            Required::Health => f.write_str("see the state of nodes"),
-            Required::Read(keys) => write!(f, "read {keys}"),
-            Required::Write(keys) => write!(f, "write {keys}"),
-            Required::Session => f.write_str("open or end a session, which only writes need"),
-            Required::Admin => f.write_str("administer the cluster"),
+            Required::Health => f.write_str("see the state of nodes without the permission `health`"),
+            Required::Read(keys) => write!(f, "read {keys} without a permission `read:PREFIX` for that"),
+            Required::Write(keys) => write!(f, "write {keys} without a permission `write:PREFIX` for that"),
+            Required::Session => f.write_str("open or end a session without any permission `write:PREFIX`"),
+            Required::Admin => f.write_str("administer the cluster without the permission `admin`"),
         }
     }
 }

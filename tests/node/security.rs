@@ -81,9 +81,9 @@ fn an_encrypted_cluster_serves_its_users_while_all_authorities_are_replaced() {
     // A certificate that is given counts, and not the token of the environment.
     let ada = Kv { more: &["--cert=tls/user-ada.pem", "--cert-key=tls/user-ada.key"], ..admin };
     assert_eq!(ada.done(&["put", "k", "w"])["ver"], 2);
-    assert!(ada.run(&["user", "list"]).1.contains("ada has no permission to administer"));
+    assert!(ada.run(&["user", "list"]).1.contains("ada has no right to administer"));
     let of_node = Kv { more: &["--cert=tls/node0.pem", "--cert-key=tls/node0.key"], ..nobody };
-    assert!(of_node.run(&["get", "k"]).1.contains("has no permission to read"));
+    assert!(of_node.run(&["get", "k"]).1.contains("has no right to read"));
     of_node.done(&["status"]);
     let swapped = Kv { more: &["--cert=tls/user-ada.pem", "--cert-key=tls/node0.key"], ..nobody };
     assert!(swapped.run(&["get", "k"]).1.contains("does not belong to the certificate"));

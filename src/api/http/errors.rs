@@ -169,6 +169,8 @@ pub(super) fn entity_tag(entry: &Entry) -> Option<String> {
 impl From<Error> for HttpError {
     fn from(error: Error) -> HttpError {
         let message = error.to_string();
+        // The service does not know the names of headers.
+        let about = |header: &str, code| HttpError::new(code, format!("{header}: {message}"));
         let code = match error {
             Error::Rejected(rejection, _) => match rejection {
                 Rejection::NoCredentials => {
@@ -179,16 +181,13 @@ impl From<Error> for HttpError {
                 Rejection::Denied | Rejection::NoUsers => ErrorCode::Forbidden,
                 Rejection::LevelTooLow => ErrorCode::LevelTooLow,
                 Rejection::InvalidKey => ErrorCode::BadKey,
-                Rejection::InvalidIdempotencyKey => ErrorCode::BadHeader,
+                Rejection::InvalidIdempotencyKey => return about("idempotency-key", ErrorCode::BadHeader),
                 Rejection::InvalidArgument => ErrorCode::BadBody,
                 Rejection::TooLarge => ErrorCode::TooLarge,
                 Rejection::UnsupportedCondition => {
-                    return HttpError::new(
-                        ErrorCode::UnsupportedHeader,
-                        format!("If-Match or If-None-Match: {message}"),
-                    );
+                    return about("If-Match or If-None-Match", ErrorCode::UnsupportedHeader);
                 }
-                Rejection::IdempotencyKeyReused => ErrorCode::KeyReused,
+                Rejection::IdempotencyKeyReused => return about("idempotency-key", ErrorCode::KeyReused),
                 Rejection::NoSuchUser => ErrorCode::NotFound,
                 Rejection::NoSuchNode => ErrorCode::BadParameter,
             },
