@@ -10,8 +10,8 @@
 //! changes the users, is authorized again against the very state that answers it.
 
 use super::caller::Identity;
-use super::context::{Consistency, Context, SessionName};
-use super::error::{Error, Unknown};
+use super::context::{Consistency, Context};
+use super::error::Error;
 use super::permission::Required;
 use super::state::Service;
 use paxos_model::replica::executor::Executor;
@@ -61,7 +61,7 @@ impl Service {
         let identity = self.authenticate(context, consistency).await?;
         if let Some(identity) = &identity {
             identity.check(required)?;
-            context.session.as_ref().map_or(Ok(()), |session| check_owner(identity, &session.name))?;
+            context.session.as_ref().map_or(Ok(()), |session| identity.check_session(Some(&session.name)))?;
         }
         Ok(identity)
     }
@@ -90,13 +90,4 @@ impl Service {
         self.authorize_against(context, required, &state.machine.permissions())?;
         Ok(state)
     }
-}
-
-/// Refuses a session that this user has not opened.
-pub(super) fn check_owner(identity: &Identity, session: &SessionName) -> Result<(), Error> {
-    if session.mark.as_ref() == Some(&identity.mark(session.id)) {
-        return Ok(());
-    }
-    // The caller may have opened it before there were users. Then it opens another one.
-    Err(Unknown::SessionLost.because("the session is not open, or not that of this user"))
 }

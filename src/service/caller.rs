@@ -1,7 +1,8 @@
 //! Who sends a request: its credentials, and the user that they stand for.
 
-use super::error::{Error, Rejection};
+use super::error::{Error, Rejection, Unknown};
 use super::permission::Required;
+use super::session_name::SessionName;
 use paxos_model::replica::message::SessionId;
 use paxos_runtime::machine::users::{NODES, Permission, Users, hash};
 use paxos_runtime::tls::{ClientCertificate, Holder};
@@ -102,6 +103,15 @@ impl Identity {
             return Ok(());
         }
         Err(denied(Rejection::Denied, format!("{} has no right to {required}", self.name)))
+    }
+
+    /// Refuses a session that this user has not opened. `None` stands for a name that none has.
+    pub(crate) fn check_session(&self, session: Option<&SessionName>) -> Result<(), Error> {
+        if session.is_some_and(|session| session.mark.as_ref() == Some(&self.mark(session.id))) {
+            return Ok(());
+        }
+        // The caller may have opened it before there were users. Then it opens another one.
+        Err(Unknown::SessionLost.because("the session is not open, or not that of this user"))
     }
 
     /// The mark in the name of a session that this user has opened.

@@ -1,10 +1,8 @@
 //! What every operation is told beside its arguments.
 
 use super::caller::Caller;
-use paxos_model::replica::message::{OperationId, SessionId};
-use paxos_runtime::machine::users::is_mark;
-use std::fmt::{self, Display};
-use std::str::FromStr;
+use super::session_name::SessionName;
+use paxos_model::replica::message::OperationId;
 use tokio::time::Instant;
 
 /// Who asks, until when, and in which session.
@@ -34,39 +32,10 @@ pub(crate) struct InSession {
     pub(crate) sequence: u64,
 }
 
-/// How clients name a session: `slot.position`, and with users `slot.position.mark`.
-#[derive(Clone, Debug)]
-pub(crate) struct SessionName {
-    pub(super) id: SessionId,
-    /// An HMAC that ties the session to the user who opened it.
-    pub(super) mark: Option<String>,
-}
-
 impl Context<'_> {
     /// The operation's ID in its session, and the number below which the caller has all answers.
     pub(super) fn operation(&self) -> Option<(OperationId, u64)> {
         let InSession { name, sequence } = self.session.as_ref()?;
         Some((OperationId { session: name.id, sequence: *sequence }, *sequence))
-    }
-}
-
-impl FromStr for SessionName {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<SessionName, String> {
-        let parse = || {
-            let mut parts = text.splitn(3, '.');
-            let id = SessionId { slot: parts.next()?.parse().ok()?, position: parts.next()?.parse().ok()? };
-            let mark = parts.next();
-            mark.is_none_or(is_mark).then(|| SessionName { id, mark: mark.map(str::to_owned) })
-        };
-        parse().ok_or_else(|| format!("{text:?} is not a session: slot.position"))
-    }
-}
-
-impl Display for SessionName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.id.slot, self.id.position)?;
-        self.mark.as_ref().map_or(Ok(()), |mark| write!(f, ".{mark}"))
     }
 }

@@ -29,6 +29,7 @@ mod key;
 mod members;
 mod permission;
 mod reads;
+mod session_name;
 mod sessions;
 mod state;
 mod status;

@@ -1,10 +1,10 @@
 //! Client sessions. A client that numbers its writes within a session may resend a write to any
 //! node, and the write is carried out only once.
 
-use super::authorization::check_owner;
-use super::context::{Consistency, Context, SessionName};
+use super::context::{Consistency, Context};
 use super::error::Error;
 use super::permission::Required;
+use super::session_name::SessionName;
 use super::state::Service;
 use paxos_model::replica::message::{Act, Done};
 
@@ -21,7 +21,7 @@ impl Service {
     /// Ends a session of the caller.
     pub(crate) async fn end_session(&self, context: &Context<'_>, session: &SessionName) -> Result<(), Error> {
         if let Some(identity) = self.authorize(context, &Required::Session, Consistency::Linearizable).await? {
-            check_owner(&identity, session)?;
+            identity.check_session(Some(session))?;
         }
         match self.act(context.deadline, None, Act::ExpireSession(session.id)).await? {
             Done::Expired => Ok(()),

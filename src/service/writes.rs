@@ -78,11 +78,17 @@ impl Service {
         }
         let put = Put { key: key.text().clone(), val, ver };
         let once = idempotency_key.map(|key| key.hash(context, identity.as_deref(), &put)).transpose()?;
-        match condition {
+        let answered = match condition {
             None => self.put(context, once.as_ref(), put).await,
             // Boxed, as is `put_once`, so that the future of a plain write stays small.
             Some(condition) => Box::pin(self.put_if(context, &required, &condition, once.as_ref(), &put)).await,
+        }?;
+        // A conflict shows the present entry, and the caller may have been removed meanwhile.
+        // Nothing was written, so the refusal is true.
+        if matches!(answered.written, Written::Conflict(_)) {
+            self.authorize(context, &required, Consistency::Local).await?;
         }
+        Ok(answered)
     }
 
     async fn put(&self, context: &Context<'_>, once: Option<&HashedKey>, put: Put) -> Result<Answered, Error> {

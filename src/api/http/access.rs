@@ -2,7 +2,7 @@
 //! request and costs little. The service authorizes each operation again, and has the last word.
 
 use super::errors::HttpError;
-use super::request::HttpRequest;
+use super::request::{HttpRequest, SESSION};
 use crate::service::{Consistency, Error, Keys, Rejection, Required, Service};
 use serde::Deserialize;
 use std::sync::Arc;
@@ -27,7 +27,9 @@ pub(super) enum Access {
     /// To write the keys in the body.
     Restore,
     /// To write anything.
-    Session,
+    OpenSession,
+    /// To write anything, and to own the session in the path.
+    EndSession,
     /// The permission `admin`.
     Admin,
 }
@@ -58,21 +60,23 @@ pub(super) async fn admit(
         }
         Err(error) => return Err(error.into()),
     };
-    let required = match access {
+    required(request, access, rest)?.iter().try_for_each(|required| identity.check(required))?;
+    let session = if access == Access::EndSession { Some(rest) } else { request.header(SESSION)? };
+    Ok(session.map_or(Ok(()), |name| identity.check_session(name.parse().ok().as_ref()))?)
+}
+
+fn required(request: &HttpRequest, access: Access, rest: &str) -> Result<Vec<Required>, HttpError> {
+    Ok(vec![match access {
         Access::Public | Access::Readiness => Required::User,
         Access::Health => Required::Health,
         Access::ReadKey => Required::Read(Keys::One(request.key(rest)?.text().clone())),
         Access::ReadPrefix => Required::Read(Keys::Prefix(request.parameter("prefix")?.unwrap_or("").into())),
         Access::ReadAll => Required::Read(Keys::all()),
         Access::WriteKey => Required::Write(Keys::One(request.key(rest)?.text().clone())),
-        Access::Restore => {
-            let required = Required::to_restore(restored_keys(request)?);
-            return Ok(required.iter().try_for_each(|required| identity.check(required))?);
-        }
-        Access::Session => Required::Session,
+        Access::Restore => return Ok(Required::to_restore(restored_keys(request)?)),
+        Access::OpenSession | Access::EndSession => Required::Session,
         Access::Admin => Required::Admin,
-    };
-    Ok(identity.check(&required)?)
+    }])
 }
 
 /// The keys in a part of a backup, whatever else is wrong with it.

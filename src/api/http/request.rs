@@ -35,7 +35,7 @@ const BODY_READ_MAX: usize = 4 * BODY_MAX;
 pub(super) const BODIES_BYTES_MAX: usize = 256 << 20;
 
 /// The header that names the client's session, as `slot.position`.
-const SESSION: &str = "paxos-session";
+pub(super) const SESSION: &str = "paxos-session";
 /// The header with the number of the operation in its session, counted from 1. By sending a number,
 /// the client also acknowledges the answers to all operations with lower numbers.
 const SEQUENCE: &str = "paxos-sequence";
