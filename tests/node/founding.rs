@@ -148,3 +148,41 @@ fn a_file_is_refused_whose_added_nodes_would_found_a_second_cluster() {
     let why = text(&refused.stderr);
     assert!(refused.status.code() == Some(1) && why.contains("never met 2 of them"), "{why}");
 }
+
+#[test]
+fn a_survivor_keeps_its_data_apart_from_a_cluster_that_lost_disks_have_founded() {
+    for initial in [0, 1] {
+        let mut cluster = Cluster::started(3, &[("initial_feature_level", json!(initial))]);
+        // With later votes, every node saves that the first write is decided.
+        for node in [0, 1, 2, 0] {
+            until("a write", || cluster.put(node, "k", "yes", None).filter(|answer| answer.status == 200));
+        }
+        assert!(cluster.terminate(0).success());
+        edit(&cluster, |config| config["initial_feature_level"] = json!(1));
+        let lose_disks = |cluster: &mut Cluster| {
+            for node in 1..3 {
+                cluster.kill(node);
+                std::fs::remove_dir_all(cluster.data(node)).expect("the disk can be lost");
+            }
+        };
+        lose_disks(&mut cluster);
+        for peer in ["1", "2"] {
+            replace(&cluster, &["--accept-lost-writes", "0", peer]);
+        }
+        (1..3).for_each(|node| cluster.start(node));
+        (1..3).for_each(|node| until_ready(&cluster, node));
+        cluster.start(0);
+        until("node 0 to name the cause", || {
+            std::fs::read_to_string(cluster.log(0)).ok()?.contains("belongs to another cluster").then_some(())
+        });
+        let read = cluster.ask(0, "GET", "/kvstore/k?timeout_ms=1000", None).expect("an answer");
+        assert_eq!(read.status, 503, "{read:?}");
+
+        lose_disks(&mut cluster);
+        for node in 1..3 {
+            cluster.start(node);
+            let read = until("a read", || cluster.get(node, "k").filter(|answer| answer.status == 200));
+            assert_eq!((&read.body["val"], level(&cluster, node)), (&json!("yes"), initial), "at node {node}");
+        }
+    }
+}

@@ -165,6 +165,7 @@ impl<M: Hosted> Running<M> {
         let addresses = told.chain(config.details(index).peers).collect();
         pins.roster = Roster::new(Own {
             joins: file.is_empty(),
+            follows_log: true,
             cluster_id,
             number,
             address: own.rpc.clone(),

@@ -22,7 +22,10 @@ impl AddressBook {
         pins: &Pins,
     ) -> Result<Id, Rejection> {
         // Before anything is remembered of the peer.
-        if pins.roster.is_foreign(told) {
+        // A new store cannot know a level that this node does not, unless it has founded a cluster
+        // with other new stores. Or this node lags: then it admits the store once it has caught up.
+        let has_founded = told.cluster_id != 0 && !pins.roster.is_in_log() && pins.is_replaced(hello.from);
+        if has_founded || pins.roster.is_foreign(told) {
             return Err(Rejection::Namesake(hello.cluster.clone()));
         }
         let src = self.check(hello, pins)?;

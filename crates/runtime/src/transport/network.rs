@@ -52,7 +52,7 @@ impl<M: Hosted> Network<M> {
     /// election would found a second cluster.
     fn would_found_again(&self, message: &MessageOf<M>) -> bool {
         matches!(message, Message::PreVote { promised, .. } if *promised == Ballot::default())
-            && !self.refused.by_peers().is_empty()
+            && self.refused.was_refused()
     }
 }
 

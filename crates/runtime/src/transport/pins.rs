@@ -47,7 +47,7 @@ const REMEDY: &str = "It says how many nodes the cluster has, and which store ea
 const EXPECTED: StoreId = StoreId(0);
 /// The placeholder for a peer whose next store is admitted at once. Without an entry, the peer's
 /// old store would be pinned again from the log.
-const ANY: StoreId = StoreId(1);
+const ANY: StoreId = StoreId(u128::MAX);
 
 /// The content of the file.
 #[derive(Debug, Serialize, Deserialize)]
@@ -246,6 +246,11 @@ impl Pins {
             self.newcomers.send_if_modified(|newcomers| newcomers.remove(&node).is_some());
             self.refused.admit(node);
         }
+    }
+
+    /// Whether `node` was declared replaced, and no new store of it is pinned yet.
+    pub(super) fn is_replaced(&self, node: u64) -> bool {
+        matches!(self.lock().stores.get(&node), Some(&EXPECTED | &ANY))
     }
 
     /// The peers that were replaced and whose new store is not admitted yet.

@@ -101,6 +101,11 @@ impl RefusedStores {
         refused.into_iter().map(|(peer, reason)| (peer, advice(this_node, peer, reason))).collect()
     }
 
+    /// Whether the last answer of any peer was to refuse this node's store, however long ago.
+    pub(super) fn was_refused(&self) -> bool {
+        !self.by_peers.lock().is_empty()
+    }
+
     /// The peers that refuse the store of this node.
     pub fn by_peers(&self) -> Vec<u64> {
         self.by_peers.at(Instant::now()).into_iter().map(|(peer, ())| peer).collect()

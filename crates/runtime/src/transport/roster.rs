@@ -67,6 +67,8 @@ pub struct Roster {
 pub(crate) struct Own {
     /// Whether it joins a cluster that the log alone describes.
     pub(crate) joins: bool,
+    /// Whether the roster is told what this node has applied.
+    pub(crate) follows_log: bool,
     /// The number of that cluster; 0 if it is not known.
     pub(crate) cluster_id: u64,
     /// The number of this node.
@@ -95,6 +97,14 @@ pub(super) struct Told {
 impl Roster {
     pub(crate) fn new(own: Own) -> Roster {
         Roster { known: watch::Sender::default(), own, is_registered: AtomicBool::new(false) }
+    }
+
+    /// Waits until the node has applied the log that it has stored. Before that it does not know
+    /// its cluster's ID, and a handshake would admit a node of another cluster.
+    pub(crate) async fn started(&self) {
+        if self.own.follows_log {
+            let _ = self.known.subscribe().wait_for(|known| known.log != Common::default()).await;
+        }
     }
 
     /// The number of this node's cluster; 0 if it is not known.

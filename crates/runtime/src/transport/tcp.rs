@@ -69,6 +69,7 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
     let mut patience = ANSWER_TIME;
     let mut reasons = LossReasons::default();
     let arrived = pins.arrivals.of(node);
+    pins.roster.started().await;
     loop {
         let (why, moved_to) = match reach(node, &mut name, queue.reached.get(), patience, &book, &pins).await {
             Ok(Reached { stream, at, failed }) => {
@@ -245,6 +246,7 @@ pub async fn listen<M: Hosted>(
     node: NodeHandle<M>,
 ) {
     let listeners = listeners.into();
+    pins.roster.started().await;
     let listening = Arc::new(Listening { book, pins, node, connections: Mutex::default() });
     loop {
         let (stream, from) = match listeners.accept().await {
