@@ -52,7 +52,7 @@ fn its_invariant_has_the_clauses_that_are_proved() {
     let proved: BTreeSet<&str> = words.collect();
     let ours: BTreeSet<&str> = clauses::<u8>().iter().map(|(name, _)| *name).collect();
     assert_eq!(ours, proved);
-    let page = spec("tla/README.md");
+    let page = spec("tla/README.md").split_whitespace().collect::<Vec<_>>().join(" ");
     for told in
         [format!("the {} clauses of the proved invariant", ours.len()), format!("all {} clauses hold", ours.len())]
     {

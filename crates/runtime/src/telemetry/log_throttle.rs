@@ -193,7 +193,9 @@ mod tests {
         let source = concat!(env!("CARGO_MANIFEST_DIR"), "/src");
         let folders = ["node", "transport"].map(|folder| std::fs::read_dir(format!("{source}/{folder}")));
         for file in folders.into_iter().flat_map(|folder| folder.expect("the sources are there")) {
-            let text = std::fs::read_to_string(file.expect("a file").path()).expect("text");
+            let path = file.expect("a file").path();
+            // A directory has only tests.
+            let text = if path.is_dir() { String::new() } else { std::fs::read_to_string(path).expect("text") };
             for call in text.split("dropped(").skip(1) {
                 let Some(reason) = call.trim_start().strip_prefix('"') else { continue };
                 let reason = reason.split('"').next().expect("a string ends");
