@@ -2,7 +2,7 @@
 //! kind of warning is logged at most once in ten seconds, with the number of suppressed repeats.
 //!
 //! A state that changes back and forth needs a different limit, because the log must show how it
-//! ended up. [`ChangeLimit`] suppresses frequent changes, but the final state is always logged.
+//! ended up. `ChangeLimit` suppresses frequent changes, but the final state is always logged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
