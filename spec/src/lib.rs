@@ -1,5 +1,6 @@
-//! The check that the replica keeps its rules: the command line, reports, the Explorer, trace replay
-//! and the mutant runner. The rules themselves are the crate [`paxos_rules`], re-exported here.
+//! The check that the replica keeps its rules: the command line, reports, the Explorer, trace
+//! replay and the mutant runner. The rules themselves are the crate [`paxos_rules`], re-exported
+//! here.
 //!
 //! `cargo run --bin check` visits the scopes of the key-value store. To check the replicas of a
 //! state machine of your own, name some of its commands and queries:

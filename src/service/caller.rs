@@ -43,7 +43,8 @@ impl Caller {
         Caller { credentials, first: OnceLock::new() }
     }
 
-    /// Who this is among `users`. `None` if there are no users, so that everybody may do everything.
+    /// Who this is among `users`. `None` if there are no users, so that everybody may do
+    /// everything.
     pub(super) fn identify(&self, users: &Arc<Users>) -> Result<Option<Arc<Identity>>, Error> {
         if !users.are_enforced() {
             return Ok(None);

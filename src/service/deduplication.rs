@@ -1,11 +1,11 @@
 //! Remembers the writes that have an `Idempotency-Key`, so that a retry at any node is not applied
 //! a second time.
 //!
-//! A *deduplication table* is an ordinary client session that all nodes share. Its operations are called
-//! *rows*: row N is the operation with sequence number N, and holds one write and the hash of
-//! that write's idempotency key. A session applies only the first operation with a given sequence
-//! number, and answers later ones with the cached result of the first. So if several nodes submit
-//! different writes as row N, one write is applied, and each node learns which.
+//! A *deduplication table* is an ordinary client session that all nodes share. Its operations are
+//! called *rows*: row N is the operation with sequence number N, and holds one write and the hash
+//! of that write's idempotency key. A session applies only the first operation with a given
+//! sequence number, and answers later ones with the cached result of the first. So if several nodes
+//! submit different writes as row N, one write is applied, and each node learns which.
 //!
 //! **A write is applied once per idempotency key**: a node submits row N only after it has read
 //! the earlier rows and found no record of that idempotency key.
@@ -19,8 +19,8 @@
 //! and the session caches that result, where every node can read it.
 //!
 //! The first marker identifies the table and has the hash of the idempotency key. A session caches
-//! only a limited number of results. So further markers copy the records (hash, request checksum and
-//! version of a write) from old rows whose results are about to be dropped.
+//! only a limited number of results. So further markers copy the records (hash, request checksum
+//! and version of a write) from old rows whose results are about to be dropped.
 //!
 //! # Which session is the table
 //!
@@ -299,7 +299,8 @@ impl Table {
     }
 }
 
-/// Whether `text` fits into the marker `last`. The first marker is empty until the end, and takes none.
+/// Whether `text` fits into the marker `last`. The first marker is empty until the end, and takes
+/// none.
 fn markers_fit(last: &str, text: &str) -> bool {
     !last.is_empty() && last.len() + 1 + text.len() <= KEY_MAX
 }

@@ -81,8 +81,8 @@ impl Service {
     }
 
     /// Lists up to `limit` keys that begin with `prefix`, in order from `start` on, and hands them
-    /// to `page` in parts. They are taken from a copy of the applied state: in the node loop, a long
-    /// listing would delay heartbeats.
+    /// to `page` in parts. They are taken from a copy of the applied state: in the node loop, a
+    /// long listing would delay heartbeats.
     pub(crate) async fn list(
         &self,
         context: &Context<'_>,

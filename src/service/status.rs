@@ -64,8 +64,8 @@ impl Service {
         // The disk may be slow, so the caller is looked at both before and after it.
         self.authorize(context, &Required::Health, Consistency::Local).await?;
         let store_bytes = bytes_on_disk(&self.about.data).await;
-        // A statement of its own ends the borrow. A second one would wait behind the node loop, which
-        // waits for the first.
+        // A statement of its own ends the borrow. A second one would wait behind the node loop,
+        // which waits for the first.
         let replica = self.node.status().borrow().clone();
         let status = NodeStatus {
             about: self.about.clone(),

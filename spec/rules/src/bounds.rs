@@ -1,4 +1,5 @@
-//! The bounds of a user-defined scope. [`ScopeOf::own`](crate::scopes::ScopeOf::own) makes the scope.
+//! The bounds of a user-defined scope. [`ScopeOf::own`](crate::scopes::ScopeOf::own) makes the
+//! scope.
 
 #[cfg(feature = "clap")]
 mod parse;

@@ -67,8 +67,8 @@ pub(crate) enum Fate {
     Stays,
     /// Once dead, it stays dead.
     Dies,
-    /// It dies unless leaders may step down. Such a leader forgets which nodes it has heard from and
-    /// which feature levels they reported, and a duplicate may restore that knowledge.
+    /// It dies unless leaders may step down. Such a leader forgets which nodes it has heard from
+    /// and which feature levels they reported, and a duplicate may restore that knowledge.
     Contact,
     /// It dies unless a replica may be too far behind to vote or to count a promise. Such a replica
     /// may heed it once it has caught up.

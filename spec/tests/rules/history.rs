@@ -2,9 +2,10 @@
 //! `spec/tla/MultiPaxos.tla`.
 //!
 //! The rule `refines-spec` judges each step from one replica's state and input alone, without the
-//! history of the run ([`paxos_rules::properties::refines`]). These tests do keep the history, as one
-//! abstract state for all nodes. This state must allow each abstract action taken, and must satisfy
-//! the proved invariant. It must also contain everything that the replicas store, send and know.
+//! history of the run ([`paxos_rules::properties::refines`]). These tests do keep the history, as
+//! one abstract state for all nodes. This state must allow each abstract action taken, and must
+//! satisfy the proved invariant. It must also contain everything that the replicas store, send and
+//! know.
 
 use paxos_engine::{self as engine, random_path};
 use paxos_model::replica::ballot::{Ballot, Slot};

@@ -103,10 +103,10 @@ async fn newcomer_is_ready(member: Option<Member>, store: StoreId, asker: Asker)
 /// Asks `/readyz` whether the node at `address` has applied everything that was chosen before this
 /// call. An error says why not.
 ///
-/// The error code [`STORE_REFUSED`] counts as success: it means that the asked node is up to date, but
-/// that some peer still refuses its new store. That peer may be the caller. Requiring status 200
-/// could therefore deadlock: the caller would wait for the asked node to be ready, and that node
-/// would wait to be admitted.
+/// The error code [`STORE_REFUSED`] counts as success: it means that the asked node is up to date,
+/// but that some peer still refuses its new store. That peer may be the caller. Requiring status
+/// 200 could therefore deadlock: the caller would wait for the asked node to be ready, and that
+/// node would wait to be admitted.
 fn is_up_to_date(address: &str, asker: &Asker) -> Result<(), String> {
     match get(address, READY, asker)? {
         (200, _) => Ok(()),

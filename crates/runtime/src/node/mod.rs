@@ -3,8 +3,8 @@
 //! The replica handles one input in each *step*, and may ask for a *save* of its durable state. The
 //! loop holds no rule of Paxos. It keeps one rule of its own: **no output of a step leaves before
 //! the save of that step, and of every earlier step, is synced to disk.** The loop bounds every
-//! queue, and never waits for a client or a peer. Storing is left to [`crate::storage`], and sending to
-//! [`crate::transport`].
+//! queue, and never waits for a client or a peer. Storing is left to [`crate::storage`], and
+//! sending to [`crate::transport`].
 //!
 //! # The way of a request
 //!

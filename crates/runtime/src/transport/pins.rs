@@ -6,8 +6,8 @@
 //! another identity, it is rejected until an operator declares it replaced.
 //!
 //! Even then, the new store is pinned only once its votes cannot cause the loss of a chosen value:
-//! see [`crate::cluster::replacement`]. Nodes also register their store identities in the replicated log,
-//! and a new registration updates the pin.
+//! see [`crate::cluster::replacement`]. Nodes also register their store identities in the
+//! replicated log, and a new registration updates the pin.
 //!
 //! The number of nodes is remembered because it determines the size of a majority. Data that was
 //! written in a cluster of one size must not be used in a cluster of another size.
