@@ -41,7 +41,7 @@ GATE = (
     f"cargo run {INCREMENTAL} --bin check",
 )
 
-# The larger scopes with less than 2.5 million transitions. A plain run adds them to the record.
+# The larger scopes that take at most 20 seconds of CPU time. A plain run adds them to the record.
 CHEAP_SCOPES = (
     "batches",
     "deposed-read",
@@ -55,8 +55,6 @@ CHEAP_SCOPES = (
     "new-leader-read",
     "new-value-beyond-horizon",
     "node-joins",
-    "one-step-from-anywhere",
-    "one-step-from-anywhere-truncated",
     "overtaken-beside-a-stranger",
     "partitions-behind",
     "partitions-of-three-twice",

@@ -21,7 +21,7 @@ from shell import Failed, Shell, beside
 # The time for the cheap larger scopes. The tests wait for them.
 SCOPES_SECONDS = 4 * 60
 # The time from the start of a plain run at which its mutants are stopped.
-MUTANTS_UNTIL_SECONDS = 27 * 60
+MUTANTS_UNTIL_SECONDS = 29 * 60
 
 
 def run_all(commands: tuple[str, ...], shell: Shell) -> None:
