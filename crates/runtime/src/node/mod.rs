@@ -25,17 +25,6 @@
 //! leaves its node only after it is synced there. So the write survives any crash. `batch.rs` holds
 //! the answer back until then.
 //!
-//! # Where to look
-//!
-//! | question | file |
-//! |---|---|
-//! | What does the node do on a full disk? | `disk_space.rs`; the restart is in `driver.rs` |
-//! | Who answers if the disk hangs, or the time of a request is up? | `pending_requests.rs` |
-//! | How are the two threads woken and stopped? | `run.rs` |
-//! | What bounds a queue, and how large is a message? | `handle.rs`, `sizes.rs` |
-//! | When does a timer run out? | `timers.rs` |
-//! | What does the log say about leaders and silent peers? | `leadership.rs`, `peer_contact.rs` |
-//!
 //! Neither the driver nor the code that carries out its orders to the disk depends on threads or a
 //! clock. So tests run the same loop with a simulated time, network and disk.
 

@@ -16,19 +16,6 @@
 //! whose only purpose is to hold disk space. This frees room for small commits, such as promises
 //! and deletes.
 //!
-//! | question | files |
-//! |---|---|
-//! | What survives a crash? | `disk.rs` says where a commit goes: to `journal.rs` or to `lmdb.rs` |
-//! | Which commits still succeed on a full disk? | `space_budget.rs` |
-//! | What else happens on a full disk? | `compaction.rs`, `reserve.rs`, `full_disk.rs` |
-//! | How is damage found? | `open_check.rs`, `lmdb_verify.rs`, `journal.rs` |
-//! | Who may open a store? | `identity.rs`, `directory.rs` |
-//! | What is stored? | `schema.rs`, `state_tables.rs`, `split_table.rs`, `codec.rs` |
-//! | How does a store begin, and how is it upgraded? | `lmdb_create.rs`, `upgrade.rs` |
-//! | On which file systems may a store lie? | `file_system.rs` |
-//! | How large can a store be in this process? | `process_limits.rs` |
-//! | How can the store of a running node be read? | `lmdb_peek.rs`, `journal_replay.rs` |
-//!
 //! This module decides nothing about the protocol. The node decides what to refuse while a store is
 //! full.
 

@@ -16,19 +16,6 @@
 //!    (`element_limit.rs`), and checks its keys and values (`client_limits.rs`).
 //! 5. The message is queued for the peer's node loop, by
 //!    [`NodeHandle::deliver`](crate::node::NodeHandle::deliver).
-//!
-//! # Where to look
-//!
-//! | question | file |
-//! |---|---|
-//! | Which peers are let in, and why is one rejected? | `introduction.rs` |
-//! | Who are the peers, and what are their addresses? | `roster.rs` |
-//! | How is a node noticed whose disk was wiped or swapped? | `pins.rs` |
-//! | Who refuses whose store at present? | `refused_stores.rs` |
-//! | What does a frame look like? | `codec.rs` |
-//! | Which version of the protocol is spoken, and which peers are too old? | `versions.rs` |
-//! | Which of a peer's addresses is used? | `reach.rs` |
-//! | When is a connection given up, and when is it tried again? | `tcp.rs` |
 
 mod address_book;
 mod arrivals;
