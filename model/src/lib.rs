@@ -6,8 +6,9 @@
 //! second implementation of the protocol.
 //!
 //! Begin with [`replica`], which follows a write and a read step by step. [`kv`] is the key-value
-//! state machine, and [`machine`] says what another one must provide. `docs/architecture.md` says
-//! where to look for what, and `spec/README.md` has the guarantees and a glossary.
+//! state machine, and [`machine`] says what another one must provide. [`identity`] decides which
+//! stores may take part. `docs/architecture.md` says where to look for what, and `spec/README.md`
+//! has the guarantees and a glossary.
 //!
 //! Sources of the protocol:
 //!
@@ -24,6 +25,7 @@
 #![forbid(unsafe_code)]
 
 pub mod coverage;
+pub mod identity;
 pub mod kv;
 pub mod machine;
 mod released_names;

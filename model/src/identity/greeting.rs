@@ -1,0 +1,111 @@
+//! What two nodes tell each other in a handshake. The layouts are append-only.
+
+use super::{History, Holder, Identity, Origin, Runs, Standing, StoreNumber, View};
+use crate::replica::ballot::Slot;
+use serde::{Deserialize, Serialize};
+use stateright::actor::Id;
+
+/// One side of a handshake.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub struct Greeting {
+    /// The sender's number.
+    pub node: Id,
+    /// The sender's store.
+    pub store: StoreNumber,
+    /// The ID of the sender's cluster, if it knows that.
+    pub cluster: Option<u64>,
+    /// `None` from a node of an earlier release.
+    pub testimony: Option<Testimony>,
+}
+
+impl Greeting {
+    /// A greeting as it has arrived.
+    pub fn new(node: Id, store: StoreNumber, cluster: Option<u64>, testimony: Option<Testimony>) -> Greeting {
+        Greeting { node, store, cluster, testimony }
+    }
+}
+
+/// What a node says of its own store, and of the receiver's. [`super::Record`] and [`View`] explain
+/// the fields that they have, too.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+#[allow(missing_docs, reason = "they are the fields of the sender's record and view")]
+pub struct Testimony {
+    pub origin: Origin,
+    pub created: u64,
+    pub begins_at_level_1: bool,
+    pub history: History,
+    pub stored: Slot,
+    pub registered: Slot,
+    pub is_replacement: bool,
+    pub floor: Slot,
+    pub runs: Runs,
+    /// Whether the sender is fenced, or awaits admission.
+    pub is_excluded: bool,
+    /// What the sender knows of the receiver's number.
+    pub of_receiver: Known,
+    /// Whether the receiver is at the address that the sender has for that number.
+    pub is_at_its_address: bool,
+}
+
+/// What a node knows of the store under a number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Known {
+    /// Nothing.
+    Nothing,
+    /// It has this pin.
+    Pinned {
+        /// The store, and on what grounds it is pinned.
+        holder: Holder,
+        /// See [`super::Pin::floor`].
+        floor: Slot,
+    },
+    /// The number was removed from the cluster.
+    Removed,
+}
+
+/// What the runtime knows of the other side of a handshake.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Contact {
+    /// Whether the peer is at the address that this node has for its number.
+    pub is_at_its_address: bool,
+    /// Whether the run that [`Identity::rival_of`] names has answered since the peer called.
+    pub rival_answers: bool,
+}
+
+impl Contact {
+    /// A contact with these facts.
+    pub fn new(is_at_its_address: bool, rival_answers: bool) -> Contact {
+        Contact { is_at_its_address, rival_answers }
+    }
+}
+
+impl Identity {
+    /// This node's greeting for `peer`.
+    pub fn greet(&self, peer: Id, contact: Contact, view: &View) -> Greeting {
+        let record = &self.record;
+        let of_receiver = match record.pins.get(&peer) {
+            _ if view.standing_in_log(peer) == Some(Standing::Removed) => Known::Removed,
+            Some(pin) => Known::Pinned { holder: pin.holder, floor: pin.floor },
+            None => Known::Nothing,
+        };
+        let testimony = Testimony {
+            origin: record.origin,
+            created: record.created,
+            begins_at_level_1: record.begins_at_level_1,
+            history: view.history,
+            stored: view.stored,
+            registered: record.registered,
+            is_replacement: record.is_replacement,
+            floor: record.floor,
+            runs: record.runs.clone(),
+            is_excluded: self.is_excluded(),
+            of_receiver,
+            is_at_its_address: contact.is_at_its_address,
+        };
+        Greeting::new(self.node, record.store, record.cluster, Some(testimony))
+    }
+}

@@ -1,0 +1,72 @@
+//! Which inputs reach the replica.
+//!
+//! An empty store cannot tell a first start from a lost disk. Members keep calling the address of a
+//! lost node, so a store that would found implicitly first listens for longer than they take. That
+//! wait is best effort. A store that was told not to found needs none: see [`Origin::Awaiting`].
+
+use super::{History, Identity, Origin, View};
+use crate::machine::Value;
+use crate::replica::Timer;
+use crate::replica::ballot::Slot;
+use crate::replica::message::Message;
+
+/// How far a node takes part in its cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Participation {
+    /// In everything.
+    #[default]
+    Full,
+    /// It does not try to lead before it has applied every slot below this one. It might be a
+    /// quorum by itself in the configuration of an earlier slot.
+    From(Slot),
+    /// It takes no part in elections.
+    Listening,
+    /// It neither votes nor serves.
+    Excluded,
+}
+
+impl Participation {
+    /// Whether a timer fires at a replica that has applied the slots below `applied`. If not, it is
+    /// set again.
+    pub fn takes_timer(self, timer: &Timer, applied: Slot) -> bool {
+        match (self, timer) {
+            (Participation::Full, _) | (_, Timer::Deadline(_)) => true,
+            (Participation::From(floor), Timer::Election) => applied >= floor,
+            (Participation::Listening, Timer::Election) | (Participation::Excluded, _) => false,
+            (Participation::From(_) | Participation::Listening, _) => true,
+        }
+    }
+
+    /// Whether a message, or a client's request, reaches the replica.
+    pub fn takes_message<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value>(
+        self,
+        message: &Message<C, R, Q, A, P, I>,
+    ) -> bool {
+        match self {
+            Participation::Full | Participation::From(_) => true,
+            Participation::Listening => !matches!(message, Message::PreVote { .. } | Message::Prepare { .. }),
+            Participation::Excluded => false,
+        }
+    }
+}
+
+impl Identity {
+    /// This run has lasted longer than members take to call a lost node's address.
+    pub fn listened(&mut self) {
+        self.has_listened = true;
+    }
+
+    /// How far this node takes part.
+    pub fn participation(&self, view: &View) -> Participation {
+        if self.is_excluded() {
+            Participation::Excluded
+        } else if self.record.origin == Origin::Implicit && view.history == History::Blank && !self.has_listened {
+            Participation::Listening
+        } else if self.record.floor > 0 {
+            Participation::From(self.record.floor)
+        } else {
+            Participation::Full
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! How a new store takes the number of a lost one, after the operator has declared the loss.
+//!
+//! The lost store may have voted and promised. Its successor therefore gets a *floor*: a slot from
+//! which none of that counts. Until the successor has voted above its floor, it talks only with
+//! peers that have stored every slot below it. So every quorum with the successor has such a peer.
+//!
+//! - **From feature level 1 on** the node is demoted to a learner. Once that change is complete,
+//!   the new store is registered, and promoted when it has caught up. The floor is the slot of the
+//!   registration. A candidate that learns of these changes begins a new ballot, and so drops the
+//!   lost store's promise.
+//! - **At level 0** a peer admits the new store once it has *stored* all that was decided when the
+//!   new store appeared, and a promise to the present leader. With more than three nodes, every
+//!   other node must have restarted since the loss: a candidate may hold the lost store's promise.
+//! - **Without a quorum** the operator outranks the log. That is safe in a cluster of two, whose
+//!   other node is part of every quorum. Anywhere else it may lose answered writes.
+
+use super::{Fence, Greeting, History, Holder, Identity, Origin, Pin, Record, StoreNumber, Testimony, View};
+use crate::machine::{StateMachine, Value};
+use crate::replica::ballot::Slot;
+use crate::replica::configuration::{Configuration, Role};
+use crate::replica::operation::{Act, Operation};
+use crate::replica::registration::{Promotion, Registration};
+use crate::replica::settings::Settings;
+use crate::replica::{Replica, State};
+use stateright::actor::Id;
+
+/// What a node does next for a new store that waits to be admitted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Step<C: Value> {
+    /// Nothing, until the replica has applied more.
+    Wait,
+    /// It makes any write, so that its vote saves what it has decided.
+    Save,
+    /// It submits this act.
+    Submit(Act<C>),
+    /// Nothing is left to do.
+    Done,
+}
+
+/// Whether no value can be chosen without the vote of node `id`, as long as `peer` has lost its
+/// store. `state` is that of the stopped node, started from its store.
+pub fn is_pair<S: StateMachine>(replica: &Replica<S>, state: &State<S>, id: Id, peer: Id) -> bool {
+    let decided = state.durable.decided;
+    let has_just_both = |configuration: &Configuration| configuration.voters().eq([id.min(peer), id.max(peer)]);
+    let changes_members = |operation: &Operation<S::Command>| {
+        matches!(operation, Operation::InSession { act: Act::ChangeMembers { .. }, .. })
+    };
+    let mut votes = state.durable.log.range(decided..).flat_map(|(_, entry)| entry.operations());
+    state.executor.configurations(&replica.configurations).over(decided..Slot::MAX).all(has_just_both)
+        && !votes.any(changes_members)
+}
+
+impl Record {
+    /// The operator declares that `peer` has lost its store. With `at_once` its next store is
+    /// admitted without a quorum. Returns whether the peer had a pin.
+    ///
+    /// A peer without one is refused, too: it may have voted in quorums with other nodes.
+    pub fn declare_lost(&mut self, peer: Id, at_once: bool) -> bool {
+        let holder = if at_once { Holder::Any } else { Holder::Expected };
+        let Some(pin) = self.pins.get_mut(&peer) else {
+            self.pins.insert(peer, Pin::new(holder));
+            return false;
+        };
+        // The log may still have the store before a successor that never registered.
+        if matches!(pin.holder, Holder::Met(_) | Holder::Registered(..)) {
+            pin.lost = Some(pin.holder);
+        }
+        pin.holder = holder;
+        true
+    }
+}
+
+impl Identity {
+    /// Pins the store of `peer` if it is known to succeed the pinned one.
+    pub(super) fn take_successor(&mut self, peer: &Greeting, view: &View) {
+        let told = peer.testimony.as_ref();
+        let is_replacement = told.is_some_and(|told| told.is_replacement);
+        // The peer may be ahead of this node's log. It keeps its own floor.
+        if let Some(told) = told.filter(|told| told.registered > 0 && !told.is_excluded)
+            && (is_replacement || self.record.cluster.is_some())
+            && self.record.pins.get(&peer.node).is_some_and(|pin| pin.holder.store() != Some(peer.store))
+        {
+            self.follow_registration(peer.node, peer.store, told.registered);
+        }
+        let Some(pin) = self.record.pins.get_mut(&peer.node) else { return };
+        let runs = told.map(|told| told.runs.clone()).unwrap_or_default();
+        let is_new = pin.lost.and_then(Holder::store) != Some(peer.store);
+        let (holder, floor) = match (pin.holder, told) {
+            (Holder::Any, _) => (Holder::Forced(peer.store, runs.latest()), view.stored),
+            (Holder::Expected, Some(told))
+                if is_replacement && is_new && told.registered == 0 && view.settings.is_none() =>
+            {
+                (Holder::Admitted(peer.store), told.floor)
+            }
+            _ => return,
+        };
+        *pin = Pin { holder, floor, lost: pin.lost, runs };
+    }
+
+    /// A witness has pinned this node's store as `holder`.
+    pub(super) fn take_admission(
+        &mut self,
+        (peer, told): (&Greeting, &Testimony),
+        holder: Holder,
+        floor: Slot,
+        view: &View,
+    ) {
+        let record = &mut self.record;
+        let is_blank = view.history == History::Blank;
+        let is_admitted = match (record.fence, holder) {
+            (_, Holder::Met(_) | Holder::Expected | Holder::Any) => false,
+            // A blank store has not registered itself, so somebody has admitted it.
+            (None, _) => is_blank && !record.is_replacement,
+            (Some(Fence::OtherStore { .. } | Fence::Copy { .. }), Holder::Forced(_, run))
+                if run == record.runs.latest() =>
+            {
+                true
+            }
+            (Some(Fence::OtherStore { holder: other, .. }), Holder::Registered(_, slot)) => {
+                slot > other.map_or(0, Holder::registered)
+            }
+            (Some(Fence::OtherStore { .. }), Holder::Admitted(_) | Holder::Forced(..)) => !record.is_replacement,
+            (Some(_), _) => false,
+        };
+        if is_admitted {
+            (record.fence, record.origin, record.is_replacement) = (None, Origin::Existing, true);
+            record.floor = floor.max(holder.registered());
+            record.registered = holder.registered();
+        }
+        if is_admitted || is_blank && record.fence.is_none() && record.origin != Origin::Awaiting {
+            // The store founds nothing: it is part of the witness's cluster.
+            record.cluster = record.cluster.or(peer.cluster);
+            record.begins_at_level_1 &= told.begins_at_level_1;
+            if record.origin == Origin::Implicit && told.origin != Origin::Implicit {
+                record.origin = Origin::Existing;
+            }
+        }
+    }
+
+    /// The next step to admit `store`, which has come under the number `peer`. `barrier` is the
+    /// slot of a linearizable read that began after it came.
+    pub fn replace<C: Value>(&mut self, peer: Id, store: StoreNumber, barrier: Slot, view: &View) -> Step<C> {
+        let Some(pin) = self.record.pins.get_mut(&peer).filter(|pin| pin.holder == Holder::Expected) else {
+            return Step::Done;
+        };
+        let Some(settings) = &view.settings else {
+            if view.stored < barrier || !view.has_promised_leader {
+                return Step::Save;
+            }
+            *pin = Pin { floor: barrier, lost: pin.lost, ..Pin::new(Holder::Admitted(store)) };
+            return Step::Done;
+        };
+        if view.registered_store(peer) == Some(store) {
+            // The operator was wrong about the loss, or another node has done the work.
+            *pin = Pin::new(Holder::Registered(store, settings.since));
+            return Step::Done;
+        }
+        replace_in_log(settings, peer, store, view.is_complete())
+    }
+
+    /// Whether the successor of a lost store waits until this node has saved what it has decided.
+    pub fn owes_save(&self, peer: Id, view: &View) -> bool {
+        let votes = view.settings.as_ref().is_none_or(|settings| settings.latest().is_voter(self.node));
+        votes && self.record.pins.get(&peer).is_some_and(|pin| view.stored < pin.floor)
+    }
+}
+
+/// Each act is conditional on `settings`, so several nodes may take these steps at once.
+fn replace_in_log<C: Value>(settings: &Settings, node: Id, store: StoreNumber, is_complete: bool) -> Step<C> {
+    let (based_on, members) = (settings.since, &settings.latest().members);
+    let known = settings.registration(node).cloned().unwrap_or_default();
+    let register = |registration: Registration| Act::Register { based_on, node, registration: registration.into() };
+    Step::Submit(match members.get(&node) {
+        None => return Step::Done,
+        Some(_) if !is_complete => return Step::Wait,
+        // The log remembers that the learner is to vote again.
+        Some(Role::Voter) if known.promotion == Promotion::Never => {
+            register(Registration { promotion: Promotion::Votes, ..known })
+        }
+        Some(Role::Voter) => {
+            Act::ChangeMembers { based_on, members: members.update(node, Role::Learner).into_iter().collect() }
+        }
+        Some(Role::Learner) => register(Registration { store: format!("{store:032x}").into(), ..known }),
+    })
+}

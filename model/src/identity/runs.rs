@@ -1,0 +1,37 @@
+//! Tells a copy of a store from the original.
+//!
+//! Each start of a store is a *run* with a random number, which the node saves before it greets a
+//! peer. Peers remember the runs that they have met. A copy lacks every run of the original that
+//! began after the copy was taken.
+
+use serde::{Deserialize, Serialize};
+
+/// How many runs a store remembers.
+const KEPT: usize = 16;
+
+/// The starts of a store.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Runs {
+    count: u64,
+    /// The numbers of the last [`KEPT`] runs, the latest last.
+    recent: Vec<u64>,
+}
+
+impl Runs {
+    pub(super) fn begin(&mut self, run: u64) {
+        self.count = self.count.saturating_add(1);
+        self.recent.push(run);
+        self.recent.drain(..self.recent.len().saturating_sub(KEPT));
+    }
+
+    /// The number of the latest run.
+    pub fn latest(&self) -> Option<u64> {
+        self.recent.last().copied()
+    }
+
+    /// Whether these runs include the latest of `earlier`, or may have forgotten it.
+    pub(super) fn continue_from(&self, earlier: &Runs) -> bool {
+        let is_forgotten = earlier.count.saturating_add(KEPT as u64) <= self.count;
+        is_forgotten || earlier.latest().is_none_or(|run| self.recent.contains(&run))
+    }
+}

@@ -1,0 +1,132 @@
+//! What the rules of identity read of the replica.
+
+use super::StoreNumber;
+use crate::machine::StateMachine;
+use crate::replica::State;
+use crate::replica::ballot::{Ballot, Slot};
+use crate::replica::durable::Durable;
+use crate::replica::settings::Settings;
+use serde::{Deserialize, Serialize};
+use stateright::actor::Id;
+use std::sync::Arc;
+
+/// How far a store has taken part in a cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum History {
+    /// It has neither voted nor decided.
+    #[default]
+    Blank,
+    /// It has voted, and knows no decision.
+    Voted,
+    /// It has applied slots, and none has raised the feature level.
+    AtLevel0,
+    /// It has the settings of a cluster.
+    InCluster,
+}
+
+impl History {
+    /// The history of a store, as far as it shows without applying its log.
+    pub fn of_stored<S: StateMachine>(durable: &Durable<S>) -> History {
+        let has_voted = durable.decided > 0 || has_vote(durable);
+        if has_voted { History::Voted } else { History::Blank }
+    }
+}
+
+/// The founder's mark is no vote.
+fn has_vote<S: StateMachine>(durable: &Durable<S>) -> bool {
+    durable.accepted.values().any(|ballot| *ballot != Ballot::default())
+}
+
+/// What a node number means.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Standing {
+    /// It is a member, or the others may need it until its removal is complete.
+    Member,
+    /// This node may lack the entry that added it.
+    MayBeNew,
+    /// Its removal is complete.
+    Removed,
+    /// The members are fixed, and it is none.
+    Stranger,
+}
+
+/// The state of a replica, as far as it matters for identity.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct View {
+    /// The number of nodes in the configuration file; 0 for a node that joins.
+    pub file: usize,
+    /// How far the store has taken part.
+    pub history: History,
+    /// The applied settings.
+    pub settings: Option<Arc<Settings>>,
+    /// Every slot below this one is applied. A crash may take that back.
+    pub applied: Slot,
+    /// Every slot below this one is stored as decided.
+    pub stored: Slot,
+    /// Whether the store holds a vote, which is in slot `stored` or above.
+    pub has_stored_vote: bool,
+    /// Whether the node follows a leader, and has stored a promise of its ballot.
+    pub has_promised_leader: bool,
+}
+
+impl View {
+    /// The view of a replica in `state`, whose store holds `stored`.
+    pub fn of<S: StateMachine>(file: usize, state: &State<S>, stored: &Durable<S>) -> View {
+        let (settings, applied) = (state.executor.settings.clone(), state.executor.applied);
+        let history = match settings {
+            Some(_) => History::InCluster,
+            None if applied > 0 => History::AtLevel0,
+            None => History::of_stored(&state.durable),
+        };
+        View {
+            file,
+            history,
+            settings,
+            applied,
+            stored: stored.decided,
+            has_stored_vote: has_vote(stored),
+            has_promised_leader: state.following.is_some_and(|leader| leader <= stored.promised),
+        }
+    }
+
+    /// The standing of `node`. `knows_cluster` says whether it has the ID of a cluster, and so may
+    /// have joined after a raise of the level that this node has not applied.
+    pub fn standing(&self, node: Id, knows_cluster: bool) -> Standing {
+        match self.standing_in_log(node) {
+            Some(standing) => standing,
+            None if usize::from(node) < self.file => Standing::Member,
+            None if self.file == 0 || knows_cluster => Standing::MayBeNew,
+            None => Standing::Stranger,
+        }
+    }
+
+    pub(super) fn standing_in_log(&self, node: Id) -> Option<Standing> {
+        let settings = self.settings.as_ref()?;
+        let is_needed = || settings.configurations.at(0).members.contains_key(&node) && !self.is_complete();
+        Some(if settings.latest().members.contains_key(&node) || is_needed() {
+            Standing::Member
+        } else if settings.has_had(node) {
+            Standing::Removed
+        } else {
+            Standing::MayBeNew
+        })
+    }
+
+    /// Whether the latest change of the members is complete.
+    pub(super) fn is_complete(&self) -> bool {
+        self.settings.as_ref().is_none_or(|settings| settings.complete_at() <= self.applied)
+    }
+
+    /// The stores that the applied settings name.
+    pub(super) fn registered_stores(&self) -> impl Iterator<Item = (Id, StoreNumber)> + '_ {
+        let all = self.settings.iter().flat_map(|settings| &settings.registered);
+        all.filter_map(|(node, known)| Some((*node, StoreNumber::from_str_radix(&known.store, 16).ok()?)))
+    }
+
+    pub(super) fn registered_store(&self, node: Id) -> Option<StoreNumber> {
+        self.registered_stores().find(|(of, _)| *of == node).map(|(_, store)| store)
+    }
+}
