@@ -87,6 +87,12 @@ pub const METRICS: &[Metric] = &[
         "time from a proposal of this leader to the vote of a peer: the network both ways, and a sync",
     ),
     metric(
+        "paxos_fenced",
+        Kind::Gauge,
+        "node",
+        "1 if this node neither votes nor serves; `fenced` in `/status` says why",
+    ),
+    metric(
         "paxos_peer_store_refused",
         Kind::Gauge,
         "node, peer",

@@ -67,12 +67,14 @@ pub(crate) enum Unavailable {
     StoreRefused,
     /// A member does not support the next feature level, or is not connected.
     NotUpgraded,
-    /// Too few of the nodes that would vote are connected.
+    /// Too few of the nodes that would vote answer.
     TooFewVoters,
     /// A member does not answer at its new address, or something answers at that of a new one.
     WrongAddress,
     /// The node was removed from the cluster.
     Removed,
+    /// The node is fenced, or awaits admission.
+    Fenced,
     /// The node stops.
     Stopping,
 }

@@ -17,6 +17,7 @@ use paxos_runtime::machine::users::{check_name, hash, new_token};
 use paxos_runtime::node::NodeHandle;
 use paxos_runtime::telemetry::log_throttle;
 use paxos_runtime::transport::PeerVersions;
+use paxos_runtime::transport::pins::fence_in;
 use paxos_runtime::util::private_files::NewFile;
 use paxos_runtime::util::strict_json::Object;
 use serde::{Deserialize, Serialize};
@@ -48,6 +49,9 @@ struct NewToken {
 /// has committed it to the log.
 pub fn make(data: &Path, user: &str) -> Result<String, String> {
     check_name(user)?;
+    if let Some(why) = fence_in(data)? {
+        return Err(format!("{}: no token is made at this node, because it is fenced: {why}", data.display()));
+    }
     let token = new_token();
     let number = format!("{:032x}", rand::random::<u128>());
     let content = NewToken { user: user.to_owned(), hash: hash(&token), number };

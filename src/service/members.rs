@@ -15,7 +15,6 @@ use paxos_model::replica::registration::Promotion;
 use paxos_model::replica::settings::Settings;
 use paxos_runtime::cluster::Member;
 use paxos_runtime::cluster::desired::{Desired, Step};
-use paxos_runtime::cluster::promote::can_decide;
 use paxos_runtime::config::{check_address, split};
 use paxos_runtime::node::Common;
 use paxos_runtime::{Command, transport};
@@ -70,7 +69,7 @@ pub(crate) struct NewMember {
 pub(crate) struct How {
     /// Changes nothing, and only says what the change would mean.
     pub(crate) dry_run: bool,
-    /// Makes the change even if too few voters are connected, or an address seems wrong.
+    /// Makes the change even if too few voters answer, or an address seems wrong.
     pub(crate) force: bool,
 }
 
@@ -229,10 +228,24 @@ impl Service {
                 Step::Done(node) => return Ok(self.changed(&desired, &before, Some((node, settings)))),
                 Step::Wait if dry_run => return Ok(self.changed(&desired, &before, None)),
                 Step::Wait => {
-                    let mut changes = self.node.common();
-                    if timeout_at(context.deadline, changes.wait_for(|common| common.is_complete)).await.is_err() {
+                    let (mut changes, mut status) = (self.node.common(), self.node.status());
+                    let complete = async {
+                        tokio::select! {
+                            _ = changes.wait_for(|common| common.is_complete) => {}
+                            _ = status.wait_for(|status| status.removed) => {}
+                        }
+                    };
+                    if timeout_at(context.deadline, complete).await.is_err() {
                         let why = "a change of the members is not complete; give the command again";
                         return Err(Error::write_unknown(why));
+                    }
+                    // Its peers tell a node that its removal is complete, and send it no more entries.
+                    if self.is_removed() {
+                        let own = id(self.about.node);
+                        if desired == Desired::Gone(own) {
+                            return Ok(self.changed(&desired, &before, Some((own, settings))));
+                        }
+                        return Err(Error::write_unknown("this node was removed meanwhile; ask another one"));
                     }
                 }
                 Step::Act(act) => {
@@ -242,10 +255,10 @@ impl Service {
                     }
                     if let Act::ChangeMembers { members, .. } = &act
                         && !force
-                        && !can_decide(members, id(self.about.node), &self.versions)
+                        && !self.has_quorum(members).await
                     {
                         return Err(Unavailable::TooFewVoters.because(
-                            "too few of the nodes that would vote are connected, so the cluster could not decide anything; \
+                            "too few of the nodes that would vote answer, so the cluster could not decide anything; \
                              nothing was changed",
                         ));
                     }
@@ -256,6 +269,14 @@ impl Service {
                 }
             }
             common = Common::of(&self.applied_state(context.deadline, confirmed).await?);
+        }
+    }
+
+    /// Whether most voters among `members` answer now.
+    async fn has_quorum(&self, members: &[(Id, Role)]) -> bool {
+        match &self.transport {
+            Some((book, pins)) => transport::has_quorum(members, book, pins).await,
+            None => members.iter().all(|(node, role)| *role == Role::Learner || *node == id(self.about.node)),
         }
     }
 

@@ -30,6 +30,8 @@ pub(crate) struct NodeStatus {
     /// The peers that refuse its store.
     pub(crate) refused_by: Vec<u64>,
     pub(crate) removed: bool,
+    /// Why it neither votes nor serves.
+    pub(crate) fenced: Option<Arc<str>>,
     /// The size of its data directory; `None` if the disk does not tell in time.
     pub(crate) store_bytes: Option<u64>,
 }
@@ -74,6 +76,7 @@ impl Service {
             refuses: self.refused_stores.of_peers(self.about.node),
             refused_by: self.refused_by(),
             removed: self.is_removed(),
+            fenced: self.node.fenced(),
             store_bytes,
         };
         self.authorize(context, &Required::Health, Consistency::Local).await?;
@@ -82,10 +85,14 @@ impl Service {
 
     /// The metrics of this process, as the installed recorder renders them.
     pub(crate) async fn metrics(&self, context: &Context<'_>) -> Result<String, Error> {
-        let NodeStatus { about, replica, members, refuses, store_bytes, .. } = self.status(context).await?;
+        let NodeStatus { about, replica, members, refuses, fenced, store_bytes, .. } = self.status(context).await?;
         gauges::tell_node(about.node, &replica, self.node.queued(), store_bytes);
-        for peer in members.into_keys().filter(|peer| *peer != about.node) {
-            metrics::tell_refused(about.node, peer, refuses.iter().any(|(node, _)| *node == peer));
+        metrics::tell_fenced(about.node, fenced.is_some());
+        // The gauge of a removed peer must not keep its last value.
+        let peers = members.keys().copied().chain(self.refused_stores.ever_refused());
+        for peer in peers.filter(|peer| *peer != about.node) {
+            let is_refused = members.contains_key(&peer) && refuses.iter().any(|(node, _)| *node == peer);
+            metrics::tell_refused(about.node, peer, is_refused);
         }
         metrics::tell_process();
         Ok(self.metrics.render())

@@ -42,6 +42,9 @@ impl Service {
         if self.is_removed() {
             return Err(Unavailable::Removed.because(self.why_removed()));
         }
+        if let Some(why) = self.node.fenced() {
+            return Err(Unavailable::Fenced.because(format!("this node is fenced: {why}")));
+        }
         let no_outcome = match &operation {
             Request::Write { .. } => Error::write_unknown,
             Request::Read(_) | Request::LocalRead(_) => Error::read_failed,

@@ -146,7 +146,7 @@ fn a_file_is_refused_whose_added_nodes_would_found_a_second_cluster() {
     }
     let refused = cluster.command(0).output().expect("the node is built");
     let why = text(&refused.stderr);
-    assert!(refused.status.code() == Some(1) && why.contains("never met 2 of them"), "{why}");
+    assert!(refused.status.code() == Some(1) && why.contains("never met most of them"), "{why}");
 }
 
 #[test]

@@ -22,6 +22,7 @@ use crate::tls::{self, Tls};
 use crate::transport::codec::{Hello, PROTOCOL};
 use crate::transport::pins::Pins;
 use crate::transport::{self, AddressBook, Network, Own, Roster, tcp, udp};
+use paxos_model::identity::{History, Origin};
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::registration::{Promotion, Registration};
 use paxos_model::replica::settings::Settings as CommonSettings;
@@ -41,6 +42,8 @@ const HAND_OVER_TIMEOUT: Duration = Duration::from_millis(200);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The most messages of peers that wait for the node loop, and the most requests of clients.
 const INPUTS_MAX: usize = 16 * 1024;
+/// A larger store has data, and is not read a second time to find that out.
+const BLANK_BYTES_MAX: u64 = 1 << 20;
 
 /// Who a node is, and in which cluster.
 pub struct NodeIdentity {
@@ -77,20 +80,32 @@ pub fn open_store<M: Hosted>(
         let store = DiskStore::of_machine(data, &cluster_of::<M>(config), number, bytes_max);
         let mut store = store.map_err(|error| error.to_string())?;
         let used = store.is_used().map_err(|error| error.to_string())?;
-        if joins {
-            return Ok((store, Pins::open_in_log(data, used)?));
-        }
-        let is_first_start = level::prepare_store(&mut store, data, config.initial_feature_level())?;
-        let nodes = config.nodes.len() as u64;
-        let pins = match Pins::open(Some(data), nodes, used && !is_first_start) {
-            // The file may have been changed since the log names the members.
-            Err(_) if store.names_members().map_err(|error| error.to_string())? => {
-                let pins = Pins::open_in_log(data, used)?;
-                level::refuse_second_cluster(&pins, nodes, number)?;
-                pins
-            }
-            pins => pins?,
+        let is_first_start = !joins && level::prepare_store(&mut store, data, config.initial_feature_level())?;
+        let nodes = config.nodes.len();
+        let (pins, is_edited) = match joins {
+            true => (Pins::open_in_log(data, used)?, false),
+            false => match Pins::open(Some(data), nodes as u64, used && !is_first_start) {
+                // The file may have been changed since the log names the members.
+                Err(_) if store.names_members().map_err(|error| error.to_string())? => {
+                    (Pins::open_in_log(data, used)?, true)
+                }
+                pins => (pins?, false),
+            },
         };
+        let may_be_blank = store.usage().used < BLANK_BYTES_MAX;
+        let stored = may_be_blank.then(|| store.load()).transpose().map_err(|error| error.to_string())?;
+        let stored = stored.map(Option::unwrap_or_default);
+        let history = stored.as_deref().map_or(History::Voted, History::of_stored);
+        let is_blank = history == History::Blank;
+        let origin = if is_blank && !joins { Origin::Implicit } else { Origin::Existing };
+        let is_marked = is_blank && stored.is_some_and(|stored| !stored.accepted.is_empty());
+        pins.adopt((number, store.identity().store), origin, history, is_marked)?;
+        if is_edited && !pins.has_met_majority_of(nodes) {
+            return Err(format!(
+                "the configuration has {nodes} nodes, and this node has never met most of them: the members of a cluster cannot be \
+                 changed by editing its configuration. Configure the nodes as they were, and add others with `kv member add`"
+            ));
+        }
         Ok((store, pins))
     };
     open().map_err(|error: String| format!("{}: {error}", config.field(index, "data")))
@@ -166,12 +181,12 @@ impl<M: Hosted> Running<M> {
         pins.roster = Roster::new(Own {
             joins: file.is_empty(),
             follows_log: true,
-            cluster_id,
             number,
             address: own.rpc.clone(),
             snapshot_every_max: config.snapshot_every_max(),
         });
         pins.versions.note_snapshot_every_max(number, config.snapshot_every_max());
+        pins.begin_run(number, store_id, cluster_id);
         let (book, pins) = (Arc::new(AddressBook { me: hello, addresses }), Arc::new(pins));
         let kind = own.transport.unwrap_or(config.transport);
         let queues = [tcp::connect(&book, &pins), udp::connect(&book, &datagrams)];
@@ -182,7 +197,8 @@ impl<M: Hosted> Running<M> {
         let in_file = Arc::new(CommonSettings::of_file(&configuration, &options));
         let id = Id::from(number as usize);
         let settings = Settings { id, configuration, options, inputs_max: INPUTS_MAX };
-        let (node, thread) = node::start_boxed(settings, store, peers, trace)?;
+        let (node, thread) = node::start_boxed(settings, store, peers, trace, pins.admission.subscribe())?;
+        pins.follow(node.view.clone());
         let members = Members::new(&file, &node);
         // A machine that no client reaches over HTTP has no address for them.
         let http = file.get(index).map_or(&own.store, |member| &member.store);
@@ -192,13 +208,13 @@ impl<M: Hosted> Running<M> {
             store: store_id.to_string().into(),
             promotion: Promotion::default(),
         };
-        let of_roster = pins.clone();
         let mut background = vec![
             tokio::spawn(transport::follow_log(book.clone(), pins.clone(), queues, node.common())),
-            tokio::spawn(register::run(node.clone(), id, registration, move || of_roster.roster.registered())),
-            tokio::spawn(promote::run(node.clone(), id, pins.versions.clone())),
+            tokio::spawn(transport::follow_store(pins.clone())),
+            tokio::spawn(register::run(node.clone(), id, registration, pins.clone())),
+            tokio::spawn(promote::run(node.clone(), book.clone(), pins.clone())),
             tokio::spawn(removal::run(node.clone(), pins.versions.clone(), pins.refused.removed())),
-            tokio::spawn(replacement::run(pins.clone(), node.clone(), members.clone())),
+            tokio::spawn(replacement::run(pins.clone(), node.clone())),
             tokio::spawn(tcp::listen(listeners, book.clone(), pins.clone(), node.clone())),
             tokio::spawn(maintenance::run(node.clone(), config.limits())),
         ];

@@ -115,8 +115,9 @@ impl Identity {
         (holder.registered() > 0).then_some(other_store)
     }
 
-    /// Takes the verdict of a peer that this node has called.
-    pub(super) fn heed_verdict(&mut self, peer: &Greeting, verdict: Result<(), Refusal>, view: &View) {
+    /// Takes the verdict of a peer that this node has called. [`Identity::answered`] does so, too;
+    /// but a node of an earlier release refuses without a greeting.
+    pub fn heed_verdict(&mut self, peer: &Greeting, verdict: Result<(), Refusal>, view: &View) {
         let witness = peer.node;
         if peer.testimony.is_some() {
             // A copy knows other copies' runs, and takes the originals for copies.

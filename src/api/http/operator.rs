@@ -29,7 +29,7 @@ pub(super) async fn metrics(service: &Service, request: &HttpRequest, _: &str) -
 /// `GET /status`: the state of this node, as of its latest step.
 pub(super) async fn status(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&[])?;
-    let NodeStatus { about, replica, members, refuses, refused_by, removed, store_bytes } =
+    let NodeStatus { about, replica, members, refuses, refused_by, removed, fenced, store_bytes } =
         service.status(&request.context()).await?;
     let refuses: Vec<Value> = refuses.iter().map(|(peer, why)| json!({"node": peer, "why": why})).collect();
     let member = |(number, member): (u64, Member)| json!({"node": number, "rpc": member.rpc, "store": member.store});
@@ -54,6 +54,7 @@ pub(super) async fn status(service: &Service, request: &HttpRequest, _: &str) ->
         "refused_by": refused_by,
         "uptime_seconds": about.started.elapsed().as_secs(),
         "removed": removed,
+        "fenced": fenced.as_deref(),
         "full": replica.full,
         "sizes": {
             "log_slots": replica.log_slots,

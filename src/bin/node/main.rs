@@ -1,12 +1,13 @@
 //! `node`: runs one node of a cluster, or a whole cluster to try out.
 //!
-//! This file has the command line. `serve.rs` runs nodes, `replace.rs` admits a peer with a new
-//! store, `recover.rs` makes a new cluster from what is left of one, `certs.rs` makes certificates,
-//! `token.rs` makes the first token, and `signals.rs` handles signals. `log.rs` selects the
-//! messages to log, `output.rs` writes them, and `service_manager.rs` reports the node's status to
-//! systemd.
+//! This file has the command line. `serve.rs` runs nodes, `init.rs` makes the store for a new
+//! cluster, `replace.rs` admits a peer with a new store, `recover.rs` makes a new cluster from what
+//! is left of one, `certs.rs` makes certificates, `token.rs` makes the first token, and
+//! `signals.rs` handles signals. `log.rs` selects the messages to log, `output.rs` writes them, and
+//! `service_manager.rs` reports the node's status to systemd.
 
 mod certs;
+mod init;
 mod log;
 mod output;
 mod recover;
@@ -52,6 +53,10 @@ struct Cli {
     /// Refuses to start unless this binary was built from the protocol that was model checked.
     #[arg(long, global = true)]
     require_checked: bool,
+    /// Never founds a cluster on an empty data directory, which may be a lost disk. The node waits
+    /// for `node init`, or until a peer admits it after `node replace`.
+    #[arg(long)]
+    require_init: bool,
     #[command(flatten)]
     allowed: Allowed,
 }
@@ -109,6 +114,17 @@ enum Task {
         #[arg(long, value_name = "LEVEL", default_value_t = LEVEL, value_parser = clap::value_parser!(u32).range(..=i64::from(LEVEL)))]
         initial_feature_level: u32,
     },
+    /// Makes the store of a node for a new cluster. Run this once for every node of the file,
+    /// before its first start. Never run it for a node that has lost its disk.
+    Init {
+        /// The configuration file.
+        config: PathBuf,
+        /// The node, counted from 0.
+        index: usize,
+        /// Keeps the node's cluster even if another one of the same name has fenced it.
+        #[arg(long)]
+        force: bool,
+    },
     /// Makes a certificate authority (CA), and a TLS certificate for each node.
     Certs(certs::Certs),
     /// Makes an administrator's token: the cluster's first token, or a replacement for a lost
@@ -125,8 +141,8 @@ enum Task {
         #[arg(long, value_name = "NAME", default_value = "admin")]
         user: String,
     },
-    /// Lets a node accept a peer that comes with a new store. Run this for every node that refuses
-    /// the peer, while that node is stopped.
+    /// Lets a node accept a peer that comes with a new store. Run this while the node is stopped.
+    /// At feature level 0, run it for every node that refuses the peer.
     Replace {
         /// The configuration file.
         config: PathBuf,
@@ -230,6 +246,7 @@ fn run(cli: Cli) -> Result<(), String> {
         tracing::warn!("{}", checked_build::TOLD);
     }
     match cli.command {
+        Some(Task::Init { config, index, force }) => init::init(&config, index, force, cli.allowed),
         Some(Task::Replace { config, index, peer, accept_lost_writes }) => {
             replace::replace(&config, index, peer, accept_lost_writes)
         }
@@ -242,7 +259,7 @@ fn run(cli: Cli) -> Result<(), String> {
             let own = NodeConfig { data, rpc, store: http, transport: None };
             let config = options.and_then(|options| options.of_joining(cluster, own, listen)?.with_peers(peer));
             let config = config.map_err(|error| error.to_string())?;
-            serve::block_on(serve::one_node(config, Seat::Joins(node, cluster_id), &cli.trace, cli.allowed))
+            serve::block_on(serve::one_node(config, Seat::Joins(node, cluster_id), false, &cli.trace, cli.allowed))
         }
         Some(Task::Dev { nodes, data, tls, initial_feature_level }) => {
             serve::block_on(serve::dev_cluster(nodes, data, tls, initial_feature_level, &cli.trace, cli.allowed))
@@ -252,7 +269,7 @@ fn run(cli: Cli) -> Result<(), String> {
         None => match (cli.config, cli.index) {
             (Some(config), Some(index)) => {
                 let config = Config::read(&config).map_err(|error| error.to_string())?;
-                serve::block_on(serve::one_node(config, Seat::InFile(index), &cli.trace, cli.allowed))
+                serve::block_on(serve::one_node(config, Seat::InFile(index), cli.require_init, &cli.trace, cli.allowed))
             }
             _ => unreachable!("the command line requires both"),
         },

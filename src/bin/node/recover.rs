@@ -68,8 +68,10 @@ impl Recovery {
         ));
         let configuration = Configuration::of_voters(config.nodes.len());
         let (id, replica) = (Id::from(node as usize), Replica::<Machine>::new(configuration, config.options()));
-        if replica.on_start(id, &Some(stored.clone()), &mut Out::new()).has_left(id) {
-            print_line(format_args!("This node was removed from the cluster, so the others had more"));
+        if replica.on_start(id, &Some(stored.clone()), &mut Out::new()).has_left(id)
+            || paxos::transport::pins::fence_in(&data)?.is_some()
+        {
+            print_line(format_args!("This node was removed from the cluster or is fenced, so the others had more"));
         }
         if !self.accept_lost_writes {
             return Err("nothing was done; --accept-lost-writes makes a new cluster at this price".into());

@@ -27,10 +27,10 @@ pub(crate) fn replace(file: &Path, index: usize, peer: usize, accept_lost_writes
     // A running node would not notice that it should expect a new store. Opening the node's own
     // store fails if the node is running, and keeps the node from starting during this command.
     let (mut store, pins) = open_store(&config, Seat::InFile(index), true)?;
+    let stored = store.load().map_err(|error| format!("{}: {error}", config.field(index, "data")))?;
     if let Some(known) = pins.known(peer as u64)
         && !accept_lost_writes
     {
-        let stored = store.load().map_err(|error| format!("{}: {error}", config.field(index, "data")))?;
         let checked = match pins.expected().find(|other| *other != peer as u64) {
             Some(other) => {
                 Err(format!("node {other} was replaced as well, and is not back yet. Wait until it is ready"))
@@ -44,8 +44,7 @@ pub(crate) fn replace(file: &Path, index: usize, peer: usize, accept_lost_writes
             )
         })?;
     }
-    // Of two nodes each has every write that was answered.
-    let is_safe = config.nodes.len() == 2;
+    let is_safe = replacement::is_pair(&config, index, peer, stored.as_ref());
     let known = if accept_lost_writes || is_safe { pins.forget(peer as u64) } else { pins.expect_new(peer as u64) };
     match known {
         Ok(true) => print_line(format_args!("node {index} will take the next store that node {peer} comes with")),

@@ -72,6 +72,7 @@ impl Seat {
 pub(crate) async fn one_node(
     mut config: Config,
     seat: Seat,
+    requires_init: bool,
     trace: &TraceFlags,
     allowed: Allowed,
 ) -> Result<(), String> {
@@ -87,6 +88,9 @@ pub(crate) async fn one_node(
     }
     let trace = open_trace(trace, &config, seat)?;
     let store = open_store(&config, seat, allowed.allow_network_disk)?;
+    if requires_init {
+        store.1.require_init();
+    }
     let server = start(&config, seat, store, sockets, metrics::install()?, trace)?;
     if service_manager::listens() {
         tokio::spawn(name_leader(seat.number(), server.status()));
@@ -134,6 +138,7 @@ pub(crate) async fn dev_cluster(
         let seat = Seat::InFile(index);
         let trace = open_trace(trace, &config, seat)?;
         let store = open_store(&config, seat, allowed.allow_network_disk)?;
+        store.1.init(false)?;
         servers.push((seat.number(), start(&config, seat, store, sockets, metrics.clone(), trace)?));
     }
     until_stopped(servers, signals, |servers| {

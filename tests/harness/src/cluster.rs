@@ -137,11 +137,18 @@ impl Cluster {
         arguments[place + 1] = address.to_owned();
     }
 
-    /// Configures and starts `count` nodes.
+    /// Configures, initializes and starts `count` nodes.
     pub fn started(count: usize, fields: &[(&str, Value)]) -> Cluster {
         let mut cluster = Cluster::new(count, fields);
+        (0..count).for_each(|node| cluster.init(node));
         (0..count).for_each(|node| cluster.start(node));
         cluster
+    }
+
+    /// Runs `node init`, so that the node does not listen before it founds.
+    pub fn init(&self, node: usize) {
+        let done = self.node(&["init", &self.config.to_string_lossy(), &node.to_string()]);
+        assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
     }
 
     /// Starts a node, and waits until it says that it serves.

@@ -14,7 +14,7 @@ use crate::machine::Hosted;
 use crate::node::NodeHandle;
 use crate::storage::Store;
 use crate::transport::PeerVersions;
-use crate::transport::pins::{self, Pins};
+use crate::transport::pins;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::Act;
 use paxos_model::replica::settings::{LEVEL, Settings};
@@ -29,7 +29,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Returns whether the node with the directory `data` starts for the first time. If so, and if new
 /// clusters start above level 0, saves the founder's mark in `store`.
 ///
-/// Call this before [`Pins::open`]. Every release creates the file of the pins at its first start,
+/// Call this before [`pins::Pins::open`]. Every release creates the file of the pins at its first start,
 /// so a store beside that file is never marked, even if it is empty. A crash before the file exists
 /// leaves a first start.
 pub(crate) fn prepare_store<M: Hosted>(store: &mut impl Store<M>, data: &Path, level: u32) -> Result<bool, String> {
@@ -44,20 +44,6 @@ pub(crate) fn prepare_store<M: Hosted>(store: &mut impl Store<M>, data: &Path, l
         None => {}
     }
     Ok(true)
-}
-
-/// Refuses a file that was edited to list `nodes` nodes, of which node `this_node` has never met a
-/// majority. Started from that file, they would found a second cluster.
-pub(crate) fn refuse_second_cluster(pins: &Pins, nodes: u64, this_node: u64) -> Result<(), String> {
-    let is_known = |node: u64| node == this_node || pins.known(node).is_some() || pins.expected().any(|it| it == node);
-    let unknown = (0..nodes).filter(|node| !is_known(*node)).count() as u64;
-    if 2 * unknown > nodes {
-        return Err(format!(
-            "the configuration has {nodes} nodes, and this node has never met {unknown} of them: the members of a cluster cannot be \
-             changed by editing its configuration. Configure the nodes as they were, and add others with `kv member add`"
-        ));
-    }
-    Ok(())
 }
 
 /// Returns the peers that are not connected, or do not support this program's feature level. The

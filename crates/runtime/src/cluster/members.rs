@@ -59,6 +59,7 @@ impl Members {
     fn in_log(&self, settings: &Settings, node: Id) -> (u64, Member) {
         let registered = settings
             .registration(node)
+            .filter(|registration| !registration.rpc.is_empty())
             .map(|registration| Member { rpc: registration.rpc.to_string(), store: registration.http.to_string() });
         let member = registered.or_else(|| self.file.get(usize::from(node)).cloned()).unwrap_or_default();
         (usize::from(node) as u64, member)

@@ -7,8 +7,9 @@
 use crate::cluster::maintenance::submit_apart;
 use crate::machine::Hosted;
 use crate::node::{Common, NodeHandle};
-use crate::transport::PeerVersions;
-use paxos_model::replica::configuration::{Configuration, Role};
+use crate::transport::pins::Pins;
+use crate::transport::{AddressBook, has_quorum};
+use paxos_model::replica::configuration::Role;
 use paxos_model::replica::message::{Act, Done};
 use paxos_model::replica::registration::Promotion;
 use paxos_model::replica::settings::Settings;
@@ -22,7 +23,7 @@ use tokio::time::sleep;
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// The learners that wait to become voters. A learner is listed only after it has registered its
-/// store's ID, because a voter's store must never change.
+/// store's ID, because its peers must know which store votes.
 fn waiting(settings: &Settings) -> Vec<Id> {
     let is_learner = |node: &Id| settings.latest().members.get(node) == Some(&Role::Learner);
     let waits = settings.registered.iter().filter(|(node, registration)| {
@@ -43,16 +44,8 @@ fn promoted(settings: &Settings, learners: &[Id]) -> Vec<(Id, Role)> {
     members.into_iter().collect()
 }
 
-/// Whether most voters among `members` are connected to this node, or this node itself.
-pub fn can_decide(members: &[(Id, Role)], this_node: Id, versions: &PeerVersions) -> bool {
-    let connected = versions.levels().into_keys().map(|node| Id::from(node as usize));
-    let members = members.iter().copied().collect();
-    let configuration = Configuration { members, ..Configuration::of_voters(0) };
-    configuration.is_quorum(&connected.chain([this_node]).collect())
-}
-
 /// Lets learners vote while this node leads, until the task is aborted.
-pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, this_node: Id, versions: Arc<PeerVersions>) {
+pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, book: Arc<AddressBook>, pins: Arc<Pins>) {
     let is_asked = |common: &Common| {
         common.is_complete && common.settings.as_ref().is_some_and(|settings| !waiting(settings).is_empty())
     };
@@ -61,14 +54,14 @@ pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, this_node: Id, versions:
         let settings = common.borrow().settings.clone();
         let leads = node.status().borrow().role == "leader";
         if let Some(settings) = settings.filter(|_| leads) {
-            let connected = versions.levels();
+            let connected = pins.versions.levels();
             let mut ready = waiting(&settings);
             ready.retain(|learner| connected.contains_key(&(usize::from(*learner) as u64)));
             if attempts > 0 && !ready.is_empty() {
                 ready = vec![ready[attempts % ready.len()]];
             }
             let members = promoted(&settings, &ready);
-            if !ready.is_empty() && can_decide(&members, this_node, &versions) {
+            if !ready.is_empty() && has_quorum(&members, &book, &pins).await {
                 let done = submit_apart(&node, Act::ChangeMembers { based_on: settings.since, members }).await;
                 let is_done = matches!(done, Some(Done::Set { allowed: true, .. }));
                 attempts = if is_done { 0 } else { attempts + 1 };
@@ -86,6 +79,7 @@ pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, this_node: Id, versions:
 mod tests {
     use super::*;
     use paxos_model::replica::Options;
+    use paxos_model::replica::configuration::Configuration;
     use paxos_model::replica::registration::Registration;
 
     #[test]
@@ -110,7 +104,5 @@ mod tests {
         let voters: Vec<usize> =
             members.iter().filter(|(_, role)| *role == Role::Voter).map(|(node, _)| usize::from(*node)).collect();
         assert_eq!((voters, members.len()), (vec![0, 2, 3], 5));
-        assert!(!can_decide(&members, 0.into(), &PeerVersions::default()), "nobody else is connected");
-        assert!(can_decide(&members[..1], 0.into(), &PeerVersions::default()));
     }
 }

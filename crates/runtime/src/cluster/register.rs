@@ -3,9 +3,12 @@
 use crate::cluster::maintenance::submit_apart;
 use crate::machine::Hosted;
 use crate::node::{Common, NodeHandle};
+use crate::transport::pins::Pins;
 use paxos_model::replica::message::Act;
 use paxos_model::replica::registration::Registration;
+use paxos_model::replica::settings::Settings;
 use stateright::actor::Id;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -15,24 +18,27 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Compares `own`, the actual addresses and store of node `id`, with the registration that the log
 /// has for it. If they differ, returns the slot since which the cluster's current settings apply,
 /// and the registration to submit. Returns `None` if they agree, or if the node is not a member.
-fn missing(common: &Common, id: Id, own: &Registration) -> Option<(u64, Registration)> {
-    let settings = common.settings.as_ref().filter(|settings| settings.latest().members.contains_key(&id))?;
+fn missing(settings: Option<&Settings>, id: Id, own: &Registration) -> Option<(u64, Registration)> {
+    let settings = settings.filter(|settings| settings.latest().members.contains_key(&id))?;
     let present = settings.registration(id).cloned().unwrap_or_default();
     let wanted = Registration { promotion: present.promotion, ..own.clone() };
     (present != wanted).then_some((settings.since, wanted))
 }
 
-/// Submits `own`, the addresses and store of node `id`, to the log, and calls `done` once the log
-/// has them. The function then returns. If the registration in the log is changed later, this node
-/// does not correct it until it restarts.
-pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, id: Id, own: Registration, done: impl Fn()) {
+/// Submits `own`, the addresses and store of node `id`, to the log, and returns once the log has
+/// them. If the registration in the log is changed later, this node does not correct it until it
+/// restarts.
+pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, id: Id, own: Registration, pins: Arc<Pins>) {
     let mut common = node.common();
     let is_member =
         |common: &Common| common.settings.as_ref().is_some_and(|all| all.latest().members.contains_key(&id));
     while common.wait_for(is_member).await.is_ok() {
-        let missing_now = missing(&common.borrow(), id, &own);
-        let Some((based_on, registration)) = missing_now else { return done() };
-        submit_apart(&node, Act::Register { based_on, node: id, registration: registration.into() }).await;
+        let (missing_now, may_register) =
+            pins.apply(|identity, view| (missing(view.settings.as_deref(), id, &own), identity.may_register(view)));
+        let Some((based_on, registration)) = missing_now else { return pins.roster.registered() };
+        if may_register {
+            submit_apart(&node, Act::Register { based_on, node: id, registration: registration.into() }).await;
+        }
         // Whether this or something else was changed first, the settings are others now.
         let is_other = |common: &Common| common.settings.as_ref().is_none_or(|settings| settings.since != based_on);
         let _ = timeout(PAUSE, common.wait_for(is_other)).await;

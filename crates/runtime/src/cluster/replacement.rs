@@ -1,23 +1,10 @@
 //! Admits a node that lost its disk and comes back with a new store.
 //!
-//! Such a node has forgotten its votes. Suppose that a write was chosen by its vote and that of one
-//! other node out of three. If the node then formed a majority with the third node, the write would
-//! be lost.
-//!
-//! The operator runs `node replace` at each other node, to tell it to expect a new store from this
-//! peer, the *newcomer*. Each node still refuses the newcomer until one of these is certain:
-//!
-//! - *The admitting node* knows every value chosen before the new store existed. It proves this
-//!   with a linearizable read that begins after the newcomer first contacts it.
-//! - *The newcomer* knows all those values, as reported by its `/readyz`. It can catch up through
-//!   other nodes that have already admitted it.
-//!
-//! So every majority that includes the newcomer has a node that knows the earlier writes. In a
-//! cluster of two nodes, the other node voted for every chosen write, so it admits the newcomer at
-//! once.
+//! The operator declares the loss with `node replace` at a peer. When the new store, the
+//! *newcomer*, calls that peer, this file takes the steps that [`paxos_model::identity`] demands
+//! before it may vote. It also has the checks with which the command refuses a hopeless attempt.
 
-use crate::cluster::Member;
-use crate::cluster::Members;
+use crate::cluster::maintenance::{submit, submit_apart};
 use crate::config::Config;
 use crate::machine::Hosted;
 use crate::node::{ClientAnswer, NodeHandle};
@@ -27,9 +14,11 @@ use crate::tls::{self, Tls};
 use crate::transport::pins::Pins;
 use crate::{Machine, Stored};
 use paxos_client::no_answer;
-use paxos_model::replica::Replica;
+use paxos_model::identity::{self, Step};
+use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::message::{Outcome, Request};
+use paxos_model::replica::message::{Act, Done, Outcome, Request};
+use paxos_model::replica::{Replica, State};
 use serde_json::Value;
 use stateright::actor::{Actor, Id, Out};
 use std::sync::Arc;
@@ -43,8 +32,10 @@ const TIMEOUT_MS: u32 = 2000;
 const READY: &str = "/readyz?timeout_ms=1000";
 /// The error code of a node that is up to date, but whose store a peer refuses.
 const STORE_REFUSED: &str = "store_refused";
-/// The pause between two attempts.
-const PAUSE: Duration = Duration::from_millis(200);
+/// The most steps for one newcomer, before it must call again.
+const STEPS_MAX: usize = 16;
+/// The pause while a change of the members completes.
+const PAUSE: Duration = Duration::from_millis(50);
 
 /// By what a node is known where it asks others over HTTP.
 #[derive(Clone, Default)]
@@ -56,15 +47,13 @@ struct Asker {
 
 /// Admits the new store of each peer that the operator has declared replaced, as soon as that is
 /// safe. Runs until the task is aborted.
-pub(crate) async fn run<M: Hosted>(pins: Arc<Pins>, node: NodeHandle<M>, members: Members) {
-    let tls = pins.tls.clone();
-    let mut newcomers = pins.newcomers();
-    while let Ok(waiting) = newcomers.wait_for(|newcomers| !newcomers.is_empty()).await.map(|all| all.clone()) {
-        let is_ready = is_ready(&node).await;
+pub(crate) async fn run<M: Hosted>(pins: Arc<Pins>, node: NodeHandle<M>) {
+    loop {
+        pins.awaited.notified().await;
+        let waiting = pins.newcomers().borrow().clone();
         for (peer, store) in waiting {
-            if is_ready || newcomer_is_ready(members.all().remove(&peer), store, asker(&node, &tls).await).await {
-                tracing::info!(peer, %store, "the new store of a replaced node is admitted");
-                pins.clear(peer, store);
+            if let Some(barrier) = read_index(&node).await {
+                admit((peer, store), barrier, &pins, &node).await;
             } else {
                 let why = format_args!(
                     "node {peer} was replaced and is back, and must wait until this node reaches a majority of the others. If these are \
@@ -73,40 +62,47 @@ pub(crate) async fn run<M: Hosted>(pins: Arc<Pins>, node: NodeHandle<M>, members
                 log_throttle::warn("not admitted yet", "newcomer", why);
             }
         }
-        sleep(PAUSE).await;
+        if pins.apply(|identity, view| identity.record().pins.keys().any(|peer| identity.owes_save(*peer, view))) {
+            write_nothing(&node).await;
+        }
     }
 }
 
-/// Whether this node answers a linearizable read that begins now.
-async fn is_ready<M: Hosted>(node: &NodeHandle<M>) -> bool {
-    let Ok(answer) = node.request(Request::Read(M::probe()), TIMEOUT_MS) else { return false };
-    matches!(answer.await, Ok(ClientAnswer::Outcome(Outcome::Answer { .. })))
+async fn admit<M: Hosted>((peer, store): (u64, StoreId), barrier: Slot, pins: &Pins, node: &NodeHandle<M>) {
+    for _ in 0..STEPS_MAX {
+        // The peer may have lost that store, too, and have come with another one meanwhile.
+        if pins.newcomers().borrow().get(&peer) != Some(&store) {
+            return;
+        }
+        match pins.apply(|identity, view| identity.replace(Id::from(peer as usize), store.0, barrier, view)) {
+            Step::Wait => sleep(PAUSE).await,
+            Step::Save => write_nothing(node).await,
+            Step::Submit(act) => drop(submit_apart(node, act).await),
+            _ => return,
+        }
+    }
 }
 
-/// How this node is known now.
-async fn asker<M: Hosted>(node: &NodeHandle<M>, tls: &Option<Arc<Tls>>) -> Asker {
-    let applied = node.applied().await.ok();
-    Asker { tls: tls.clone(), token: applied.and_then(|executor| executor.machine.token_of_nodes()) }
+/// Fills two slots. With its vote in the second, this node saves that the first is decided.
+async fn write_nothing<M: Hosted>(node: &NodeHandle<M>) {
+    if let Some(Done::Opened(session)) = submit(node, Act::OpenSession).await {
+        submit(node, Act::ExpireSession(session)).await;
+    }
 }
 
-/// Whether the node that has the new `store` is ready.
-async fn newcomer_is_ready(member: Option<Member>, store: StoreId, asker: Asker) -> bool {
-    let Some(Member { store: address, .. }) = member.filter(|member| !member.store.is_empty()) else { return false };
-    // In this order: the store that is named afterwards is the one that was ready.
-    let ask = move || {
-        is_up_to_date(&address, &asker).is_ok()
-            && ask(&address, "/status", &asker).is_ok_and(|status| status["store"] == store.to_string())
-    };
-    tokio::task::spawn_blocking(ask).await.unwrap_or(false)
+/// The slot below which a linearizable read that begins now sees everything.
+async fn read_index<M: Hosted>(node: &NodeHandle<M>) -> Option<Slot> {
+    match node.request(Request::Read(M::probe()), TIMEOUT_MS).ok()?.await {
+        Ok(ClientAnswer::Outcome(Outcome::Answer { applied, .. })) => Some(applied),
+        _ => None,
+    }
 }
 
 /// Asks `/readyz` whether the node at `address` has applied everything that was chosen before this
 /// call. An error says why not.
 ///
 /// The error code [`STORE_REFUSED`] counts as success: it means that the asked node is up to date,
-/// but that some peer still refuses its new store. That peer may be the caller. Requiring status
-/// 200 could therefore deadlock: the caller would wait for the asked node to be ready, and that
-/// node would wait to be admitted.
+/// but that some peer still refuses its new store.
 fn is_up_to_date(address: &str, asker: &Asker) -> Result<(), String> {
     match get(address, READY, asker)? {
         (200, _) => Ok(()),
@@ -159,6 +155,20 @@ fn get_by(
     Ok((answer.status().as_u16(), body.map_err(|error| format!("its answer is not that of a node: {error}"))?))
 }
 
+/// The replica of the stopped node `index`, started from `stored`.
+fn started(config: &Config, index: usize, stored: Option<&Stored>) -> (Replica<Machine>, State<Machine>) {
+    let replica = Replica::new(Configuration::of_voters(config.nodes.len()), config.options());
+    let state = replica.on_start(Id::from(index), &stored.cloned(), &mut Out::new());
+    (replica, state)
+}
+
+/// Whether the stopped node `index` has every answered write, since it and `peer` are the only
+/// voters. `stored` is the node's durable state.
+pub fn is_pair(config: &Config, index: usize, peer: usize, stored: Option<&Stored>) -> bool {
+    let (replica, state) = started(config, index, stored);
+    identity::is_pair(&replica, &state, index.into(), peer.into())
+}
+
 /// Checks that it is safe to tell the stopped node `index` that `peer` has a new store. `stored` is
 /// the node's durable state, and `known` is the ID of the peer's old store. An error names the
 /// violated rule and the remedy.
@@ -170,16 +180,26 @@ pub fn check(
     stored: Option<&Stored>,
 ) -> Result<(), String> {
     let decided = stored.map_or(0, |stored| stored.decided);
-    let replica = Replica::<Machine>::new(Configuration::of_voters(config.nodes.len()), config.options());
-    let state = replica.on_start(Id::from(index), &stored.cloned(), &mut Out::new());
+    let (replica, state) = started(config, index, stored);
+    let members = state.executor.configurations(&replica.configurations).latest().1;
+    if !members.members.contains_key(&Id::from(peer)) {
+        return Err(format!("node {peer} was removed, and comes back under a new number: see `kv member add`"));
+    }
+    let address_of = |node: usize| {
+        let registered = state.executor.settings.as_ref().and_then(|settings| settings.registration(node.into()));
+        let registered = registered.map(|known| known.http.to_string()).filter(|address| !address.is_empty());
+        config.nodes.get(node).map(|of_file| of_file.store.clone()).or(registered).unwrap_or_default()
+    };
     let token = state.executor.machine.token_of_nodes();
     let asker = &Asker { tls: tls::of_node(config, index)?.map(Arc::new), token };
-    if ask(&config.nodes[peer].store, "/status", asker).is_ok_and(|status| status["store"] == known.to_string()) {
+    if ask(&address_of(peer), "/status", asker)
+        .is_ok_and(|status| status["store"] == known.to_string() && status["fenced"].is_null())
+    {
         return Err(format!("node {peer} runs, and still has the store that it always had"));
     }
-    let others: Vec<usize> = (0..config.nodes.len()).filter(|other| ![index, peer].contains(other)).collect();
+    let others: Vec<usize> = members.voters().map(usize::from).filter(|other| ![index, peer].contains(other)).collect();
     for other in &others {
-        let address = &config.nodes[*other].store;
+        let address = &address_of(*other);
         let status = ask(address, "/status", asker).map_err(|why| {
             format!("node {other} does not answer at {address} ({why}), and may be the only one that has some writes. Start it first")
         })?;
@@ -188,7 +208,7 @@ pub fn check(
         // stopped and `peer` has lost its store. So ask `/readyz` only if the remaining nodes form
         // a majority. Otherwise, require that `other` is at most `config.window` decided slots
         // behind node `index`.
-        if others.len() > config.nodes.len() / 2 {
+        if others.len() > members.voters().count() / 2 {
             is_up_to_date(address, asker).map_err(|why| format!("node {other} is not ready ({why}): {catch_up}"))?;
         } else if status["decided"].as_u64().unwrap_or(0).saturating_add(config.window) < decided {
             return Err(format!("node {other} lacks writes that node {index} has: {catch_up}"));

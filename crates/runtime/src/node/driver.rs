@@ -17,14 +17,16 @@ use crate::machine::Hosted;
 use crate::storage::Usage;
 use crate::telemetry::log_throttle::dropped;
 use crate::{Machine, MessageOf, StoredOf};
+use paxos_model::identity::{self, Participation};
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::{Message, Request};
+use paxos_model::replica::message::{Message, Outcome, Refusal, Request};
 use paxos_model::replica::{Options, Replica, Role, State, Timer};
 use paxos_model::trace::Input;
 use stateright::actor::{Actor, Command as Output, Id, Out};
 use std::borrow::Cow;
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -35,6 +37,8 @@ const CLIENT: usize = u32::MAX as usize;
 const WAITING_MAX: usize = 16 * 1024;
 /// How long a timer is postponed if the store had no room for the save of its step.
 const FULL_PAUSE: Duration = Duration::from_millis(500);
+/// How long a timer is postponed while the node may not act on it. Nodes differ by chance.
+const HELD_PAUSE: Range<Duration> = Duration::from_millis(20)..Duration::from_millis(200);
 
 /// What a node is started with.
 #[derive(Clone, Debug)]
@@ -78,6 +82,9 @@ pub struct ReplicaDriver<M: Hosted = Machine> {
     disk: Disk,
     space: DiskSpace<M>,
     router: Arc<OutputRouter<M>>,
+    /// What the store holds.
+    stored: StoredOf<M>,
+    participation: Participation,
 }
 
 enum Step<M: Hosted> {
@@ -116,6 +123,8 @@ impl<M: Hosted> ReplicaDriver<M> {
             disk: Disk::Idle,
             space: DiskSpace::new(usage),
             router,
+            stored: StoredOf::<M>::default(),
+            participation: Participation::default(),
         };
         driver.start_replica(&stored, now);
         driver
@@ -124,6 +133,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// Starts the replica from the value `stored`.
     fn start_replica(&mut self, stored: &Option<StoredOf<M>>, now: Instant) {
         self.timers.clear();
+        self.stored = stored.clone().unwrap_or_default();
         let mut out = Out::new();
         let state = self.replica.on_start(self.id, stored, &mut out);
         if let Some(trace) = self.router.trace() {
@@ -213,6 +223,26 @@ impl<M: Hosted> ReplicaDriver<M> {
         }
     }
 
+    /// Says which inputs reach the replica from now on. At first all do.
+    pub fn set_participation(&mut self, participation: Participation) {
+        if participation == Participation::Excluded && self.participation != participation {
+            self.router.clients().interrupt_admitted();
+        }
+        self.participation = participation;
+    }
+
+    /// What the rules of identity read of the replica.
+    pub fn view(&self) -> identity::View {
+        identity::View::of(self.replica.configurations.at(0).members.len(), self.state(), &self.stored)
+    }
+
+    /// Hands a message to the replica, unless this node does not take part in it.
+    fn deliver(&mut self, src: Id, message: MessageOf<M>, now: Instant) {
+        if self.participation.takes_message(&message) {
+            self.step(Step::Message(src, message), now);
+        }
+    }
+
     /// Whether too many messages are waiting for the disk. The driver then takes no inputs except
     /// the disk's reports.
     pub fn is_stalled(&self) -> bool {
@@ -231,7 +261,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             return false;
         }
         let Some(message) = self.to_self.pop_front() else { return false };
-        self.step(Step::Message(self.id, message), now);
+        self.deliver(self.id, message, now);
         true
     }
 
@@ -253,7 +283,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// Handles a message from node `src`.
     pub fn take_message(&mut self, src: Id, message: MessageOf<M>, now: Instant) {
         self.router.round_trips().received::<M>(src, &message, now);
-        self.step(Step::Message(src, message), now);
+        self.deliver(src, message, now);
     }
 
     /// Hands a client's request to the replica. Refuses the request if its deadline has passed, or
@@ -267,14 +297,16 @@ impl<M: Hosted> ReplicaDriver<M> {
         // Rounded up, so that the replica's deadline is never earlier than the client's.
         let timeout_ms = u32::try_from(left.as_millis() + 1).unwrap_or(u32::MAX);
         let message = Message::Request { number, timeout_ms, request };
-        if !self.step(Step::Message(Id::from(CLIENT), message), now) {
+        if !self.participation.takes_message(&message) {
+            self.router.clients().answer(number, ClientAnswer::Outcome(Outcome::Refused(Refusal::Deadline)));
+        } else if !self.step(Step::Message(Id::from(CLIENT), message), now) {
             self.router.clients().answer(number, ClientAnswer::Full);
         }
     }
 
     /// Asks the replica to let another node lead: `to`, or any other voter.
     pub fn hand_over(&mut self, to: Option<Id>, now: Instant) {
-        self.step(Step::Message(Id::from(CLIENT), Message::HandOver { to }), now);
+        self.deliver(Id::from(CLIENT), Message::HandOver { to }, now);
     }
 
     /// Handles the timers that have run out by `now`, and answers the client requests that have
@@ -303,7 +335,9 @@ impl<M: Hosted> ReplicaDriver<M> {
         if !self.timers.cancel(timer) {
             return false;
         }
-        if !self.step(Step::Timer(timer.clone()), now) {
+        if !self.participation.takes_timer(timer, self.applied().applied) {
+            self.timers.set(timer.clone(), HELD_PAUSE, now);
+        } else if !self.step(Step::Timer(timer.clone()), now) {
             self.timers.set(timer.clone(), FULL_PAUSE..FULL_PAUSE, now);
         }
         true
@@ -348,6 +382,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         match report {
             Report::Committed(to_self, stored, usage) => {
                 self.to_self.extend(to_self);
+                self.stored = stored.clone();
                 self.space.committed(stored, usage);
             }
             Report::Full { why, failed, stored } => {

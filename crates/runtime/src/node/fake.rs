@@ -26,6 +26,7 @@ impl Default for FakeLoop {
         let (_, status) = watch::channel(Status::default());
         let (_, common) = watch::channel(Common::default());
         let (_, permissions) = watch::channel(Some(PermissionsRecord::default()));
+        let ((_, view), (_, admission)) = (watch::channel(Default::default()), watch::channel(Default::default()));
         let (inbox_bytes, clients) = Default::default();
         let handle = NodeHandle {
             peers,
@@ -40,6 +41,8 @@ impl Default for FakeLoop {
             status,
             common,
             permissions,
+            view,
+            admission,
         };
         FakeLoop { handle, inbox, asked, woken, state_asked }
     }

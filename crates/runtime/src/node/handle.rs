@@ -9,6 +9,7 @@ use super::timers::now;
 use crate::machine::{Hosted, PermissionsRecord};
 use crate::{Machine, MessageOf, RequestOf};
 use crossbeam_channel::Sender;
+use paxos_model::identity::{Participation, View};
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::settings::Settings;
@@ -75,6 +76,16 @@ impl Common {
     }
 }
 
+/// How far the rules of identity let a node take part.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Admission {
+    pub(crate) participation: Participation,
+    /// Why it neither votes nor serves, with the remedy.
+    pub(crate) fenced: Option<Arc<str>>,
+    /// Whether the reason is that it was removed from the cluster.
+    pub(crate) is_removed: bool,
+}
+
 /// A message from a peer, and an estimate of its size in bytes.
 pub(super) type Delivered<M = Machine> = (Id, MessageOf<M>, usize);
 /// A client's request, and the number under which the client waits for the answer.
@@ -102,6 +113,9 @@ pub struct NodeHandle<M: Hosted = Machine> {
     pub(super) status: watch::Receiver<Status>,
     pub(super) common: watch::Receiver<Common>,
     pub(super) permissions: watch::Receiver<Option<PermissionsRecord>>,
+    /// What the rules of identity read of the replica.
+    pub(crate) view: watch::Receiver<View>,
+    pub(super) admission: watch::Receiver<Admission>,
 }
 
 impl<M: Hosted> NodeHandle<M> {
@@ -179,7 +193,13 @@ impl<M: Hosted> NodeHandle<M> {
     /// Whether this node was removed from the cluster.
     #[doc(hidden)]
     pub fn is_removed(&self) -> bool {
-        self.status.borrow().removed
+        let is_fenced = self.admission.borrow().is_removed;
+        is_fenced || self.status.borrow().removed
+    }
+
+    /// Why this node neither votes nor serves, with the remedy: see [`paxos_model::identity`].
+    pub fn fenced(&self) -> Option<Arc<str>> {
+        self.admission.borrow().fenced.clone()
     }
 
     /// Tells the clients whose requests the replica has that their outcome is unknown.

@@ -52,6 +52,7 @@ mod timers;
 
 pub use disk::{Order, Report};
 pub use driver::{ReplicaDriver, Settings};
+pub(crate) use handle::Admission;
 pub use handle::{Common, NodeHandle, NumberedRequest, Status};
 pub use output_router::{OutputRouter, Peers};
 pub use pending_requests::{ClientAnswer, Overloaded, PendingRequests};

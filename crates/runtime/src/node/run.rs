@@ -7,7 +7,7 @@
 
 use super::disk::{self, Order, Report};
 use super::driver::{ReplicaDriver, Settings};
-use super::handle::{Common, Delivered, NodeHandle, NumberedRequest, StateRequest, Status};
+use super::handle::{Admission, Common, Delivered, NodeHandle, NumberedRequest, StateRequest, Status};
 use super::leadership::Leadership;
 use super::output_router::{OutputRouter, Peers};
 use super::peer_contact::PeerContact;
@@ -21,6 +21,7 @@ use crate::storage::identity::Identity;
 use crate::storage::{CommitError, OpenError, Store, Usage};
 use crate::telemetry::trace::Trace;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, never, select};
+use paxos_model::identity::View;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::Configurations;
 use paxos_model::replica::settings::Settings as CommonSettings;
@@ -53,15 +54,17 @@ pub fn start<M: Hosted, S: Store<M>>(
     peers: Arc<dyn Peers<M>>,
     trace: Option<Trace<M>>,
 ) -> Result<(NodeHandle<M>, JoinHandle<Ended>), String> {
-    start_boxed(settings, Box::new(store), peers, trace)
+    start_boxed(settings, Box::new(store), peers, trace, watch::channel(Admission::default()).1)
 }
 
 /// [`start`] without a type parameter, so that it is compiled once, and not with each program.
+/// `admission` says how far the node takes part.
 pub(crate) fn start_boxed<M: Hosted>(
     settings: Settings,
     store: Box<dyn Store<M>>,
     peers: Arc<dyn Peers<M>>,
     trace: Option<Trace<M>>,
+    admission: watch::Receiver<Admission>,
 ) -> Result<(NodeHandle<M>, JoinHandle<Ended>), String> {
     settings.options.validate()?;
     let mut store = Begun(store);
@@ -90,6 +93,7 @@ pub(crate) fn start_boxed<M: Hosted>(
     let (publish, status) = watch::channel(Status::default());
     let (publish_common, common) = watch::channel(Common::default());
     let (publish_permissions, permissions) = watch::channel(None);
+    let (publish_view, view) = watch::channel(View::default());
     let inbox_bytes = Arc::new(AtomicUsize::new(0));
     let handle = NodeHandle {
         peers: peer_sender,
@@ -104,6 +108,8 @@ pub(crate) fn start_boxed<M: Hosted>(
         status,
         common,
         permissions,
+        view,
+        admission: admission.clone(),
     };
     let (id, members, begin) = (settings.id, settings.configuration.members.keys().copied(), now());
     let leadership = Leadership::new(id, begin);
@@ -128,6 +134,8 @@ pub(crate) fn start_boxed<M: Hosted>(
             publish,
             publish_common,
             publish_permissions,
+            publish_view,
+            admission,
             leadership,
             contact,
             differences,
@@ -206,6 +214,8 @@ struct ActorThread<M: Hosted> {
     publish: watch::Sender<Status>,
     publish_common: watch::Sender<Common>,
     publish_permissions: watch::Sender<Option<PermissionsRecord>>,
+    publish_view: watch::Sender<View>,
+    admission: watch::Receiver<Admission>,
     leadership: Leadership,
     contact: PeerContact,
     differences: DifferenceLog,
@@ -214,6 +224,7 @@ struct ActorThread<M: Hosted> {
 impl<M: Hosted> ActorThread<M> {
     fn run(&mut self) -> Ended {
         loop {
+            self.follow_admission();
             while let Ok(report) = self.reports.try_recv() {
                 self.take_report(report)?;
             }
@@ -240,6 +251,11 @@ impl<M: Hosted> ActorThread<M> {
                 return self.finish();
             }
         }
+    }
+
+    fn follow_admission(&mut self) {
+        let participation = self.admission.borrow().participation;
+        self.driver.set_participation(participation);
     }
 
     /// Whether there is an input that no signal will announce again.
@@ -295,6 +311,13 @@ impl<M: Hosted> ActorThread<M> {
         if self.publish_permissions.borrow().as_ref().is_none_or(|(version, _)| *version != permissions.0) {
             self.publish_permissions.send_replace(Some(permissions));
         }
+        // So do votes and new ballots, and the rules of identity must know of them first.
+        let view = self.driver.view();
+        self.publish_view.send_if_modified(|known| {
+            *known = view;
+            false
+        });
+        self.publish_common();
         if let Some(order) = self.driver.next_order(now()) {
             self.orders.send(order).expect("the disk thread lives as long as this one");
         }
@@ -385,8 +408,8 @@ impl<M: Hosted> ActorThread<M> {
     /// Publishes the node's status, if it has changed. If this node's state was found to differ
     /// from that of a majority, returns the slot at which the states were compared.
     fn publish_status(&mut self) -> Option<Slot> {
-        self.publish_common();
-        let node = self.driver.status();
+        let mut node = self.driver.status();
+        node.removed |= self.admission.borrow().is_removed;
         let differs = node.differs;
         if node.removed && !self.publish.borrow().removed {
             tracing::warn!("this node was removed from the cluster, and can be switched off");

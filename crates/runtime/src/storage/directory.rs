@@ -15,9 +15,17 @@ pub(super) const LOCK: &str = "lock";
 /// The name of the file in which `node token` leaves the hash of a new token.
 pub const NEW_TOKEN_FILE: &str = "new-token.json";
 
-/// The files in the directory of a store. The last one belongs to the connections with other nodes.
-const FILES: [&str; 7] =
-    [LOCK, lmdb_files::FILE, lmdb_files::READERS, journal::FILE, reserve::FILE, NEW_TOKEN_FILE, "peers.json"];
+/// The files in the directory of a store. The last two belong to the connections with other nodes.
+const FILES: [&str; 8] = [
+    LOCK,
+    lmdb_files::FILE,
+    lmdb_files::READERS,
+    journal::FILE,
+    reserve::FILE,
+    NEW_TOKEN_FILE,
+    "peers.json",
+    "identity.json",
+];
 
 /// Sees to it that nobody but the owner of the directory `path` can use the files in it.
 pub(super) fn make_private(path: &Path) -> io::Result<()> {

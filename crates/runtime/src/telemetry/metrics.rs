@@ -38,6 +38,11 @@ pub fn tell_refused(node: u64, peer: u64, is_refused: bool) {
     gauge.set(f64::from(u8::from(is_refused)));
 }
 
+/// Sets the gauge that tells whether `node` is fenced.
+pub fn tell_fenced(node: u64, is_fenced: bool) {
+    gauge!("paxos_fenced", "node" => node.to_string()).set(f64::from(u8::from(is_fenced)));
+}
+
 /// Sets the gauge of a certificate of `node`. `None` stands for one that is gone.
 pub(crate) fn tell_certificate(node: u64, file: &'static str, subject: &str, days: Option<u64>) {
     let labels = [("node", node.to_string()), ("file", file.to_owned()), ("subject", subject.to_owned())];

@@ -1,13 +1,21 @@
 //! Keeps the transport in step with the members that the log names.
 
 use super::address_book::AddressBook;
+use super::moved;
 use super::peer_queue::PeerQueues;
-use super::pins::Pins;
-use super::roster::new_stores;
+use super::pins::{Pins, RECORD_FILE};
 use crate::node::Common;
-use paxos_model::replica::settings::Settings;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+/// How long a store that would found implicitly listens first. Members call a lost node's address
+/// once a second.
+const LISTEN_TIME: Duration = Duration::from_secs(2);
+/// How often the rules of identity look at a replica whose settings stay the same.
+const INTERVAL: Duration = Duration::from_millis(250);
 
 /// Watches `log`, the cluster settings that this node has applied. When they change, updates the
 /// peers' send queues, their pinned store IDs and the feature level that peers must support. Runs
@@ -18,18 +26,15 @@ pub(crate) async fn follow_log(
     queues: [PeerQueues; 2],
     mut log: watch::Receiver<Common>,
 ) {
+    let Ok(stored) = log.wait_for(|log| *log != Common::default()).await.map(|log| log.clone()) else { return };
+    abandon_addresses(&book, &pins, &stored);
     let mut known = pins.roster.known.subscribe();
-    let mut before: Option<Arc<Settings>> = None;
     loop {
         let present = log.borrow_and_update().clone();
         if let Some(settings) = &present.settings {
             pins.versions.set_level(settings.level);
-            let stores = new_stores(before.as_deref(), settings).into_iter();
-            for (node, store) in stores.filter(|(node, _)| *node != book.me.from) {
-                pins.follow_log(node, store, before.is_some());
-            }
         }
-        before.clone_from(&present.settings);
+        pins.apply(|_, _| ());
         pins.roster.known.send_modify(|known| known.log = present);
         let addresses = known.borrow_and_update().addresses(&book);
         queues.iter().for_each(|queues| queues.follow(&addresses));
@@ -40,5 +45,39 @@ pub(crate) async fn follow_log(
         if changed.is_err() {
             return;
         }
+    }
+}
+
+fn abandon_addresses(book: &AddressBook, pins: &Pins, stored: &Common) {
+    let mut file = book.addresses.clone();
+    file.insert(book.me.from, pins.roster.own_address());
+    let saved = pins.save_with(|content| {
+        content.abandoned.extend(moved::abandoned(book.me.from, &file, &content.addresses, stored.settings.as_deref()));
+        content.abandoned.retain(|(node, address)| file.get(node) != Some(address));
+        content.addresses = file;
+        pins.roster.known.send_modify(|known| known.abandoned.clone_from(&content.abandoned));
+    });
+    if let Err(error) = saved {
+        tracing::warn!(%error, "{RECORD_FILE} cannot be written");
+    }
+}
+
+/// Tells the rules of identity when the node has listened, lets them see what the replica stores,
+/// and saves what could wait. Runs until the task is aborted.
+pub(crate) async fn follow_store(pins: Arc<Pins>) {
+    pins.roster.started().await;
+    // Intervals are counted, so that the time in which a process is stopped does not count.
+    for intervals in 1u32.. {
+        sleep(INTERVAL).await;
+        if INTERVAL * intervals == LISTEN_TIME {
+            pins.apply(|identity, _| identity.listened());
+        }
+        let pins = pins.clone();
+        // The disk may hang. If it is full, the next interval tries again.
+        let saved = spawn_blocking(move || {
+            pins.apply(|_, _| ());
+            if pins.is_unsaved() { pins.save() } else { Ok(()) }
+        });
+        let _ = saved.await;
     }
 }

@@ -23,11 +23,16 @@ mod client_limits;
 pub mod codec;
 mod direct_writer;
 mod element_limit;
+mod explanation;
 mod follow;
+mod handshake;
 mod introduction;
+mod moved;
 mod network;
 mod peer_queue;
+mod pin_files;
 pub mod pins;
+mod probe;
 mod queued_messages;
 mod reach;
 mod refused_stores;
@@ -40,14 +45,14 @@ pub mod versions;
 
 pub use crate::config::Kind;
 pub use address_book::AddressBook;
-pub(crate) use follow::follow_log;
+pub(crate) use follow::{follow_log, follow_store};
 pub use network::Network;
 pub use peer_queue::PeerQueues;
 pub use rejection::Rejection;
 pub(crate) use roster::Own;
 pub use versions::PeerVersions;
 #[doc(hidden)]
-pub use {reach::answers, refused_stores::RefusedStores, roster::Roster};
+pub use {probe::answers, probe::has_quorum, refused_stores::RefusedStores, roster::Roster};
 
 // The names that these types have in the first release.
 pub use {AddressBook as Book, PeerQueues as Lanes};

@@ -3,7 +3,6 @@
 use super::codec::{self, MESSAGE_MAX};
 use super::peer_queue::PeerQueues;
 use super::pins::Pins;
-use super::refused_stores::RefusedStores;
 use super::udp;
 use super::versions::PeerVersions;
 use crate::config::Kind;
@@ -11,8 +10,6 @@ use crate::machine::Hosted;
 use crate::node::Peers;
 use crate::telemetry::log_throttle::dropped;
 use crate::{Machine, MessageOf};
-use paxos_model::replica::ballot::Ballot;
-use paxos_model::replica::message::Message;
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
@@ -24,7 +21,8 @@ pub struct Network<M: Hosted = Machine> {
     tcp: PeerQueues,
     udp: PeerQueues,
     versions: Arc<PeerVersions>,
-    refused: Arc<RefusedStores>,
+    /// Whether a datagram waits for a handshake over TCP, in which the peer may refuse this node.
+    awaits_handshake: bool,
     machine: PhantomData<fn(M)>,
 }
 
@@ -38,21 +36,13 @@ impl Network {
 impl<M: Hosted> Network<M> {
     /// The same for a machine of one's own.
     pub fn of_machine(kind: Kind, tcp: PeerQueues, udp: PeerQueues) -> Self {
-        Network { kind, tcp, udp, versions: Arc::default(), refused: Arc::default(), machine: PhantomData }
+        Network { kind, tcp, udp, versions: Arc::default(), awaits_handshake: false, machine: PhantomData }
     }
 
     /// Goes by what the peers have said in their handshakes: sends what is new in later versions of
-    /// the protocol to those that know it, and heeds those that refuse this node's store.
+    /// the protocol to those that know it, and nothing to those that refuse this node.
     pub(crate) fn with_pins(self, pins: &Pins) -> Self {
-        Network { versions: pins.versions.clone(), refused: pins.refused.clone(), ..self }
-    }
-
-    /// Whether `message` would begin the first election of a store that a peer refuses. That peer
-    /// knew another store, so the cluster is not new. If a majority has lost its disks, the
-    /// election would found a second cluster.
-    fn would_found_again(&self, message: &MessageOf<M>) -> bool {
-        matches!(message, Message::PreVote { promised, .. } if *promised == Ballot::default())
-            && self.refused.was_refused()
+        Network { versions: pins.versions.clone(), awaits_handshake: true, ..self }
     }
 }
 
@@ -63,7 +53,7 @@ impl<M: Hosted> Peers<M> for Network<M> {
 
     fn send_all(&self, messages: Vec<(Vec<Id>, MessageOf<M>)>) {
         let mut by_tcp: BTreeMap<Id, Vec<Arc<[u8]>>> = BTreeMap::new();
-        for (to, message) in messages.into_iter().filter(|(_, message)| !self.would_found_again(message)) {
+        for (to, message) in messages {
             let Some(encoded) = codec::encode_for::<M>(&message) else {
                 dropped("too_large", format_args!("a message to a peer has more than {MESSAGE_MAX} bytes"));
                 continue;
@@ -71,8 +61,9 @@ impl<M: Hosted> Peers<M> for Network<M> {
             let by_udp = self.kind == Kind::Udp && encoded.len() <= udp::BODY_MAX;
             let encoded: Arc<[u8]> = encoded.into();
             for dst in to.into_iter().filter(|dst| self.versions.can_read(*dst, &message)) {
-                if by_udp {
-                    self.udp.set_reached(dst, self.tcp.reached(dst));
+                let reached = by_udp.then(|| self.tcp.reached(dst)).flatten();
+                if by_udp && (reached.is_some() || !self.awaits_handshake) {
+                    self.udp.set_reached(dst, reached);
                     self.udp.push(dst, std::slice::from_ref(&encoded));
                 } else {
                     by_tcp.entry(dst).or_default().push(encoded.clone());

@@ -25,7 +25,7 @@ struct PeerQueue {
     reached: ReachedAddress,
 }
 
-/// The address at which the peer was last reached over TCP. UDP datagrams go to the same address,
+/// The address at which the peer is connected over TCP. UDP datagrams go to the same address,
 /// because UDP itself does not reveal which of the peer's addresses works.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ReachedAddress(Arc<Mutex<Option<SocketAddr>>>);
@@ -94,7 +94,7 @@ impl PeerQueues {
         }
     }
 
-    /// The address at which `dst` was last reached.
+    /// The address at which `dst` is connected.
     pub(super) fn reached(&self, dst: Id) -> Option<SocketAddr> {
         self.queues().get(&dst)?.1.reached.get()
     }

@@ -1,95 +1,86 @@
-//! Keeps a peer that has lost its data from voting, and detects a change in the number of nodes.
+//! Keeps a node's [`Identity`]: what it knows of its own store, and of those of its peers.
 //!
-//! A node whose disk was wiped or swapped has lost its votes, so it is not safe to let it vote as
-//! before. Every store has a unique identity, which reveals such a change. At first contact with a
-//! peer, each node *pins* (remembers) the identity of the peer's store. If the peer later presents
-//! another identity, it is rejected until an operator declares it replaced.
-//!
-//! Even then, the new store is pinned only once its votes cannot cause the loss of a chosen value:
-//! see [`crate::cluster::replacement`]. Nodes also register their store identities in the
-//! replicated log, and a new registration updates the pin.
-//!
-//! The number of nodes is remembered because it determines the size of a majority. Data that was
-//! written in a cluster of one size must not be used in a cluster of another size.
-//!
-//! The pins and the number of nodes are kept in a file in the data directory. Losing that file
-//! would disable both checks. So it has a checksum, and a missing file is an error unless this
-//! node's store has never been used.
+//! The rules are in [`paxos_model::identity`]. This file feeds them the replica's state, and saves
+//! what they change (`pin_files.rs`). `introduction.rs` applies them to handshakes.
 
 use super::arrivals::Arrivals;
-use super::refused_stores::{Reason, RefusedStores};
+use super::explanation;
+use super::pin_files::{Content, Files};
+use super::refused_stores::RefusedStores;
 use super::roster::Roster;
 use super::versions::PeerVersions;
+use crate::node::Admission;
 use crate::storage::identity::StoreId;
 use crate::telemetry::log_throttle;
 use crate::tls::Tls;
-use crate::util::private_files::NewFile;
-use crate::util::strict_json::{Object, present};
-use serde::{Deserialize, Serialize};
+use paxos_model::identity::{Contact, Fence, Greeting, History, Holder, Identity, Origin, Pin, Record, Refusal, View};
+use stateright::actor::Id;
 use std::collections::BTreeMap;
-use std::fs;
-use std::io::{self, Write};
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use tokio::sync::watch;
+use std::io;
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::SystemTime;
+use tokio::sync::{Notify, watch};
 
 /// The name of the file in a node's data directory.
 pub const FILE: &str = "peers.json";
+/// The name of the file beside it that has the whole record. Earlier releases ignore it.
+pub const RECORD_FILE: &str = "identity.json";
 
-/// What an operator can do if the file is damaged or missing.
-const REMEDY: &str = "It says how many nodes the cluster has, and which store each peer has. Bring it back as it was, or replace this node as \
-    one that lost its disk. If no peer has ever lost or changed its disk, you may instead write a new file, where N is the number of \
-    nodes in the cluster: {\"nodes\": N, \"stores\": {}}";
-
-/// The store ID that is recorded for a replaced peer until its new store is admitted. Older
-/// releases read this placeholder as an ordinary ID. They also refuse the peer, because no real
-/// store has this ID.
-const EXPECTED: StoreId = StoreId(0);
-/// The placeholder for a peer whose next store is admitted at once. Without an entry, the peer's
-/// old store would be pinned again from the log.
-const ANY: StoreId = StoreId(u128::MAX);
-
-/// The content of the file.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Known {
-    nodes: u64,
-    stores: BTreeMap<u64, StoreId>,
-    /// The CRC-32 of the other fields, in hexadecimal. Missing in files of early versions, and in
-    /// files that were written by hand.
-    #[serde(default, deserialize_with = "present")]
-    checksum: Option<String>,
+pub(super) fn id(node: u64) -> Id {
+    Id::from(node as usize)
 }
 
-impl Known {
-    fn new(nodes: u64) -> Known {
-        Known { nodes, stores: BTreeMap::new(), checksum: None }
+#[derive(Debug)]
+pub(super) struct State {
+    pub(super) identity: Identity,
+    node: u64,
+    /// The history of the store when it was opened.
+    history: History,
+    /// What the files hold, and the addresses that they are to hold.
+    pub(super) saved: Content,
+    /// The greeting with which each peer was last admitted, and whether it still is.
+    pub(super) sessions: BTreeMap<u64, (Greeting, Result<(), Refusal>)>,
+}
+
+impl State {
+    /// Changes the record other than by a step of the running node.
+    fn edit<T>(&mut self, change: impl FnOnce(&mut Record) -> T) -> T {
+        let mut record = self.identity.record().clone();
+        let result = change(&mut record);
+        self.identity = Identity::start(id(self.node), record, None);
+        result
     }
 
-    /// The checksum that the other fields have.
-    fn sum(&self) -> String {
-        let content = serde_json::to_vec(&(self.nodes, &self.stores)).expect("it has a form in JSON");
-        format!("{:08x}", crc32fast::hash(&content))
+    /// Whether the files lack something that keeps `peer`, or this node, from voting wrongly.
+    pub(super) fn is_unsaved_for(&self, peer: Id) -> bool {
+        let pin = |record: &Record| record.pins.get(&peer).map(|pin| (pin.holder.store(), pin.floor));
+        let (record, saved) = (self.identity.record(), &self.saved.record);
+        pin(record) != pin(saved) || record.floor > saved.floor
     }
 
-    fn read(bytes: &[u8]) -> Result<Known, String> {
-        let Object::<Known>(known) = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
-        match &known.checksum {
-            Some(told) if *told != known.sum() => {
-                Err(format!("its checksum is {told:?}, but its content has {:?}", known.sum()))
-            }
-            _ => Ok(known),
-        }
+    /// Whether the files lack more than what can wait for a background task.
+    fn must_save(&self) -> bool {
+        let own = |record: &Record| (record.origin, record.fence, record.cluster, record.is_replacement);
+        let record = self.identity.record();
+        own(record) != own(&self.saved.record) || record.pins.keys().any(|peer| self.is_unsaved_for(*peer))
     }
 }
 
-/// The pinned stores, and the file that keeps them.
+/// The pinned stores, and the files that keep them.
 #[derive(Debug)]
 pub struct Pins {
-    file: Option<PathBuf>,
-    known: Mutex<Known>,
-    /// The new stores of replaced peers that have introduced themselves and are not admitted yet.
-    newcomers: watch::Sender<BTreeMap<u64, StoreId>>,
+    /// Locked while the files are written, and before `state`.
+    files: Option<Mutex<Files>>,
+    state: Mutex<State>,
+    /// The state of the replica, once it runs.
+    view: OnceLock<watch::Receiver<View>>,
+    /// How far this node takes part. Its receivers are told of every change of the record.
+    pub(crate) admission: watch::Sender<Admission>,
+    /// The new stores of replaced peers that have called and are not admitted yet.
+    pub(super) newcomers: watch::Sender<BTreeMap<u64, StoreId>>,
+    /// Notified whenever such a store calls, or one that waits for this node to save.
+    pub(crate) awaited: Notify,
     /// The stores that are refused at present, which the operator is told.
     #[doc(hidden)]
     pub refused: Arc<RefusedStores>,
@@ -103,6 +94,11 @@ pub struct Pins {
     pub roster: Roster,
     /// How connections are encrypted, if they are.
     pub(crate) tls: Option<Arc<Tls>>,
+}
+
+/// Why the node with the data in `directory` is fenced, if it is. The node may run.
+pub fn fence_in(directory: &Path) -> Result<Option<String>, String> {
+    Ok(Files::new(directory).read_record()?.and_then(|content| content.record.fence).map(explanation::of_fence))
 }
 
 impl Pins {
@@ -122,84 +118,231 @@ impl Pins {
     }
 
     fn read(directory: Option<&Path>, nodes: u64, used: bool, in_log: bool) -> Result<Pins, String> {
-        let pins = |file, known| Pins {
-            file,
-            known: Mutex::new(known),
+        let mut files = directory.map(Files::new);
+        let saved = files.as_mut().map_or_else(|| Ok(Content::default()), |files| files.open(nodes, used, in_log))?;
+        let identity = Identity::start(id(0), saved.record.clone(), None);
+        Ok(Pins {
+            files: files.map(Mutex::new),
+            state: Mutex::new(State { identity, node: 0, history: History::Blank, saved, sessions: BTreeMap::new() }),
+            view: OnceLock::new(),
+            admission: watch::Sender::default(),
             newcomers: watch::Sender::default(),
+            awaited: Notify::new(),
             refused: Arc::default(),
             versions: Arc::default(),
             arrivals: Arrivals::default(),
             roster: Roster::default(),
             tls: None,
-        };
-        let Some(directory) = directory else { return Ok(pins(None, Known::new(nodes))) };
-        let file = directory.join(FILE);
-        let path = file.display();
-        let mut known = match fs::read(&file) {
-            Ok(bytes) => Known::read(&bytes).map_err(|why| format!("{path} is damaged: {why}. {REMEDY}"))?,
-            Err(error) if error.kind() == io::ErrorKind::NotFound && used => {
-                return Err(format!("{path} is missing, although the store beside it was used. {REMEDY}"));
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                let mut known = Known::new(nodes);
-                write(&file, &mut known).map_err(|error| format!("{FILE} cannot be written: {error}"))?;
-                known
-            }
-            Err(error) => return Err(format!("{path} cannot be read: {error}")),
-        };
-        if known.nodes != nodes && !in_log {
-            return Err(format!(
-                "it was used in a cluster of {} nodes, and the configuration has {nodes}: the members of a cluster cannot be changed by \
-                 editing its configuration. Configure all nodes as they were, or name another directory",
-                known.nodes
-            ));
-        }
-        if known.checksum.is_none()
-            && let Err(error) = write(&file, &mut known)
-        {
-            tracing::warn!(%error, "{FILE} has no checksum, and adding one failed");
-        }
-        Ok(pins(Some(file), known))
+        })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Says whose pins these are. A store that has no record gets one with this `origin`, and keeps
+    /// the pins. `is_marked` says whether it has the founder's mark.
+    #[allow(clippy::disallowed_methods, reason = "the time only says which of two clusters yields")]
+    pub(crate) fn adopt(
+        &self,
+        (node, store): (u64, StoreId),
+        origin: Origin,
+        history: History,
+        is_marked: bool,
+    ) -> Result<(), String> {
+        let mut state = self.lock();
+        (state.node, state.history) = (node, history);
+        state.edit(|record| {
+            if record.store != store.0 {
+                let now = SystemTime::UNIX_EPOCH.elapsed().map_or(1, |time| time.as_millis() as u64);
+                let is_new = history == History::Blank;
+                let pins = std::mem::take(&mut record.pins);
+                *record = Record::new(store.0, origin, is_marked, if is_new { now } else { 0 });
+                // Its log may have the store that it has replaced, or was recovered from.
+                (record.pins, record.is_admitted_by_release) = (pins, !is_new);
+            }
+        });
+        let is_new = history == History::Blank && state.saved.record.store != store.0;
+        drop(state);
+        // A store with data must start on a full disk, too.
+        if is_new { self.save().map_err(|error| format!("{RECORD_FILE} cannot be written: {error}")) } else { Ok(()) }
+    }
+
+    /// Makes the rules go by the number and the store that the handshakes name.
+    pub(super) fn name(&self, node: u64, store: StoreId) {
+        let mut state = self.lock();
+        if (state.node, state.identity.record().store) != (node, store.0) {
+            state.node = node;
+            state.edit(|record| record.store = store.0);
+        }
+    }
+
+    /// Begins a run of the store. `cluster` is the ID of the cluster that the node joins, or 0.
+    pub(crate) fn begin_run(&self, node: u64, store: StoreId, cluster: u64) {
+        self.name(node, store);
+        let before = {
+            let mut state = self.lock();
+            // The operator may correct the ID until the store has taken part.
+            if cluster != 0 && (state.history == History::Blank || state.identity.record().cluster.is_none()) {
+                state.edit(|record| record.cluster = Some(cluster));
+            }
+            let before = state.identity.clone();
+            let run = self.files.as_ref().map(|_| rand::random());
+            state.identity = Identity::start(id(node), before.record().clone(), run);
+            before
+        };
+        if let Err(error) = self.save() {
+            // Peers must meet no run that a restart would forget.
+            self.lock().identity = before;
+            tracing::warn!(%error, "{RECORD_FILE} cannot be written");
+        }
+        let mut state = self.lock();
+        let mut view = View::default();
+        view.history = state.history;
+        self.publish(&mut state, &view);
+    }
+
+    /// Goes by the state of a replica from now on.
+    pub(crate) fn follow(&self, view: watch::Receiver<View>) {
+        let _ = self.view.set(view);
+    }
+
+    /// Whether the rules go by a running replica.
+    pub(super) fn follows(&self) -> bool {
+        self.view.get().is_some()
+    }
+
+    /// Applies a rule to the latest state of the replica, and saves what it changes. Without a
+    /// replica, the rule sees a blank one whose file has `file` nodes.
+    pub(crate) fn apply_in<T>(&self, file: u64, rule: impl FnOnce(&mut Identity, &View) -> T) -> T {
+        let mut state = self.lock();
+        let mut view = View::default();
+        view.file = file as usize;
+        let view = self.view.get().map_or(view, |view| view.borrow().clone());
+        let before = state.identity.clone();
+        state.identity.observe(&view);
+        let result = rule(&mut state.identity, &view);
+        if state.identity != before {
+            self.tell_admitted(before.record(), state.identity.record());
+        }
+        let must_save = state.must_save();
+        drop(state);
+        if must_save && let Err(error) = self.save() {
+            // Throttled: anybody who claims to be a peer can cause this again and again.
+            log_throttle::warn("cannot pin", "pin", format_args!("{FILE} cannot be written: {error}"));
+        }
+        self.publish(&mut self.lock(), &view);
+        result
+    }
+
+    /// [`Pins::apply_in`] for a running replica.
+    pub(crate) fn apply<T>(&self, rule: impl FnOnce(&mut Identity, &View) -> T) -> T {
+        self.apply_in(0, rule)
+    }
+
+    /// Ends the wait of each peer whose new store `record` has pinned.
+    fn tell_admitted(&self, before: &Record, record: &Record) {
+        for (node, pin) in &record.pins {
+            let peer = usize::from(*node) as u64;
+            let Some(store) = pin.holder.store().map(StoreId) else { continue };
+            if before.pins.get(node).is_some_and(|before| before.holder.store() != Some(store.0)) {
+                tracing::info!(peer, %store, "the new store of a replaced node is admitted");
+                self.newcomers.send_if_modified(|newcomers| newcomers.remove(&peer).is_some());
+                self.refused.admit(peer);
+                self.arrivals.of(peer).notify_one();
+            }
+        }
+    }
+
+    /// Judges the admitted peers again, and tells the node loop and the connections what changed.
+    fn publish(&self, state: &mut State, view: &View) {
+        let State { identity, sessions, node, .. } = state;
+        let mut has_changed = false;
+        for (greeting, verdict) in sessions.values_mut().filter(|_| self.follows()) {
+            let again = identity.clone().admit(greeting, Contact::default(), view);
+            has_changed |= std::mem::replace(verdict, again) != again;
+        }
+        let admission = Admission {
+            participation: identity.participation(view),
+            fenced: explanation::of_exclusion(identity.record(), *node).map(Arc::from),
+            is_removed: identity.record().fence == Some(Fence::Removed),
+        };
+        self.admission.send_if_modified(|known| {
+            match (&known.fenced, &admission.fenced) {
+                // The node loop says so itself.
+                _ if admission.is_removed => {}
+                (before, Some(why)) if before.as_ref() != Some(why) => tracing::warn!("this node is fenced: {why}"),
+                (Some(_), None) => tracing::info!("a peer has admitted the store of this node, which takes part again"),
+                _ => {}
+            }
+            std::mem::replace(known, admission.clone()) != admission || has_changed
+        });
+    }
+
+    /// Writes and syncs the files, if the record has changed.
+    pub(crate) fn save(&self) -> io::Result<()> {
+        self.save_with(|_| ())
+    }
+
+    /// The same, with a `change` of what the files hold beside the record.
+    pub(super) fn save_with(&self, change: impl FnOnce(&mut Content)) -> io::Result<()> {
+        let mut files = self.files.as_ref().map(|files| files.lock().unwrap_or_else(PoisonError::into_inner));
+        let (saved, mut content) = {
+            let state = self.lock();
+            (state.saved.clone(), Content { record: state.identity.record().clone(), ..state.saved.clone() })
+        };
+        change(&mut content);
+        if content != saved {
+            files.as_mut().map_or(Ok(()), |files| files.write(&content))?;
+            self.lock().saved = content;
+        }
+        Ok(())
+    }
+
+    /// Whether [`Pins::save`] would write.
+    pub(crate) fn is_unsaved(&self) -> bool {
+        let state = self.lock();
+        *state.identity.record() != state.saved.record
+    }
+
+    /// Makes the store one of a new cluster, as `node init` does. Returns false, and changes
+    /// nothing, for a store that has data, unless `force` is set. Fails if the node is fenced.
+    pub fn init(&self, force: bool) -> Result<bool, String> {
+        let mut state = self.lock();
+        let fence = state.identity.record().fence;
+        if state.history != History::Blank && fence.is_none() && !force {
+            return Ok(false);
+        }
+        if let (false, Some(fence)) = (state.edit(|record| record.init(force)), fence) {
+            return Err(format!("this node is fenced: {}", explanation::of_fence(fence)));
+        }
+        drop(state);
+        self.save().map(|()| true).map_err(|error| format!("{RECORD_FILE} cannot be written: {error}"))
+    }
+
+    /// Keeps a store without data from founding a cluster by itself. Call this before the node
+    /// starts.
+    pub fn require_init(&self) {
+        let mut state = self.lock();
+        let history = state.history;
+        state.edit(|record| record.require_init(history));
     }
 
     /// Returns whether the peer `node` may connect with the store ID `store`, that is, whether this
     /// is the ID remembered (pinned) for it. At first contact, saves the ID to disk before
     /// returning. A peer that was declared replaced is refused until [`Pins::clear`] is called.
     pub fn admit(&self, node: u64, store: StoreId) -> bool {
-        let mut known = self.lock();
-        let reason = match known.stores.get(&node).copied() {
-            Some(EXPECTED) => {
-                self.newcomers.send_if_modified(|newcomers| newcomers.insert(node, store) != Some(store));
-                Reason::NotSafeYet
-            }
-            Some(pinned) if pinned == store => return true,
-            None | Some(ANY) if self.pin(&mut known, node, store) => return true,
-            None | Some(ANY) => Reason::NotSaved,
-            Some(_) => Reason::Unexpected,
-        };
-        self.refused.refuse(node, reason);
-        false
-    }
-
-    /// Pins `store`, and saves the file first. Returns false if that fails.
-    fn pin(&self, known: &mut Known, node: u64, store: StoreId) -> bool {
-        let before = known.stores.insert(node, store);
-        if let Err(error) = self.write(known) {
-            // Throttle the warning: anybody who claims to be the peer `node` can trigger it again
-            // and again.
-            let why = format_args!("the store of node {node} cannot be saved, so the node is refused: {error}");
-            log_throttle::warn("cannot pin", "pin", why);
-            match before {
-                Some(before) => known.stores.insert(node, before),
-                None => known.stores.remove(&node),
-            };
-            return false;
+        let mut state = self.lock();
+        // Without a handshake nothing says which number is this node's.
+        if state.identity.record().store == 0 {
+            state.node = node.wrapping_add(1);
+            state.edit(|_| ());
         }
-        true
+        drop(state);
+        let greeting = Greeting::new(id(node), store.0, None, None);
+        let verdict =
+            self.apply_in(node.saturating_add(1), |identity, view| identity.admit(&greeting, Contact::default(), view));
+        self.conclude(&greeting, verdict).is_ok()
     }
 
     /// The new stores of replaced peers that wait to be admitted.
@@ -207,56 +350,32 @@ impl Pins {
         self.newcomers.subscribe()
     }
 
-    /// Pins the new `store` of a replaced peer, so that it is admitted from now on.
+    /// Pins the new `store` of a replaced peer, so that it is admitted from now on. The caller
+    /// vouches that this is safe.
     pub fn clear(&self, node: u64, store: StoreId) {
-        let mut known = self.lock();
         // The peer may have lost that store, too, and have come with another one meanwhile.
-        let is_latest = self.newcomers.borrow().get(&node) == Some(&store);
-        if is_latest && known.stores.get(&node) == Some(&EXPECTED) && self.pin(&mut known, node, store) {
-            self.newcomers.send_if_modified(|newcomers| newcomers.remove(&node).is_some());
-            self.refused.admit(node);
+        if self.newcomers.borrow().get(&node) != Some(&store) {
+            return;
         }
+        let own = id(self.lock().node);
+        self.apply(|identity, _| {
+            let mut record = identity.record().clone();
+            if let Some(pin) = record.pins.get_mut(&id(node)).filter(|pin| pin.holder == Holder::Expected) {
+                *pin = Pin::new(Holder::Admitted(store.0));
+                *identity = Identity::start(own, record, None);
+            }
+        });
     }
 
     /// The pinned store of `node`. None if there is none, or if a new one is expected.
     pub fn known(&self, node: u64) -> Option<StoreId> {
-        self.lock().stores.get(&node).copied().filter(|store| ![EXPECTED, ANY].contains(store))
-    }
-
-    /// Accepts `store` as the store of the peer `node`, because the log has registered it.
-    ///
-    /// If another store is already pinned (remembered) for that peer, it is replaced only if
-    /// `is_changed`. That flag is true if this node saw the registration change while running. It
-    /// is false for the registrations that this node first sees after it starts.
-    ///
-    /// A peer that was declared replaced keeps its placeholder, unless `store` is the new one with
-    /// which it has introduced itself: a node that catches up also sees the old store register.
-    ///
-    /// Admitting a new store is safe once this node knows every value that the old store may have
-    /// helped to choose. Those values precede the new store's registration in the log. This node
-    /// has applied the registration, so it has applied them, too.
-    pub(super) fn follow_log(&self, node: u64, store: StoreId, is_changed: bool) {
-        let mut known = self.lock();
-        let pinned = known.stores.get(&node).copied();
-        let is_replaced = matches!(pinned, Some(EXPECTED | ANY));
-        if is_replaced && self.newcomers.borrow().get(&node) != Some(&store) {
-            return;
-        }
-        if (pinned.is_none() || is_changed) && pinned != Some(store) && self.pin(&mut known, node, store) {
-            self.newcomers.send_if_modified(|newcomers| newcomers.remove(&node).is_some());
-            self.refused.admit(node);
-        }
-    }
-
-    /// Whether `node` was declared replaced, and no new store of it is pinned yet.
-    pub(super) fn is_replaced(&self, node: u64) -> bool {
-        matches!(self.lock().stores.get(&node), Some(&EXPECTED | &ANY))
+        self.lock().identity.record().pins.get(&id(node))?.holder.store().map(StoreId)
     }
 
     /// The peers that were replaced and whose new store is not admitted yet.
     pub fn expected(&self) -> impl Iterator<Item = u64> {
-        let stores = self.lock().stores.clone();
-        stores.into_iter().filter(|(_, store)| *store == EXPECTED).map(|(node, _)| node)
+        let pins = self.lock().identity.record().pins.clone();
+        pins.into_iter().filter(|(_, pin)| pin.holder == Holder::Expected).map(|(node, _)| usize::from(node) as u64)
     }
 
     /// Makes this node expect a new store of the peer `node`. The peer is refused until
@@ -265,37 +384,30 @@ impl Pins {
     /// Returns whether this node had a pin for the peer. The peer is refused even if there was
     /// none: it may have sent votes to other nodes, and lost those votes with its old store.
     pub fn expect_new(&self, node: u64) -> io::Result<bool> {
-        let mut known = self.lock();
-        let was = known.stores.insert(node, EXPECTED).is_some();
-        self.write(&mut known)?;
-        Ok(was)
+        let was = self.lock().edit(|record| record.declare_lost(id(node), false));
+        self.save().map(|()| was)
     }
 
     /// Removes the pin of the peer `node`, so that the next store ID that the peer presents is
     /// pinned, whichever store the log names. Returns false if there was no pin.
     pub fn forget(&self, node: u64) -> io::Result<bool> {
-        let mut known = self.lock();
-        let was = known.stores.insert(node, ANY).is_some_and(|before| before != ANY);
-        self.write(&mut known)?;
-        Ok(was)
+        let was = self.lock().edit(|record| {
+            let is_any = record.pins.get(&id(node)).is_some_and(|pin| pin.holder == Holder::Any);
+            record.declare_lost(id(node), true) && !is_any
+        });
+        self.save().map(|()| was)
     }
 
-    fn write(&self, known: &mut Known) -> io::Result<()> {
-        self.file.as_deref().map_or(Ok(()), |file| write(file, known))
+    /// Whether a file of `nodes` nodes may be used beside a log that names the members.
+    pub(crate) fn has_met_majority_of(&self, nodes: usize) -> bool {
+        self.lock().identity.has_met_majority_of(nodes)
     }
-}
-
-/// Writes the file, with its checksum, and syncs it.
-fn write(file: &Path, known: &mut Known) -> io::Result<()> {
-    known.checksum = Some(known.sum());
-    let mut new = NewFile::in_data_directory(file)?;
-    new.write_all(serde_json::to_string_pretty(known)?.as_bytes())?;
-    new.finish(true)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::fs;
 
     const WITHOUT_CHECKSUM: &str = r#"{"nodes": 3, "stores": {"1": 338953138925153547590470800371487866880, "2": 7}}"#;
 
@@ -371,17 +483,16 @@ mod tests {
     }
 
     #[test]
-    fn the_log_does_not_bring_back_the_store_of_a_replaced_peer() {
-        let pins = Pins::open(None, 3, false).unwrap();
-        let [old, new] = [7, 8].map(StoreId);
-        assert!(pins.admit(1, old) && pins.forget(1).unwrap() && !pins.expect_new(2).unwrap());
-        for (node, is_changed) in [(1, false), (1, true), (2, false), (2, true)] {
-            pins.follow_log(node, old, is_changed);
-        }
-        assert_eq!((pins.known(1), pins.known(2)), (None, None));
-        assert!(pins.admit(1, new) && !pins.admit(1, old) && !pins.admit(2, new));
-        pins.follow_log(2, new, true);
-        assert!(pins.admit(2, new));
+    fn the_record_survives_a_restart_and_is_refused_if_it_is_altered() {
+        let directory = tempfile::tempdir().unwrap();
+        let pins = Pins::open(Some(directory.path()), 3, false).unwrap();
+        pins.adopt((0, StoreId(5)), Origin::Implicit, History::Blank, true).unwrap();
+        assert!(pins.admit(1, StoreId(u128::MAX / 3)) && pins.expect_new(1).unwrap());
+        let record = pins.lock().identity.record().clone();
+        assert_eq!(*open(directory.path()).unwrap().lock().identity.record(), record);
+        let file = directory.path().join(RECORD_FILE);
+        fs::write(&file, fs::read_to_string(&file).unwrap().replace("Implicit", "Explicit")).unwrap();
+        assert!(open(directory.path()).unwrap_err().contains("identity.json is damaged"));
     }
 
     #[test]

@@ -1,15 +1,17 @@
 //! Finds an address at which a peer answers, and introduces this node there.
 
 use super::address_book::AddressBook;
-use super::codec::{Hello, Seal};
-use super::pins::Pins;
+use super::codec::Seal;
+use super::explanation;
+use super::handshake::Handshake;
+use super::pins::{Pins, id};
 use super::rejection::Rejection;
-use super::tcp_frames::{Answer, HELLO_MAX, read, write};
-use super::versions::Versions;
+use super::tcp_frames::{HELLO_MAX, read, write};
 use crate::addresses::Name;
 use crate::config::TlsMode;
 use crate::telemetry::log_throttle;
 use crate::tls::{Secured, of_io};
+use paxos_model::identity::{Contact, Greeting, Refusal};
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -24,9 +26,20 @@ const CONNECT_TIME: Duration = Duration::from_millis(1500);
 #[cfg(target_os = "linux")]
 const UNACKNOWLEDGED_MS: u32 = 3000;
 
+/// Whom this node calls, and why.
+#[derive(Clone, Copy)]
+pub(super) struct Call<'a> {
+    pub(super) node: u64,
+    /// As `host:port`.
+    pub(super) address: &'a str,
+    /// Whether it only asks who answers, so that neither side remembers the other.
+    pub(super) is_probe: bool,
+}
+
 /// A new connection to a peer.
 pub(super) struct Reached {
     pub(super) stream: Secured<TcpStream>,
+    pub(super) peer: Handshake,
     pub(super) at: SocketAddr,
     /// The addresses that were tried before, each with the reason why it does not work.
     pub(super) failed: Vec<String>,
@@ -42,7 +55,7 @@ pub(super) struct NotReached {
 /// Tries a peer's addresses in turn, starting with the last that worked. Each has its own timeout,
 /// so a silent address cannot block the rest.
 pub(super) async fn reach(
-    node: u64,
+    call: Call<'_>,
     name: &mut Name,
     before: Option<SocketAddr>,
     patience: Duration,
@@ -58,7 +71,7 @@ pub(super) async fn reach(
         let introduced = async |encrypts| {
             let connected = timeout(connect_time, TcpStream::connect(at)).await?;
             Ok::<_, Elapsed>(match connected {
-                Ok(stream) => timeout(patience, introduce(stream, encrypts, node, book, pins)).await?,
+                Ok(stream) => timeout(patience, introduce(stream, encrypts, call, book, pins)).await?,
                 Err(error) => Err(error.to_string()),
             })
         };
@@ -68,7 +81,7 @@ pub(super) async fn reach(
             let encrypted = std::mem::replace(&mut ended, introduced(false).await);
             match (&mut ended, encrypted) {
                 (Ok(Ok(_)), Ok(Err(why))) => {
-                    let why = format_args!("node {node}: {why}");
+                    let why = format_args!("node {}: {why}", call.node);
                     log_throttle::warn("a connection to a peer does not use TLS", "certificate", why);
                 }
                 (Ok(Err(plain)), Ok(Err(why))) if *plain != why => *plain = format!("{plain}; with TLS: {why}"),
@@ -76,7 +89,7 @@ pub(super) async fn reach(
             }
         }
         let why = match ended {
-            Ok(Ok(stream)) => return Ok(Reached { stream, at, failed }),
+            Ok(Ok((stream, peer))) => return Ok(Reached { stream, peer, at, failed }),
             Ok(Err(why)) => why,
             Err(_) => {
                 late = true;
@@ -92,10 +105,10 @@ pub(super) async fn reach(
 async fn introduce(
     stream: TcpStream,
     encrypts: bool,
-    node: u64,
+    Call { node, address, is_probe }: Call<'_>,
     book: &AddressBook,
     pins: &Pins,
-) -> Result<Secured<TcpStream>, String> {
+) -> Result<(Secured<TcpStream>, Handshake), String> {
     stream.set_nodelay(true).map_err(|error| error.to_string())?;
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::net::sockopt::set_tcp_user_timeout(&stream, UNACKNOWLEDGED_MS) {
@@ -105,42 +118,56 @@ async fn introduce(
         Some(tls) => tls.connect(stream, &tls.names_of(node, pins.roster.host(node, book).as_deref())).await?,
         None => Secured::plain(stream),
     };
-    let hello = Hello { to: node, ..book.me.clone() };
-    let hello = postcard::to_stdvec(&hello).expect("a hello has a form in bytes");
-    write(&mut stream, &Versions::append_own(hello, &pins.roster.own())).await.map_err(|error| of_io(&error))?;
+    let contact = Contact::new(pins.roster.is_address_of(node, address, book), false);
+    let mut own = book.handshake(node, contact, pins);
+    own.addendum.iter_mut().for_each(|addendum| addendum.is_probe = is_probe);
+    write(&mut stream, &own.write(Vec::new())).await.map_err(|error| of_io(&error))?;
     let answer = read(&mut stream, Seal::NONE, HELLO_MAX).await.map_err(|error| of_io(&error))?;
-    let no_introduction = || "the answer is no handshake".to_owned();
-    let (answer, rest) = postcard::take_from_bytes::<Answer>(&answer).map_err(|_| no_introduction())?;
-    pins.refused.answered(node, matches!(answer, Err(Rejection::Store(_))));
-    if matches!(answer, Err(Rejection::Removed(_))) {
-        pins.refused.note_removed();
-    }
-    if node == book.me.from && answer == Err(Rejection::Sender(node)) {
+    let no_handshake = || "the answer is no handshake".to_owned();
+    let (verdict, peer) = Handshake::read_answer(&answer).ok_or_else(no_handshake)?;
+    if node == book.me.from && verdict == Err(Rejection::Sender(node)) {
         // This node itself answers there: it is no peer of its own.
-        return Ok(stream);
+        return Ok((stream, own));
     }
-    let answer = answer.map_err(|rejection| format!("this node was rejected: {rejection}"))?;
-    let from = answer.from;
-    if from != node {
+    if let Some(from) = peer.as_ref().map(|peer| peer.hello.from).filter(|from| *from != node) {
         return Err(format!("node {from} answers at this address"));
     }
-    let (versions, told) = Versions::read(rest).ok_or_else(no_introduction)?;
-    let checked = book.check_all(&answer, (versions, &told), pins);
-    checked.map_err(|rejection| book.explain(&rejection, pins))?;
-    Ok(stream)
+    let refusal = peer.as_ref().and_then(|peer| peer.addendum.as_ref()?.refusal);
+    let checked = match &peer {
+        Some(peer) if is_probe => book.would_admit(&peer.greeting(), pins),
+        Some(peer) => book.check_all(peer, Some(refusal.map_or(Ok(()), Err)), contact, pins),
+        None => Ok(()),
+    };
+    if !is_probe {
+        note_verdict(node, &verdict, peer.is_some(), pins);
+    }
+    verdict.map_err(|rejection| {
+        let why = refusal.and_then(|refusal| explanation::of_refusal(refusal, (node, book.me.from)));
+        format!("this node was rejected: {}", why.unwrap_or_else(|| rejection.to_string()))
+    })?;
+    let peer = peer.ok_or_else(no_handshake)?;
+    checked.map_err(|refused| book.explain(&refused, &peer.hello, pins))?;
+    Ok((stream, peer))
 }
 
-/// Whether `node` answers at `address`. An error says why not.
-pub async fn answers(node: u64, address: String, book: &AddressBook, pins: &Pins) -> Result<(), String> {
-    let reached = reach(node, &mut Name::new(address), None, CONNECT_TIME, book, pins).await;
-    reached.map(drop).map_err(|not| not.why)
+/// Notes how `node` has answered. An earlier release sends no handshake with a rejection.
+fn note_verdict(node: u64, verdict: &Result<(), Rejection>, has_handshake: bool, pins: &Pins) {
+    let refuses_store = matches!(verdict, Err(Rejection::Store(_)));
+    pins.refused.answered(node, refuses_store);
+    if matches!(verdict, Err(Rejection::Removed(_))) {
+        pins.refused.note_removed();
+    }
+    if refuses_store && !has_handshake {
+        let greeting = Greeting::new(id(node), 0, None, None);
+        pins.apply(|identity, view| identity.heed_verdict(&greeting, Err(Refusal::OtherStore), view));
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::storage::identity::StoreId;
-    use crate::transport::codec::PROTOCOL;
+    use crate::transport::codec::{Hello, PROTOCOL};
     use std::collections::BTreeMap;
     use tokio::net::TcpListener;
 
@@ -164,21 +191,21 @@ mod tests {
             for _ in 0..2 {
                 let (mut stream, _) = peer.accept().await.unwrap();
                 read(&mut stream, Seal::NONE, HELLO_MAX).await.unwrap();
-                let answer: Answer = Ok(hello(1, 0));
+                let answer: Result<Hello, Rejection> = Ok(hello(1, 0));
                 write(&mut stream, &postcard::to_stdvec(&answer).unwrap()).await.unwrap();
             }
         });
         let patience = Duration::from_millis(300);
-        let mut before = None;
+        let (call, mut before) = (Call { node: 1, address: "test", is_probe: false }, None);
         for failed in [2, 0] {
             let mut name = Name::with(addresses.to_vec());
-            let reached = reach(1, &mut name, before, patience, &book, &pins).await;
+            let reached = reach(call, &mut name, before, patience, &book, &pins).await;
             let reached = reached.unwrap_or_else(|not| panic!("{}", not.why));
             assert_eq!((reached.at, reached.failed.len()), (addresses[2], failed), "{:?}", reached.failed);
             before = Some(reached.at);
         }
         answering.await.unwrap();
-        let none = reach(1, &mut Name::with(addresses[..2].to_vec()), before, patience, &book, &pins).await;
+        let none = reach(call, &mut Name::with(addresses[..2].to_vec()), before, patience, &book, &pins).await;
         let Err(NotReached { why, late: true }) = none else { panic!("nobody answers there") };
         assert!(why.contains(&format!("{}: ", addresses[0])) && why.contains("no answer in time"), "{why}");
     }

@@ -9,7 +9,7 @@
 //! A refused node retries every second. A refusal that is not repeated expires, since one of the
 //! two nodes has presumably stopped.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -26,6 +26,8 @@ pub(crate) enum Reason {
     Unexpected,
     /// The peer was replaced, and answered writes could be lost if its new store voted now.
     NotSafeYet,
+    /// The peer's store is a copy, or was displaced by one.
+    Copy,
     /// The identity of the store cannot be saved.
     NotSaved,
 }
@@ -58,6 +60,7 @@ impl<T: Copy> Notes<T> {
 pub struct RefusedStores {
     of_peers: Notes<Reason>,
     by_peers: Notes<()>,
+    ever: Notes<()>,
     /// Whether a peer has said that this node was removed from the cluster.
     removed: watch::Sender<bool>,
 }
@@ -76,6 +79,7 @@ impl RefusedStores {
     /// Notes that this node has refused the store of `peer`.
     pub(super) fn refuse(&self, peer: u64, reason: Reason) {
         self.of_peers.lock().insert(peer, (reason, Instant::now()));
+        self.ever.lock().insert(peer, ((), Instant::now()));
     }
 
     /// Notes that this node admits the store of `peer` from now on.
@@ -101,9 +105,9 @@ impl RefusedStores {
         refused.into_iter().map(|(peer, reason)| (peer, advice(this_node, peer, reason))).collect()
     }
 
-    /// Whether the last answer of any peer was to refuse this node's store, however long ago.
-    pub(super) fn was_refused(&self) -> bool {
-        !self.by_peers.lock().is_empty()
+    /// The peers whose store this node has refused since its start.
+    pub fn ever_refused(&self) -> BTreeSet<u64> {
+        self.ever.lock().keys().copied().collect()
     }
 
     /// The peers that refuse the store of this node.
@@ -120,7 +124,11 @@ fn advice(this_node: u64, peer: u64, reason: Reason) -> String {
              CONFIG {this_node} {peer}`, and start it again. If nothing was replaced, give node {peer} the disk that it had"
         ),
         Reason::NotSafeYet => format!(
-            "node {peer} was replaced, and this node admits its new store as soon as one of the two is up to date with a majority"
+            "node {peer} was replaced, and this node admits its new store as soon as it is up to date with a majority"
+        ),
+        Reason::Copy => format!(
+            "two copies of the data directory of node {peer} were started, and this node refuses one. Stop that one for good. If it is the \
+             only one left, empty it, and replace node {peer} as one that lost its disk"
         ),
         Reason::NotSaved => format!("this node refuses node {peer}, because it cannot write its file peers.json"),
     }

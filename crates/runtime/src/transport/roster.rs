@@ -8,30 +8,17 @@
 //! preferred until the local log catches up. The peer's other known addresses are fallbacks.
 
 use super::address_book::AddressBook;
+use super::pins::id;
 use crate::config::split;
 use crate::node::Common;
-use crate::storage::identity::StoreId;
 use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::settings::Settings;
 use serde::{Deserialize, Serialize};
-use stateright::actor::Id;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::watch;
 
 /// The most peers that this node connects to although the log does not name them.
 const UNNAMED_MAX: usize = 64;
-
-/// What a node number means to this node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Standing {
-    Peer,
-    /// The log of this node may lack the entry that added the node.
-    MayBeNew,
-    Removed,
-    /// No node that this one talks to. This node itself is none either.
-    Stranger,
-}
 
 /// What is known of the peers.
 #[derive(Clone, Debug, Default)]
@@ -39,6 +26,8 @@ pub(super) struct Known {
     pub(super) log: Common,
     /// The addresses that peers told of themselves.
     told: BTreeMap<u64, ToldAddress>,
+    /// The addresses in the log that are not called: see `moved.rs`.
+    pub(super) abandoned: BTreeSet<(u64, String)>,
 }
 
 /// The address that a peer told of itself.
@@ -69,8 +58,6 @@ pub(crate) struct Own {
     pub(crate) joins: bool,
     /// Whether the roster is told what this node has applied.
     pub(crate) follows_log: bool,
-    /// The number of that cluster; 0 if it is not known.
-    pub(crate) cluster_id: u64,
     /// The number of this node.
     pub(crate) number: u64,
     /// The address at which others reach this node.
@@ -107,17 +94,6 @@ impl Roster {
         }
     }
 
-    /// The number of this node's cluster; 0 if it is not known.
-    fn cluster_id(&self) -> u64 {
-        self.known.borrow().log.settings.as_ref().map_or(self.own.cluster_id, |settings| settings.cluster_id)
-    }
-
-    /// Whether a node that tells this of itself belongs to another cluster.
-    pub(super) fn is_foreign(&self, told: &Told) -> bool {
-        let own = self.cluster_id();
-        own != 0 && told.cluster_id != 0 && own != told.cluster_id
-    }
-
     /// Whether any other node has introduced itself, or the log names some.
     pub fn knows_anybody(&self) -> bool {
         let known = self.known.borrow();
@@ -129,10 +105,14 @@ impl Roster {
         self.is_registered.store(true, Ordering::Relaxed);
     }
 
-    /// What this node tells of itself.
-    pub(super) fn own(&self) -> Told {
+    /// The address that the configuration has for this node.
+    pub(super) fn own_address(&self) -> String {
+        self.own.address.clone()
+    }
+
+    /// What this node tells of itself. `cluster_id` is 0 if it is not known.
+    pub(super) fn own(&self, cluster_id: u64) -> Told {
         let is_new = !self.is_registered.load(Ordering::Relaxed);
-        let cluster_id = self.cluster_id();
         let Own { number, address, snapshot_every_max, .. } = &self.own;
         let known = self.known.borrow();
         // An operator may have named another address, at which others see this node.
@@ -146,41 +126,27 @@ impl Roster {
         }
     }
 
-    /// Whether the latest configuration no longer lists `node` as a member. The other nodes may
-    /// still need data from it until its removal is complete.
-    pub(super) fn is_leaving(&self, node: u64) -> bool {
-        let known = self.known.borrow();
-        known.log.settings.as_ref().is_some_and(|settings| !settings.latest().members.contains_key(&id(node)))
+    /// All addresses at which `node` may be reached, the likeliest first.
+    pub(super) fn addresses_of(&self, node: u64, book: &AddressBook) -> Vec<String> {
+        self.known.borrow().all_addresses(node, book)
+    }
+
+    /// Whether `address` is the one that the log has for `node`, or else the configuration.
+    pub(super) fn is_address_of(&self, node: u64, address: &str, book: &AddressBook) -> bool {
+        let known = self.known.borrow().registered(node).or_else(|| book.addresses.get(&node).cloned());
+        known.is_some_and(|known| known == address)
     }
 
     /// Where to try next, after `node` did not answer at `tried`.
     pub(super) fn address_after(&self, node: u64, tried: &str, book: &AddressBook) -> Option<String> {
-        let all = self.known.borrow().all_addresses(node, book);
+        let all = self.addresses_of(node, book);
         let next = all.iter().position(|address| address == tried).map_or(0, |at| at + 1);
         all.into_iter().cycle().nth(next)
-    }
-
-    /// Is told of each change of the peers.
-    pub(super) fn changes(&self) -> impl Changes + use<> {
-        self.known.subscribe()
     }
 
     /// Whether the log says who the members are.
     pub(super) fn is_in_log(&self) -> bool {
         self.own.joins || self.known.borrow().log.settings.is_some()
-    }
-
-    pub(super) fn standing(&self, node: u64, book: &AddressBook) -> Standing {
-        let known = self.known.borrow();
-        match &known.log.settings {
-            _ if node == book.me.from => Standing::Stranger,
-            None if self.own.joins => Standing::MayBeNew,
-            None if book.addresses.contains_key(&node) => Standing::Peer,
-            None => Standing::Stranger,
-            Some(settings) if peers(settings).any(|peer| peer == node) => Standing::Peer,
-            Some(settings) if settings.has_had(id(node)) => Standing::Removed,
-            Some(_) => Standing::MayBeNew,
-        }
     }
 
     /// The host of a peer's address, if the configuration or the log names it.
@@ -192,19 +158,17 @@ impl Roster {
         split(&address).map(|(host, _)| host.to_owned())
     }
 
-    /// Notes the address that `node` told.
+    /// Notes the address that the admitted peer `node` told.
     pub(super) fn told(&self, node: u64, told: &Told, book: &AddressBook) {
-        let standing = self.standing(node, book);
         if told.address.is_empty() {
             return;
         }
         self.known.send_if_modified(|known| {
-            let has_room = match standing {
-                Standing::MayBeNew => known.told.len() < UNNAMED_MAX || known.told.contains_key(&node),
-                // Until the log names the members, the file does.
-                Standing::Peer => known.log.settings.is_some(),
-                Standing::Removed | Standing::Stranger => false,
-            };
+            let is_named = known.peers().any(|peer| peer == node);
+            // Until a log names the members, the file does.
+            let is_in_file = known.log.settings.is_none() && told.cluster_id == 0 && book.addresses.contains_key(&node);
+            let has_room =
+                !is_in_file && (is_named || known.told.len() < UNNAMED_MAX || known.told.contains_key(&node));
             let before = known.addresses(book).remove(&node);
             if has_room {
                 let Told { address, is_new, since, .. } = told.clone();
@@ -216,34 +180,15 @@ impl Roster {
     }
 }
 
-fn id(node: u64) -> Id {
-    Id::from(node as usize)
-}
-
-/// Tells whether the peers have changed.
-pub(super) trait Changes: Send {
-    /// Whether they have changed since the last call.
-    fn have_come(&mut self) -> bool;
-}
-
-impl Changes for watch::Receiver<Known> {
-    fn have_come(&mut self) -> bool {
-        let changed = self.has_changed().unwrap_or(true);
-        if changed {
-            self.mark_unchanged();
-        }
-        changed
-    }
-}
-
-/// The members, plus the nodes removed by the latest change, which may not know of their removal
-/// yet.
-fn peers(settings: &Settings) -> impl Iterator<Item = u64> {
-    let members = settings.configurations.iter().flat_map(|(_, configuration)| configuration.members.keys());
-    members.map(|node| usize::from(*node) as u64)
-}
-
 impl Known {
+    /// The members, and the nodes that the latest change removes until it is complete.
+    fn peers(&self) -> impl Iterator<Item = u64> {
+        let settings = self.log.settings.iter();
+        let leaving = settings.clone().filter(|_| !self.log.is_complete).map(|settings| settings.configurations.at(0));
+        let members = settings.map(|settings| settings.latest()).chain(leaving).flat_map(|all| all.members.keys());
+        members.map(|node| usize::from(*node) as u64)
+    }
+
     /// The slot since which the settings hold that this node has applied.
     fn since(&self) -> Slot {
         self.log.settings.as_ref().map_or(0, |settings| settings.since)
@@ -269,7 +214,8 @@ impl Known {
     /// All addresses at which a node may be reached, the likeliest first.
     fn all_addresses(&self, node: u64, book: &AddressBook) -> Vec<String> {
         let told = self.told.get(&node).map(|told| told.address.clone());
-        let known = [self.told_lately(node), self.registered(node), book.addresses.get(&node).cloned(), told];
+        let registered = self.registered(node).filter(|address| !self.abandoned.contains(&(node, address.clone())));
+        let known = [self.told_lately(node), registered, book.addresses.get(&node).cloned(), told];
         let mut all: Vec<String> = Vec::new();
         for address in known.into_iter().flatten() {
             if !all.contains(&address) {
@@ -286,27 +232,21 @@ impl Known {
             None => book.addresses.keys().chain(self.told.keys()).filter_map(|node| first(*node)).collect(),
             Some(settings) => {
                 let unnamed = self.told.keys().copied().filter(|node| !settings.has_had(id(*node)));
-                peers(settings).chain(unnamed).filter(|node| *node != book.me.from).filter_map(first).collect()
+                self.peers().chain(unnamed).filter(|node| *node != book.me.from).filter_map(first).collect()
             }
         }
     }
 }
 
-/// The stores that the log names, without those that it named `before`.
-pub(super) fn new_stores(before: Option<&Settings>, now: &Settings) -> Vec<(u64, StoreId)> {
-    let store = |settings: &Settings, node| settings.registration(node).map(|registration| registration.store.clone());
-    let is_new = |node| before.is_none_or(|before| store(before, node) != store(now, node));
-    let new = now.registered.iter().filter(|(node, _)| is_new(*node));
-    new.filter_map(|(node, registration)| Some((usize::from(*node) as u64, registration.store.parse().ok()?))).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::storage::identity::StoreId;
     use crate::transport::codec::{Hello, PROTOCOL};
     use paxos_model::replica::Options;
     use paxos_model::replica::configuration::Configuration;
     use paxos_model::replica::registration::Registration;
+    use paxos_model::replica::settings::Settings;
     use std::sync::Arc;
 
     fn book(count: u64) -> AddressBook {
@@ -327,13 +267,10 @@ mod tests {
     #[test]
     fn the_log_counts_once_it_names_the_members() {
         let (roster, book) = (Roster::default(), book(3));
-        let standing = |node| roster.standing(node, &book);
-        assert_eq!([0, 2, 3].map(standing), [Standing::Stranger, Standing::Peer, Standing::Stranger]);
         let addresses = || roster.known.borrow().addresses(&book).into_values().collect::<Vec<_>>();
         assert_eq!(addresses(), ["file:1", "file:2"]);
         roster.known.send_modify(|known| known.log = log(3));
         assert_eq!(addresses(), ["file:1", "log:2"]);
-        assert_eq!([0, 2, 3].map(standing), [Standing::Stranger, Standing::Peer, Standing::MayBeNew]);
         let told = |node, is_new| {
             roster.told(node, &Told { address: format!("told:{node}"), is_new, ..Told::default() }, &book)
         };
@@ -358,30 +295,17 @@ mod tests {
             Arc::make_mut(settings).next_number = 4;
         }
         roster.known.send_modify(|known| known.log = smaller);
-        assert_eq!([1, 2, 3].map(standing), [Standing::Peer, Standing::Removed, Standing::Removed]);
         assert_eq!(addresses(), ["file:1"]);
     }
 
     #[test]
     fn a_node_that_joins_knows_whoever_tells_its_address() {
-        let (roster, book) = (
-            Roster::new(Own { joins: true, cluster_id: 7, ..Own::default() }),
-            AddressBook { addresses: BTreeMap::new(), ..book(0) },
-        );
-        assert!(roster.is_in_log() && roster.standing(5, &book) == Standing::MayBeNew);
+        let (roster, book) =
+            (Roster::new(Own { joins: true, ..Own::default() }), AddressBook { addresses: BTreeMap::new(), ..book(0) });
+        assert!(roster.is_in_log());
         for node in 1..100 {
             roster.told(node, &Told { address: "told:1".into(), ..Told::default() }, &book);
         }
         assert_eq!(roster.known.borrow().addresses(&book).len(), UNNAMED_MAX);
-        let foreign = [0, 7, 8].map(|cluster_id| roster.is_foreign(&Told { cluster_id, ..Told::default() }));
-        assert_eq!(foreign, [false, false, true]);
-    }
-
-    #[test]
-    fn only_a_change_of_a_store_counts() {
-        let (before, now) = (log(3), log(3));
-        let (before, now) = (before.settings.as_deref(), now.settings.expect("it has settings"));
-        assert_eq!(new_stores(None, &now), [(2, StoreId(7))]);
-        assert_eq!(new_stores(before, &now), []);
     }
 }

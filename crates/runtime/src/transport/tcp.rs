@@ -8,18 +8,21 @@
 
 use super::address_book::AddressBook;
 use super::codec::{self, Hello, MESSAGE_MAX, Seal};
+use super::handshake::Handshake;
+use super::introduction::Refused;
 use super::peer_queue::{PeerQueueEnd, PeerQueues};
-use super::pins::Pins;
-use super::reach::{NotReached, Reached, reach};
+use super::pins::{Pins, id};
+use super::probe::rival_answers;
+use super::reach::{Call, NotReached, Reached, reach};
 use super::rejection::Rejection;
-use super::roster::{Changes, Standing};
-use super::tcp_frames::{Answer, HELLO_MAX, read, write};
+use super::tcp_frames::{HELLO_MAX, read, write};
 use super::versions::{NEWEST, Versions};
 use crate::addresses::{Listeners, Name};
 use crate::machine::Hosted;
 use crate::node::NodeHandle;
 use crate::telemetry::log_throttle::{LossReasons, dropped};
 use crate::tls::{self, Material, Secured, Shown};
+use paxos_model::identity::Contact;
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -70,12 +73,15 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
     let mut reasons = LossReasons::default();
     let arrived = pins.arrivals.of(node);
     pins.roster.started().await;
+    let mut reached_at = None;
     loop {
-        let (why, moved_to) = match reach(node, &mut name, queue.reached.get(), patience, &book, &pins).await {
-            Ok(Reached { stream, at, failed }) => {
+        let call = Call { node, address: &address, is_probe: false };
+        let (why, moved_to) = match reach(call, &mut name, reached_at, patience, &book, &pins).await {
+            Ok(Reached { stream, peer, at, failed }) => {
                 patience = ANSWER_TIME;
                 reasons.connected();
-                queue.reached.set(Some(at));
+                reached_at = Some(at);
+                queue.reached.set(reached_at);
                 if !failed.is_empty() {
                     tracing::info!(node, %address, why = %failed.join("; "), "not every address of this node works");
                 }
@@ -87,7 +93,13 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
                 let names = pins.tls.as_ref().map_or_else(Vec::new, |tls| tls.names_of(node, host.as_deref()));
                 let still_counts =
                     || shown.as_ref().map_or(Ok(()), |shown| shown.check(|now, chain| now.check_server(chain, &names)));
-                let ended = pump(stream, seal, &mut queue, still_counts).await;
+                let ended = tokio::select! {
+                    ended = pump(stream, seal, &mut queue, still_counts) => ended,
+                    refused = book.until_refused(&peer, &pins) => {
+                        Err(io::Error::other(book.explain(&refused, &peer.hello, &pins)))
+                    }
+                };
+                queue.reached.set(None);
                 drop(queue.take_back());
                 match ended {
                     Ok(()) => return,
@@ -298,61 +310,84 @@ async fn receive<M: Hosted>(
     number: u64,
     to: &Weak<Listening<M>>,
 ) -> Option<Fault> {
-    let (src, seal, stream) = {
+    let (peer, stream) = {
         let listening = to.upgrade()?;
         match timeout(HELLO_TIME, welcome(stream, &listening.book, &listening.pins)).await {
-            Ok(Ok(introduced)) => {
-                let replaced = listening.connections(|connections| connections.introduced(number, introduced.0));
-                if replaced {
-                    let peer = usize::from(introduced.0);
+            Ok(Ok((peer, _))) if peer.is_probe() => return None,
+            Ok(Ok((peer, stream))) => {
+                let node = peer.hello.from;
+                if listening.connections(|connections| connections.introduced(number, id(node))) {
                     dropped(
                         "replaced",
-                        format_args!("node {peer} connected again, from {from}, and may have one connection"),
+                        format_args!("node {node} connected again, from {from}, and may have one connection"),
                     );
                 }
-                introduced
+                (peer, stream)
             }
             Ok(Err(fault)) => return Some(fault),
             Err(_) => return Some(("introduction", format!("it sent no handshake within {HELLO_TIME:?}"))),
         }
     };
-    let pins = to.upgrade()?.pins.clone();
+    let (book, pins) = to.upgrade().map(|listening| (listening.book.clone(), listening.pins.clone()))?;
+    let _connected = pins.versions.connected(peer.hello.from);
+    pins.arrivals.of(peer.hello.from).notify_one();
+    tracing::debug!(peer = peer.hello.from, %from, "a peer connected");
+    // When the peer connects again, it is told why.
+    let refused = tokio::select! {
+        ended = receive_frames(stream, &peer, to) => match ended? {
+            Err(refused) => refused,
+            Ok(fault) => return Some(fault),
+        },
+        refused = book.until_refused(&peer, &pins) => refused,
+    };
+    Some((refused.rejection(&peer.hello).name(), book.explain(&refused, &peer.hello, &pins)))
+}
+
+/// Hands the messages of an admitted peer to the node loop, until a frame is faulty, the peer is
+/// refused, or the connection ends.
+async fn receive_frames<M: Hosted>(
+    stream: Secured<TcpStream>,
+    handshake: &Handshake,
+    to: &Weak<Listening<M>>,
+) -> Option<Result<Fault, Refused>> {
+    let (peer, seal) = (handshake.hello.from, Seal::of(&handshake.hello));
+    let (book, pins, mut log) = to.upgrade().map(|to| (to.book.clone(), to.pins.clone(), to.node.common()))?;
     let shown = Shown::of(pins.tls.as_ref(), &stream);
-    let peer = usize::from(src) as u64;
-    let _connected = pins.versions.connected(peer);
-    pins.arrivals.of(peer).notify_one();
-    tracing::debug!(peer = usize::from(src), %from, "a peer connected");
     let mut stream = BufReader::with_capacity(WRITE_BYTES, stream);
-    let mut changes = pins.roster.changes();
     loop {
         let body = match timeout(SILENT, read(&mut stream, seal, MESSAGE_MAX)).await {
             Ok(Ok(body)) => body,
-            Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => return Some(("frame", error.to_string())),
+            Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
+                return Some(Ok(("frame", error.to_string())));
+            }
             Ok(Err(_)) | Err(_) => return None,
         };
-        if changes.have_come() && pins.roster.standing(peer, &to.upgrade()?.book) == Standing::Removed {
-            // When it connects again, it is told so.
-            return Some(("removed", Rejection::Removed(peer).to_string()));
+        // No answer to a step that applied new settings may be judged by the old ones.
+        if log.has_changed().unwrap_or(false) {
+            log.mark_unchanged();
+            if let Err(refused) = book.would_admit(&handshake.greeting(), &pins) {
+                return Some(Err(refused));
+            }
         }
         if let Some(Err(why)) = shown.as_ref().map(|shown| shown.check(Material::check_peer)) {
-            return Some(("certificate", format!("the certificate of node {peer}: {why}")));
+            return Some(Ok(("certificate", format!("the certificate of node {peer}: {why}"))));
         }
         if body.is_empty() {
             continue;
         }
         metrics::counter!("paxos_peer_received_bytes_total").increment(body.len() as u64);
         let Some(message) = codec::decode_for::<M>(&body) else {
-            return Some(("undecodable", format!("{} bytes are no message", body.len())));
+            return Some(Ok(("undecodable", format!("{} bytes are no message", body.len()))));
         };
-        if !to.upgrade()?.node.deliver(src, message) {
+        if !to.upgrade()?.node.deliver(id(peer), message) {
             dropped("inputs_full", "too many messages wait for the node");
         }
     }
 }
 
 /// Performs the handshake on an incoming connection: reads and answers the peer's introduction.
-/// Returns the peer's number, the seed for the checksums of its frames, and the connection.
-async fn welcome(stream: TcpStream, book: &AddressBook, pins: &Pins) -> Result<(Id, Seal, Secured<TcpStream>), Fault> {
+/// Returns that introduction, and the connection.
+async fn welcome(stream: TcpStream, book: &AddressBook, pins: &Pins) -> Result<(Handshake, Secured<TcpStream>), Fault> {
     let fault = |error: io::Error| ("introduction", tls::of_io(&error));
     stream.set_nodelay(true).map_err(fault)?;
     let mut stream = match &pins.tls {
@@ -360,37 +395,49 @@ async fn welcome(stream: TcpStream, book: &AddressBook, pins: &Pins) -> Result<(
         None => Secured::plain(stream),
     };
     let hello = read(&mut stream, Seal::NONE, HELLO_MAX).await.map_err(fault)?;
-    let no_introduction = || ("introduction", "it is no handshake".to_owned());
-    let (hello, rest) = postcard::take_from_bytes::<Hello>(&hello).map_err(|_| no_introduction())?;
-    let (versions, told) = Versions::read(rest).ok_or_else(no_introduction)?;
+    let peer = Handshake::read(&hello).ok_or_else(|| ("introduction", "it is no handshake".to_owned()))?;
+    let hello = &peer.hello;
     // Before anything is remembered of the peer.
     let is_named = match (&pins.tls, stream.certificates()) {
         (Some(tls), Some(chain)) => tls.is_node(&chain, hello.from, pins.roster.host(hello.from, book).as_deref()),
         _ => true,
     };
-    let checked = if is_named {
-        book.check_all(&hello, (versions, &told), pins)
+    let names = if is_named {
+        book.check_names(hello, peer.told.cluster_id != 0, pins)
     } else {
         Err(Rejection::Certificate(hello.from))
     };
-    let answer: Answer = match &checked {
-        Ok(_) => Ok(Hello { to: hello.from, ..book.me.clone() }),
-        // Nodes of the first release do not know the later reasons.
-        Err(Rejection::Versions(..) | Rejection::Level(..) | Rejection::Removed(_) | Rejection::Namesake(_))
-            if versions == Versions::RELEASED =>
-        {
-            Err(Rejection::Protocol(NEWEST))
+    let mut contact = Contact::new(pins.roster.is_address_of(hello.from, &peer.told.address, book), false);
+    let checked = match names {
+        Err(rejection) => Err(Refused::Outright(rejection)),
+        Ok(()) if peer.is_probe() => book.would_admit(&peer.greeting(), pins),
+        Ok(()) => {
+            contact.rival_answers = rival_answers(&peer, book, pins).await;
+            book.check_all(&peer, None, contact, pins)
         }
-        Err(rejection) => Err(rejection.clone()),
     };
-    let mut answer = postcard::to_stdvec(&answer).expect("an answer has a form in bytes");
-    if checked.is_ok() {
-        answer = Versions::append_own(answer, &pins.roster.own());
-    }
-    let answered = write(&mut stream, &answer).await;
-    let src = checked.map_err(|rejection| (rejection.name(), book.explain(&rejection, pins)))?;
+    let verdict = checked.as_ref().map(drop).map_err(|refused| match refused.rejection(hello) {
+        // Nodes of the first release do not know the later reasons.
+        Rejection::Versions(..) | Rejection::Level(..) | Rejection::Removed(_) | Rejection::Namesake(_)
+            if peer.versions == Versions::RELEASED =>
+        {
+            Rejection::Protocol(NEWEST)
+        }
+        rejection => rejection,
+    });
+    let own = match &checked {
+        Ok(()) => Some(book.handshake(hello.from, contact, pins)),
+        Err(Refused::Store(refusal)) if peer.addendum.is_some() => {
+            let mut own = book.handshake(hello.from, contact, pins);
+            own.addendum.iter_mut().for_each(|addendum| addendum.refusal = Some(*refusal));
+            Some(own)
+        }
+        Err(_) => None,
+    };
+    let answered = write(&mut stream, &Handshake::write_answer(&verdict, own.as_ref())).await;
+    checked.map_err(|refused| (refused.rejection(hello).name(), book.explain(&refused, hello, pins)))?;
     answered.map_err(fault)?;
-    Ok((src, Seal::of(&hello), stream))
+    Ok((peer, stream))
 }
 
 #[cfg(test)]

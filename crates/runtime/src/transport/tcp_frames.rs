@@ -3,16 +3,12 @@
 //! The first frame in each direction is the handshake, called the *introduction*. Each later frame
 //! carries one message.
 
-use super::codec::{self, HEADER, Hello, Seal};
-use super::rejection::Rejection;
+use super::codec::{self, HEADER, Seal};
 use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// The largest introduction, in bytes.
 pub(super) const HELLO_MAX: usize = 4096;
-
-/// How a peer answers an introduction: with its own, or with the reason why it rejects the node.
-pub(super) type Answer = Result<Hello, Rejection>;
 
 /// Writes a frame of an introduction.
 pub(super) async fn write<W: AsyncWrite + Unpin>(stream: &mut W, body: &[u8]) -> io::Result<()> {

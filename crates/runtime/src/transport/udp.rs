@@ -2,6 +2,7 @@
 
 use super::address_book::AddressBook;
 use super::codec::{self, HEADER, Hello, Seal};
+use super::introduction::Refused;
 use super::peer_queue::{PeerQueueEnd, PeerQueues};
 use super::pins::Pins;
 use crate::addresses::Name;
@@ -135,7 +136,7 @@ fn take<M: Hosted>(datagram: &[u8], book: &AddressBook, pins: &Pins, node: &Node
     let introduction = postcard::take_from_bytes::<Hello>(body);
     let (hello, message) = introduction.map_err(|_| fault("introduction", "it does not begin with a handshake")())?;
     let src = book.check(&hello, pins).and_then(|src| pins.versions.admit_datagram(hello.from).map(|()| src));
-    let src = src.map_err(|rejection| (rejection.name(), book.explain(&rejection, pins)))?;
+    let src = src.map_err(|rejection| (rejection.name(), book.explain(&Refused::Outright(rejection), &hello, pins)))?;
     metrics::counter!("paxos_peer_received_bytes_total").increment(message.len() as u64);
     let message = codec::decode_for::<M>(message).ok_or_else(fault("undecodable", "its message cannot be decoded"))?;
     if node.deliver(src, message) { Ok(()) } else { Err(fault("inputs_full", "too many messages wait for the node")()) }

@@ -15,10 +15,8 @@
 
 use super::codec::PROTOCOL;
 use super::rejection::Rejection;
-use super::roster::Told;
 use paxos_model::machine::Value;
 use paxos_model::replica::message::Message;
-use paxos_model::replica::registration::TEXT_MAX;
 use paxos_model::replica::settings::LEVEL;
 use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
@@ -50,24 +48,6 @@ impl Versions {
     pub const OWN: Versions = Versions { oldest: PROTOCOL, newest: NEWEST, level: LEVEL };
     /// What the programs of the first release support. They say nothing about it.
     pub const RELEASED: Versions = Versions { oldest: PROTOCOL, newest: PROTOCOL, level: 0 };
-
-    /// Parses the bytes that follow a peer's `Hello`. Returns the versions that the peer supports,
-    /// and the peer's address and other details ([`Told`]). Returns `None` if the versions are
-    /// malformed. Trailing bytes are ignored, so that later versions can add fields.
-    pub(super) fn read(rest: &[u8]) -> Option<(Versions, Told)> {
-        if rest.is_empty() {
-            return Some((Versions::RELEASED, Told::default()));
-        }
-        let (versions, rest) = postcard::take_from_bytes(rest).ok()?;
-        let told = postcard::take_from_bytes::<Told>(rest).ok().map(|(told, _)| told);
-        Some((versions, told.filter(|told| told.address.len() <= TEXT_MAX).unwrap_or_default()))
-    }
-
-    /// Appends this program's versions and `own` to an introduction.
-    pub(super) fn append_own(mut introduction: Vec<u8>, own: &Told) -> Vec<u8> {
-        introduction.extend(postcard::to_stdvec(&(Versions::OWN, own)).expect("it has a form in bytes"));
-        introduction
-    }
 
     /// The version that this program and a peer speak with each other.
     fn in_common(self) -> Option<u16> {
@@ -163,6 +143,11 @@ impl PeerVersions {
         Connected(self, peer)
     }
 
+    /// Whether `peer` has a connection to this node.
+    pub(super) fn is_connected(&self, peer: u64) -> bool {
+        self.connections().get(&peer).is_some_and(|count| *count > 0)
+    }
+
     /// The highest feature level that each peer supports which is connected at present.
     pub fn levels(&self) -> BTreeMap<u64, u32> {
         let connected = self.connections().clone();
@@ -212,19 +197,5 @@ mod tests {
             versions.note_snapshot_every_max(node, slots);
         }
         assert_eq!(versions.snapshot_every_max(0..3), 1024, "node 7 is no member");
-    }
-
-    #[test]
-    fn versions_follow_an_introduction_and_may_be_followed_by_more() {
-        assert_eq!(Versions::read(&[]), Some((Versions::RELEASED, Told::default())));
-        let address = Told { address: "a:1".into(), is_new: true, snapshot_every_max: 9, cluster_id: 9, since: 9 };
-        let mut bytes = Versions::append_own(Vec::new(), &address);
-        let own = Some((Versions::OWN, address));
-        assert_eq!(Versions::read(&bytes), own);
-        bytes.push(9);
-        assert_eq!(Versions::read(&bytes), own);
-        bytes.truncate(bytes.len() - 5);
-        assert_eq!(Versions::read(&bytes), Some((Versions::OWN, Told::default())));
-        assert_eq!(Versions::read(&[0x80]), None);
     }
 }

@@ -1,0 +1,62 @@
+//! Fences and refusals in words, each with its remedy.
+
+use paxos_model::identity::{Fence, Origin, Record, Refusal};
+
+/// Why node `node` neither votes nor serves, if that is so.
+pub(super) fn of_exclusion(record: &Record, node: u64) -> Option<String> {
+    let awaits = || {
+        format!(
+            "its store is empty, and --require-init keeps it from founding a cluster. If this is its first start, stop it and run `node \
+             init CONFIG {node}`. If its disk is not mounted, mount it. If the disk is lost, run `kv member replace {node} HOST:PORT`, \
+             or `node replace` at a peer"
+        )
+    };
+    record.fence.map(of_fence).or_else(|| (record.origin == Origin::Awaiting).then(awaits))
+}
+
+pub(super) fn of_fence(fence: Fence) -> String {
+    match fence {
+        Fence::OtherStore { witness, .. } => format!(
+            "node {} knows another store under its number. If its disk is not mounted, mount it. If the disk is lost, give the node a new \
+             number with `kv member replace`, or run `node replace` at a peer",
+            usize::from(witness)
+        ),
+        Fence::SecondCluster { witness } => format!(
+            "it has founded a second cluster on an empty directory, and node {} of the first one knows another store under its number. \
+             Empty its data directory, and replace the node as one that lost its disk. To keep the second cluster instead, switch the \
+             first one off, stop this node, and run `node init --force`",
+            usize::from(witness)
+        ),
+        Fence::Copy { witness } => format!(
+            "it runs on a copy of its data directory, and node {} has met the original since the copy was taken. Use the original. If \
+             that is lost, empty this directory, and replace the node as one that lost its disk",
+            usize::from(witness)
+        ),
+        Fence::Removed => "it was removed from the cluster, and can be switched off. To come back it needs a new number and an empty data \
+                           directory: see `kv member add`"
+            .into(),
+        _ => format!("{fence:?}"),
+    }
+}
+
+/// The refusals for which a [`super::Rejection`] has no words of its own.
+pub(super) fn of_refusal(refusal: Refusal, (refuser, refused): (u64, u64)) -> Option<String> {
+    Some(match refusal {
+        Refusal::Copy => {
+            format!("node {refused} runs on a copy of its data directory, and node {refuser} has met the original")
+        }
+        Refusal::Displaced => {
+            format!(
+                "a copy of the data directory of node {refused} was started, and node {refuser} has admitted that one"
+            )
+        }
+        Refusal::PeerExcluded => format!("node {refused} is fenced: its /status says why"),
+        Refusal::Excluded => format!("node {refuser} is fenced, or node {refused} refuses its store: /status says why"),
+        Refusal::BelowFloor => {
+            format!(
+                "node {refuser} has a new store, and waits until node {refused} has stored what the lost one voted on"
+            )
+        }
+        _ => return None,
+    })
+}

@@ -1,0 +1,125 @@
+//! The bytes of a handshake.
+//!
+//! Each release appends to what the one before sends, and ignores what it does not know:
+//!
+//! | part | since |
+//! |---|---|
+//! | [`Hello`] | the first release |
+//! | [`Versions`], [`Told`] | protocol 4 |
+//! | [`Addendum`] | the rules of [`paxos_model::identity`] |
+//!
+//! An answer has `Ok` before its `Hello`, or else is a [`Rejection`]. A caller that sent an
+//! addendum, and is refused for a store, gets a whole handshake after the rejection: it may be
+//! evidence.
+
+use super::codec::Hello;
+use super::pins::id;
+use super::rejection::Rejection;
+use super::roster::Told;
+use super::versions::Versions;
+use paxos_model::identity::{Greeting, Refusal, Testimony};
+use paxos_model::replica::registration::TEXT_MAX;
+use serde::{Deserialize, Serialize};
+
+/// The last part of a handshake.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Addendum {
+    pub(super) testimony: Testimony,
+    /// Whether the caller only wants to know who answers. No messages follow.
+    pub(super) is_probe: bool,
+    /// In an answer: why the caller is refused.
+    pub(super) refusal: Option<Refusal>,
+}
+
+/// What one side says in a handshake.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Handshake {
+    pub(super) hello: Hello,
+    pub(super) versions: Versions,
+    pub(super) told: Told,
+    pub(super) addendum: Option<Addendum>,
+}
+
+fn append(bytes: Vec<u8>, part: &impl Serialize) -> Vec<u8> {
+    postcard::to_extend(part, bytes).expect("a handshake has a form in bytes")
+}
+
+impl Handshake {
+    /// `None` if the `Hello` or the versions are malformed.
+    pub(super) fn read(bytes: &[u8]) -> Option<Handshake> {
+        let (hello, rest) = postcard::take_from_bytes(bytes).ok()?;
+        let mut read = Handshake { hello, versions: Versions::RELEASED, told: Told::default(), addendum: None };
+        if rest.is_empty() {
+            return Some(read);
+        }
+        let (versions, rest) = postcard::take_from_bytes(rest).ok()?;
+        read.versions = versions;
+        if let Ok((told, rest)) = postcard::take_from_bytes::<Told>(rest)
+            && told.address.len() <= TEXT_MAX
+        {
+            read.told = told;
+            read.addendum = postcard::take_from_bytes(rest).ok().map(|(addendum, _)| addendum);
+        }
+        Some(read)
+    }
+
+    /// Appends the handshake to `bytes`.
+    pub(super) fn write(&self, bytes: Vec<u8>) -> Vec<u8> {
+        let bytes = append(bytes, &(&self.hello, self.versions, &self.told));
+        self.addendum.iter().fold(bytes, append)
+    }
+
+    /// Reads an answer: the callee's verdict, and its handshake if it sent one.
+    pub(super) fn read_answer(bytes: &[u8]) -> Option<(Result<(), Rejection>, Option<Handshake>)> {
+        let (verdict, rest) = postcard::take_from_bytes::<Result<(), Rejection>>(bytes).ok()?;
+        Some((verdict, Handshake::read(rest)))
+    }
+
+    /// The opposite of [`Handshake::read_answer`].
+    pub(super) fn write_answer(verdict: &Result<(), Rejection>, own: Option<&Handshake>) -> Vec<u8> {
+        own.into_iter().fold(append(Vec::new(), verdict), |bytes, own| own.write(bytes))
+    }
+
+    /// The part that the rules of identity read.
+    pub(super) fn greeting(&self) -> Greeting {
+        let cluster = Some(self.told.cluster_id).filter(|cluster| *cluster != 0);
+        let testimony = self.addendum.as_ref().map(|addendum| addendum.testimony.clone());
+        Greeting::new(id(self.hello.from), self.hello.store.0, cluster, testimony)
+    }
+
+    pub(super) fn is_probe(&self) -> bool {
+        self.addendum.as_ref().is_some_and(|addendum| addendum.is_probe)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::identity::StoreId;
+    use crate::transport::AddressBook;
+    use crate::transport::codec::PROTOCOL;
+    use crate::transport::pins::Pins;
+    use paxos_model::identity::Contact;
+
+    #[test]
+    fn each_release_reads_its_own_part_of_a_handshake() {
+        let me = Hello { protocol: PROTOCOL, cluster: "c".into(), nodes: 3, from: 0, to: 1, store: StoreId(1) };
+        let book = AddressBook { me: me.clone(), addresses: Default::default() };
+        let own = book.handshake(1, Contact::default(), &Pins::open(None, 3, false).unwrap());
+        let mut bytes = own.write(Vec::new());
+        bytes.push(9);
+        assert_eq!(Handshake::read(&bytes).as_ref(), Some(&own), "a later version may append more");
+        let (released, _) = postcard::take_from_bytes::<(Hello, Versions, Told)>(&bytes).unwrap();
+        assert_eq!(released, (me.clone(), Versions::OWN, own.told.clone()));
+        assert_eq!(Handshake::read(&append(Vec::new(), &released)), Some(Handshake { addendum: None, ..own.clone() }));
+        let first = append(Vec::new(), &me);
+        assert_eq!(Handshake::read(&first).map(|read| read.versions), Some(Versions::RELEASED));
+        assert_eq!(Handshake::read(&[first.as_slice(), &[0x80]].concat()), None);
+        for verdict in [Ok(()), Err(Rejection::Store(1))] {
+            let answer = Handshake::write_answer(&verdict, Some(&own));
+            let (released, _) = postcard::take_from_bytes::<Result<Hello, Rejection>>(&answer).unwrap();
+            assert_eq!(released, verdict.clone().map(|()| me.clone()));
+            assert_eq!(Handshake::read_answer(&answer), Some((verdict, Some(own.clone()))));
+        }
+    }
+}
