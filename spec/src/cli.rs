@@ -22,6 +22,7 @@ mod explore;
 pub(crate) mod nearest;
 mod original;
 mod own;
+mod relevance;
 mod replay;
 mod runs;
 

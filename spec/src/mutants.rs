@@ -24,6 +24,7 @@ mod programs;
 mod workshop;
 
 pub use matrix::{BEGIN, END, Row, Seconds};
+pub(crate) use patch::read_all;
 pub use patch::{DIRECTORY, Mutant};
 
 use crate::{
@@ -54,7 +55,7 @@ pub(crate) fn run(
     console: &mut Console<'_>,
 ) -> Result<u8, String> {
     let scopes = catalogue.scopes();
-    let mutants = patch::read_all(console.root, &scopes)?;
+    let mutants = read_all(console.root, &scopes)?;
     let chosen = choose(&mutants, names)?;
     for mutant in &chosen {
         let judged = catalogue.ensure_judged(&mutant.property, &mutant.scope, true);

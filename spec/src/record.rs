@@ -238,6 +238,14 @@ fn counts(scopes: &[ScopeReport]) -> Vec<RecordedScope> {
     scopes.iter().map(count).collect()
 }
 
+/// The recorded number of transitions of each scope, whatever sources the record is of. Empty if
+/// the record cannot be read.
+pub(crate) fn transitions(root: &Path) -> BTreeMap<String, u64> {
+    let records = read(root).ok().flatten().into_iter().map(|stored| stored.record);
+    let scopes = records.flat_map(|record| record.scopes.into_iter().chain(record.larger));
+    scopes.map(|scope| (scope.name, scope.generated_states)).collect()
+}
+
 fn read(root: &Path) -> Result<Option<Stored>, String> {
     match fs::read_to_string(root.join(FILE)) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),

@@ -93,8 +93,9 @@ impl Catalogue for Alone {
         ScopeRun { report, counterexamples: counterexample.into_iter().collect() }
     }
 
-    fn run_for(&self, _: &str, _: &RunOptions, _: Duration, _: &mut dyn FnMut(Progress)) -> Option<ScopeRun> {
-        None
+    fn run_for(&self, _: &str, _: &RunOptions, time: Duration, _: &mut dyn FnMut(Progress)) -> Option<ScopeRun> {
+        let (report, counterexample) = self.run_within(time);
+        Some(ScopeRun { report, counterexamples: counterexample.into_iter().collect() })
     }
 
     fn simulate(&self, name: &str, _: &SimulateOptions, progress: &mut dyn FnMut(Progress)) -> ScopeRun {
@@ -146,5 +147,11 @@ mod tests {
         let run = alone.simulate("toy", &options, &mut |_| {});
         assert!(run.report.exhausted && run.counterexamples.is_empty());
         assert!(alone.begin("toy").is_err());
+    }
+
+    #[test]
+    fn a_search_that_was_stopped_has_not_passed() {
+        let (report, _) = paxos_rules::scopes::machine::SCOPE.run_within(std::time::Duration::ZERO);
+        assert!(!report.exhausted && report.properties[0].verdict == crate::report::Verdict::Incomplete);
     }
 }

@@ -29,7 +29,8 @@ pub(super) struct CheckArguments {
     /// Run the larger scopes too
     #[arg(long, conflicts_with = "scopes")]
     pub(super) full: bool,
-    /// Stop at the first scope that violates a property, and print its shortest counterexample
+    /// Stop at the first scope that violates a property, and print its shortest counterexample; the
+    /// scopes that matter most for the changed lines of the model come first
     #[arg(long, conflicts_with_all = ["record", "verify", "list"])]
     pub(super) first: bool,
     /// With --first: how many seconds to search in all; each scope gets a share of them

@@ -5,6 +5,7 @@ use super::arguments::{CheckArguments, SUBCOMMANDS};
 use super::catalogue::{Catalogue, RunOptions, ScopeInfo};
 use super::console::Console;
 use super::nearest::unknown;
+use super::relevance;
 use super::runs::{Results, Task, Until, run_all};
 use crate::{
     engine,
@@ -15,6 +16,7 @@ use crate::{
     },
 };
 use paxos_rules::verdict::{Conclusion, conclude, coverage};
+use std::cmp::Reverse;
 use std::path::Path;
 use std::time::Duration;
 
@@ -61,12 +63,20 @@ pub(super) fn run(
         catalogue.is_recorded() && defaults.peek().is_some() && defaults.all(|scope| chosen.contains(&scope));
     let comparison = Comparison::prepare(arguments, every_default, console.root)?;
 
+    let is_ordered = arguments.first && catalogue.is_recorded();
+    let weights = if is_ordered { relevance::weights(console.root, &scopes) } else { Default::default() };
     let task = |scope: &&ScopeInfo| Task {
         name: scope.name.clone(),
         options: options(arguments, scope),
         small: scope.default,
+        weight: weights.get(&scope.name).copied().unwrap_or(relevance::UNRELATED),
     };
-    let tasks: Vec<Task> = chosen.iter().map(task).collect();
+    let mut tasks: Vec<Task> = chosen.iter().map(task).collect();
+    if is_ordered {
+        // Small scopes come before large ones, which then get the time that the small ones leave.
+        let sizes = record::transitions(console.root);
+        tasks.sort_by_key(|task| (Reverse(task.weight), sizes.get(&task.name).copied()));
+    }
     let total = arguments.total_seconds.map(Duration::from_secs);
     let until = if arguments.first { Until::FirstViolation(total) } else { Until::AllEnded };
     let began = engine::now();

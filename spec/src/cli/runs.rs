@@ -18,6 +18,9 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
+/// The time that a scope gets even if the time of all scopes is up.
+const SHARE_MIN: Duration = Duration::from_millis(10);
+
 /// A scope to be run.
 pub(super) struct Task {
     /// Its name.
@@ -26,6 +29,8 @@ pub(super) struct Task {
     pub(super) options: RunOptions,
     /// Whether it may run at the same time as others.
     pub(super) small: bool,
+    /// Its share of a time that is divided among the scopes, relative to the others.
+    pub(super) weight: u32,
 }
 
 /// When to stop.
@@ -33,7 +38,7 @@ pub(super) struct Task {
 pub(super) enum Until {
     /// Once every scope has run.
     AllEnded,
-    /// Once a scope has broken a rule, or after this time if it is given.
+    /// Once a scope has broken a rule, or after about this time if it is given.
     FirstViolation(Option<Duration>),
 }
 
@@ -78,10 +83,8 @@ pub(super) fn run_all(
         let run = if let Until::FirstViolation(Some(time)) = until {
             // Time that a scope does not use is divided among the remaining scopes.
             let left = time.saturating_sub(began.elapsed());
-            if left.is_zero() {
-                break;
-            }
-            let share = left / u32::try_from(tasks.len() - index).unwrap_or(u32::MAX);
+            let weights: u32 = tasks[index..].iter().map(|task| task.weight).sum();
+            let share = (left / weights * task.weight).max(SHARE_MIN);
             let mut line = progress_line(console, &task.name, place);
             catalogue.run_for(&task.name, &task.options, share, &mut |progress| line.show(progress))
         } else {

@@ -423,6 +423,43 @@ fn the_first_scope_that_breaks_a_rule_ends_the_run_if_asked() {
 }
 
 #[test]
+fn the_scope_that_finds_bugs_nearest_to_a_change_is_searched_first() {
+    let root = tempfile::tempdir().unwrap();
+    let put = |file: &str, text: &str| {
+        fs::create_dir_all(root.path().join(file).parent().unwrap()).unwrap();
+        fs::write(root.path().join(file), text).unwrap();
+    };
+    let git = |arguments: &str| {
+        let mut git = std::process::Command::new("git");
+        git.env_clear().env("PATH", std::env::var_os("PATH").unwrap()).current_dir(root.path());
+        git.args(["-c", "user.name=a", "-c", "user.email=a@example.org"]).args(arguments.split(' '));
+        assert!(git.output().unwrap().status.success(), "{arguments}");
+    };
+    let change = |line| {
+        let text = (0..100).map(|other| format!("{other} {}\n", other == line));
+        put("model/src/a.rs", &text.collect::<String>());
+    };
+    let order = || {
+        let fake = Fake::new();
+        check_in(root.path(), &fake, &["--first", "--total-seconds", "5"]);
+        fake.names_run()
+    };
+    for (scope, line) in [("one-slot", 10), ("two-slots", 90)] {
+        let header = format!("Mutant: m\nFrom: f\nScope: {scope}\nProperty: agreement\n");
+        let diff = format!("--- a/model/src/a.rs\n+++ b/model/src/a.rs\n@@ -{line},7 +{line},7 @@\n");
+        put(&format!("spec/mutants/{scope}.patch"), &(header + &diff));
+    }
+    put("spec/record.json", "");
+    change(100);
+    ["init", "add .", "commit -m checked"].into_iter().for_each(git);
+    assert_eq!(order(), ["one-slot", "two-slots"], "nothing has changed");
+    change(95);
+    assert_eq!(order(), ["two-slots", "one-slot"]);
+    git("commit -am changed");
+    assert_eq!(order(), ["two-slots", "one-slot"], "the change is newer than the record");
+}
+
+#[test]
 fn scopes_that_share_a_time_say_what_was_not_searched() {
     let arguments = ["--first", "--total-seconds", "5"];
     let (status, out, _) = check(&Fake::new(), &arguments);

@@ -43,7 +43,7 @@ pub(super) fn plain(name: &str) -> &str {
 
 /// Reads all mutants of the workspace at `root`, sorted by name. An error is a one-line message
 /// that names the faulty file and, if possible, the line in it.
-pub(super) fn read_all(root: &Path, scopes: &[ScopeInfo]) -> Result<Vec<Mutant>, String> {
+pub(crate) fn read_all(root: &Path, scopes: &[ScopeInfo]) -> Result<Vec<Mutant>, String> {
     let failed = |error| format!("cannot read {DIRECTORY}: {error}");
     if !root.join(DIRECTORY).exists() {
         return Err(format!(

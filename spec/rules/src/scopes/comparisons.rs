@@ -5,7 +5,7 @@
 //! Each replica holds one of two different snapshots, or has none yet. The leader starts one
 //! comparison. Its `Compare` messages and the answers arrive in any order, or not at all.
 
-use super::standalone::scope::{Alone, Found};
+use super::standalone::scope::{Alone, Found, time_is_up};
 use crate::display;
 use crate::properties::audit::Audit;
 use crate::properties::effect::digest;
@@ -151,6 +151,9 @@ fn explore() -> Found {
             while let Some(now) = pending.pop() {
                 if let Some(why) = now.broken(&held) {
                     found.broken = Some((now.path, why));
+                    return found;
+                }
+                if time_is_up() {
                     return found;
                 }
                 let sorted: BTreeSet<_> = now.network.iter().collect();

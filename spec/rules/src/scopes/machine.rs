@@ -10,7 +10,7 @@
 //! - deletes, and garbage collection of the tombstones that they leave;
 //! - raising the floor, which is the version reported for absent keys.
 
-use super::standalone::scope::{Alone, Found};
+use super::standalone::scope::{Alone, Found, time_is_up};
 use crate::display::{self, Words, listed};
 use crate::properties::sequential::{Op, Ret, Store};
 use paxos_model::kv::{Command, FLOOR_MAX, Kv, Put, Query, StoreKey, VERSION_MAX, Versioned};
@@ -160,7 +160,9 @@ fn explore() -> Found {
     let mut known = BTreeMap::from([(format!("{:?}", (&states[0].0, &states[0].1)), 0)]);
     let mut queue = VecDeque::from([0]);
     let mut found = Found { unique: 1, generated: 0, depth: 0, broken: None };
-    while let Some(here) = queue.pop_front() {
+    while let Some(here) = queue.pop_front()
+        && !time_is_up()
+    {
         for (number, command) in commands.iter().enumerate() {
             let (mut machine, mut store, _, depth) = states[here].clone();
             found.generated += 1;

@@ -1,8 +1,24 @@
 //! The form of a scope without replicas, and its report.
 
-use crate::engine::resident_bytes;
+use crate::engine::{now, resident_bytes};
 use crate::verdict::{Counterexample, PropertyReport, ScopeReport, StepKind, StoryStep, Verdict, collision_odds};
-use std::time::Instant;
+use std::cell::Cell;
+use std::time::{Duration, Instant};
+
+thread_local! {
+    /// When the search of this thread must end.
+    static DEADLINE: Cell<Option<Instant>> = const { Cell::new(None) };
+    /// Whether that search has been told to end.
+    static STOPPED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Whether the search must return what it has found so far. The scope is then not exhausted. A
+/// search that never asks runs to its end.
+pub(crate) fn time_is_up() -> bool {
+    let is_up = DEADLINE.get().is_some_and(|deadline| now() >= deadline);
+    STOPPED.set(is_up);
+    is_up
+}
 
 /// A scope that visits its states itself.
 #[derive(Clone, Copy, Debug)]
@@ -41,6 +57,19 @@ impl Alone {
         let start = Instant::now();
         let found = (self.explore)();
         self.report(&found, start.elapsed().as_secs_f64(), resident_bytes())
+    }
+
+    /// Like [`Self::run`], for about `time` at most.
+    pub fn run_within(&self, time: Duration) -> (ScopeReport, Option<Counterexample>) {
+        DEADLINE.set(now().checked_add(time));
+        let (mut report, counterexample) = self.run();
+        DEADLINE.set(None);
+        if STOPPED.take() && counterexample.is_none() {
+            report.exhausted = false;
+            report.why_incomplete = Some("the time was up".into());
+            report.properties.iter_mut().for_each(|property| property.verdict = Verdict::Incomplete);
+        }
+        (report, counterexample)
     }
 
     fn report(&self, found: &Found, seconds: f64, peak_memory_bytes: u64) -> (ScopeReport, Option<Counterexample>) {

@@ -1,0 +1,81 @@
+//! Says how much each scope matters for the lines of the model that have changed, so that
+//! `check --first` searches there first and longest.
+//!
+//! Each patch in `spec/mutants/` names a scope that finds a bug at its lines. A new bug near these
+//! lines is likely to show in the same scope. CI runs the patches, so they do not go stale.
+
+use super::catalogue::ScopeInfo;
+use crate::{mutants, record};
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// A patch is near a change if at most this many lines lie between their beginnings.
+const NEAR_LINES: usize = 20;
+/// The weight of a scope that finds a bug near a change.
+const NEAR: u32 = 100;
+/// The weight of a scope that finds a bug elsewhere in a changed file.
+const SAME_FILE: u32 = 25;
+/// The weight of a scope that finds a bug in the directory of a changed file.
+const SAME_DIRECTORY: u32 = 2;
+/// The weight of every other scope.
+pub(super) const UNRELATED: u32 = 1;
+
+/// A file, and the line at which a hunk begins in it.
+type Hunk = (PathBuf, usize);
+
+/// The weights of those scopes that matter more than [`UNRELATED`]. Without git or without the
+/// patches there are none: the order of a search decides only how soon it finds a violation.
+pub(super) fn weights(root: &Path, scopes: &[ScopeInfo]) -> BTreeMap<String, u32> {
+    let changed = changed(root).unwrap_or_default();
+    let mut weights = BTreeMap::new();
+    for mutant in mutants::read_all(root, scopes).unwrap_or_default() {
+        let patched = hunks(&fs::read_to_string(&mutant.file).unwrap_or_default());
+        let all = patched.iter().flat_map(|patched| changed.iter().filter_map(move |changed| weight(patched, changed)));
+        if let Some(weight) = all.max() {
+            let highest = weights.entry(mutant.scope).or_insert(weight);
+            *highest = weight.max(*highest);
+        }
+    }
+    weights
+}
+
+fn weight((patched, at): &Hunk, (changed, line): &Hunk) -> Option<u32> {
+    if patched == changed {
+        Some(if at.abs_diff(*line) <= NEAR_LINES { NEAR } else { SAME_FILE })
+    } else {
+        (patched.parent() == changed.parent()).then_some(SAME_DIRECTORY)
+    }
+}
+
+/// The changes of the model that are not committed. If there are none, those since the record of
+/// the last successful check was committed.
+fn changed(root: &Path) -> Option<Vec<Hunk>> {
+    let git = |arguments: &[&str]| {
+        let output = Command::new("git").current_dir(root).args(arguments).output().ok()?;
+        output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+    };
+    // Unlike `git diff`, this command does not take its format from the user's configuration.
+    let since = |commit: &str| Some(hunks(&git(&["diff-index", "-U0", "--relative", commit, "--", "model/src"])?));
+    let uncommitted = since("HEAD")?;
+    if uncommitted.is_empty() {
+        since(git(&["rev-list", "-1", "HEAD", "--", record::FILE])?.trim())
+    } else {
+        Some(uncommitted)
+    }
+}
+
+/// The hunks of a unified diff, with their lines before the change.
+fn hunks(diff: &str) -> Vec<Hunk> {
+    let mut file = None;
+    let mut hunks = Vec::new();
+    for line in diff.lines() {
+        if let Some(name) = line.strip_prefix("+++ ") {
+            file = name.strip_prefix("b/").map(PathBuf::from);
+        } else if let Some(range) = line.strip_prefix("@@ -") {
+            hunks.extend(file.clone().zip(range.split([',', ' ']).next().and_then(|line| line.parse().ok())));
+        }
+    }
+    hunks
+}
