@@ -55,12 +55,14 @@ pub struct Pin {
     pub lost: Option<Holder>,
     /// The runs with which the store was last admitted.
     pub runs: Runs,
+    /// When the store says that it was created; 0 if it has not said.
+    pub created: u64,
 }
 
 impl Pin {
     /// A pin of which nothing more is known.
     pub fn new(holder: Holder) -> Pin {
-        Pin { holder, floor: 0, lost: None, runs: Runs::default() }
+        Pin { holder, floor: 0, lost: None, runs: Runs::default(), created: 0 }
     }
 }
 
@@ -139,6 +141,7 @@ impl Identity {
         }
         if let (Some(pin), Some(told)) = (self.record.pins.get_mut(&peer.node), &peer.testimony) {
             pin.runs.clone_from(&told.runs);
+            pin.created = told.created;
         }
         Ok(())
     }

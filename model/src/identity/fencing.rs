@@ -8,6 +8,7 @@
 //!   fence the successor of the store that it knows.
 //! - Another cluster fences only a store that was founded implicitly, at the address of the node
 //!   whose number it has. If each cluster has such evidence against the other, the younger yields.
+//! - At level 0 clusters have no ID. There such a store yields to an older store of its number.
 
 use super::{Contact, Greeting, History, Holder, Identity, Known, Origin, Refusal, StoreNumber, Testimony, View};
 use crate::replica::ballot::Slot;
@@ -111,8 +112,10 @@ impl Identity {
         if self.is_foreign(peer, view) {
             return Some(Fence::SecondCluster { witness });
         }
-        // The witness may belong to this cluster, and then only its log counts.
-        (holder.registered() > 0).then_some(other_store)
+        // The witness may belong to this cluster. Its log counts, and so does an older store: at level
+        // 0 nothing else tells two clusters apart.
+        let is_younger = holder.store().is_some() && told.pinned_created < record.created;
+        (holder.registered() > 0 || is_younger && !record.is_admitted_by_release).then_some(other_store)
     }
 
     /// Takes the verdict of a peer that this node has called. [`Identity::answered`] does so, too;
@@ -131,14 +134,16 @@ impl Identity {
         // A node of an earlier release gives no evidence but its verdict.
         let of_release = Fence::OtherStore { witness, holder: None };
         match verdict {
-            Err(Refusal::OtherStore) if self.may_be_lost_disk(view) => {
+            Err(Refusal::OtherStore | Refusal::NotAdmittedYet) if self.may_be_lost_disk(view) => {
                 self.record.fence = self.record.fence.or(Some(of_release));
             }
             Ok(()) if view.history == History::Blank && self.record.fence.is_none_or(|fence| fence == of_release) => {
-                self.record.fence = None;
                 self.record.is_admitted_by_release = true;
                 self.record.begins_at_level_1 = false;
-                self.record.origin = Origin::Existing;
+                // A node that never refused this store may just not have known the lost one.
+                if self.record.fence.take().is_some() {
+                    self.record.origin = Origin::Existing;
+                }
             }
             Ok(()) | Err(_) => {}
         }

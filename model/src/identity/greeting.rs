@@ -45,6 +45,8 @@ pub struct Testimony {
     pub is_excluded: bool,
     /// What the sender knows of the receiver's number.
     pub of_receiver: Known,
+    /// When the store that the sender has pinned under that number was created; 0 if unknown.
+    pub pinned_created: u64,
     /// Whether the receiver is at the address that the sender has for that number.
     pub is_at_its_address: bool,
 }
@@ -104,6 +106,7 @@ impl Identity {
             runs: record.runs.clone(),
             is_excluded: self.is_excluded(),
             of_receiver,
+            pinned_created: record.pins.get(&peer).map_or(0, |pin| pin.created),
             is_at_its_address: contact.is_at_its_address,
         };
         Greeting::new(self.node, record.store, record.cluster, Some(testimony))

@@ -79,8 +79,8 @@ pub struct Record {
     pub store: StoreNumber,
     /// How the store came to be.
     pub origin: Origin,
-    /// When the store was created, by any clock; 0 if an earlier release did that. It only breaks
-    /// the tie between two clusters that each have evidence against the other.
+    /// When the store was created, by any clock; 0 if an earlier release did that. It only decides
+    /// which of two stores yields where nothing else does.
     pub created: u64,
     /// Whether the store's cluster began at feature level 1, if it began at all.
     pub begins_at_level_1: bool,

@@ -95,7 +95,7 @@ impl Identity {
             }
             _ => return,
         };
-        *pin = Pin { holder, floor, lost: pin.lost, runs };
+        *pin = Pin { holder, floor, lost: pin.lost, runs, created: 0 };
     }
 
     /// A witness has pinned this node's store as `holder`.
@@ -132,9 +132,6 @@ impl Identity {
             // The store founds nothing: it is part of the witness's cluster.
             record.cluster = record.cluster.or(peer.cluster);
             record.begins_at_level_1 &= told.begins_at_level_1;
-            if record.origin == Origin::Implicit && told.origin != Origin::Implicit {
-                record.origin = Origin::Existing;
-            }
         }
     }
 
