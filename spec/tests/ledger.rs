@@ -13,7 +13,7 @@ use paxos_spec::mutants;
 use paxos_spec::record::{self, Record};
 use paxos_spec::replay;
 use paxos_spec::scopes::run::Scopes;
-use paxos_spec::scopes::{Scope, catalogue, standalone};
+use paxos_spec::scopes::{Scope, catalogue};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -104,11 +104,8 @@ fn properties() -> BTreeSet<String> {
 
 fn scope_table() -> String {
     let mut table = String::from("\n| scope | what it is for | bounds | run |\n|---|---|---|---|\n");
-    let of_replicas = catalogue::scopes();
-    let bounds: BTreeMap<&str, String> = of_replicas.iter().map(|scope| (scope.name, scope.bounds())).collect();
     for ScopeInfo { name, description, default, .. } in Scopes.scopes() {
-        let without_replicas = || standalone::find(&name).map_or("", |alone| alone.bounds);
-        let bounds = bounds.get(name.as_str()).map_or_else(without_replicas, String::as_str);
+        let bounds = Scopes.bounds(&name);
         let run = if default { "default" } else { "`--full`" };
         table += &format!("| `{name}` | {description} | {bounds} | {run} |\n");
     }
@@ -158,6 +155,10 @@ fn every_property_has_its_row_and_every_row_its_property() {
 /// The scopes that the third column of the table of guarantees speaks of.
 fn scopes_of(judged_in: &str) -> BTreeSet<String> {
     let those = |which: &dyn Fn(&Scope) -> bool| set(catalogue::scopes().iter().filter(|s| which(s)).map(|s| s.name));
+    let of_identity = |words: &str| {
+        let all = paxos_rules::scopes::identity::scopes();
+        set(all.iter().filter(|scope| scope.bounds().contains(words)).map(|scope| scope.name))
+    };
     let first = judged_in.split([',', ':', ';']).next().unwrap_or_default();
     let spoken_of = match first {
         "every scope" => those(&|_| true),
@@ -166,6 +167,8 @@ fn scopes_of(judged_in: &str) -> BTreeSet<String> {
         "scopes with snapshots" => those(&|scope| scope.options.snapshot_every > 0),
         "scopes in which members change" => those(&|scope| scope.judge().names_members),
         "scopes with stores for a new cluster" => those(&|scope| scope.bounds().contains("a new store at")),
+        "scopes of identity" => of_identity(""),
+        "scopes of identity whose bounds say so" => of_identity("recovery checked"),
         "scopes with a script" => those(&|scope| !scope.prefix.is_empty()),
         "scopes whose bounds say so" => those(&|scope| scope.bounds().contains("progress checked")),
         name if name.starts_with('`') => BTreeSet::new(),

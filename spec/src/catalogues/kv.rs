@@ -7,7 +7,7 @@ use crate::report::progress::Progress;
 use crate::report::{Counterexample, files};
 use paxos_original as original;
 use paxos_rules::scopes::run::compiled;
-use paxos_rules::scopes::{Scope, catalogue, standalone};
+use paxos_rules::scopes::{Scope, catalogue, identity, standalone};
 use paxos_rules::verdict::coverage_points;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -23,6 +23,9 @@ impl Scopes {
         if let Some(alone) = standalone::find(name) {
             return Box::new(alone);
         }
+        if let Some(scope) = identity::find(name) {
+            return Box::new(scope);
+        }
         let scope = catalogue::find(name).expect("the command line asks only for scopes that are listed");
         Box::new(Single { scope, search: compiled })
     }
@@ -31,7 +34,8 @@ impl Scopes {
 impl Catalogue for Scopes {
     fn scopes(&self) -> Vec<ScopeInfo> {
         let without_replicas = standalone::ALL.iter().flat_map(Catalogue::scopes);
-        catalogue::scopes().iter().map(info).chain(without_replicas).collect()
+        let of_identity = identity::scopes().into_iter().flat_map(|scope| scope.scopes());
+        catalogue::scopes().iter().map(info).chain(of_identity).chain(without_replicas).collect()
     }
 
     fn run(&self, name: &str, options: &RunOptions, progress: &mut dyn FnMut(Progress)) -> ScopeRun {

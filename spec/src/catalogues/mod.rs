@@ -4,6 +4,7 @@
 //! counterexamples. It judges nothing.
 
 pub(crate) mod any_machine;
+mod identity;
 pub(crate) mod kv;
 mod original;
 mod single;

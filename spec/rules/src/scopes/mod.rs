@@ -5,6 +5,7 @@
 //! - [`prefix`] plays the script that leads to the state where a scope's search starts.
 //! - [`referee`] connects the rules ([`crate::properties`]) with the engine, and [`run`] runs a
 //!   scope.
+//! - [`identity`] has the scopes of founding, admission and fencing.
 //! - [`standalone`] has the scopes that are not systems of replicas.
 
 pub mod anywhere;
@@ -12,6 +13,7 @@ pub mod catalogue;
 pub mod comparisons;
 pub mod display;
 pub mod explanation;
+pub mod identity;
 pub mod laws;
 pub mod machine;
 mod network;

@@ -1,0 +1,99 @@
+//! What a node does by itself, one step at a time: it admits the successor of a lost store, saves
+//! for such a successor, registers its own store, and as the leader promotes a learner.
+
+use super::meeting::Meeting;
+use super::world::{ActOf, change_of_members};
+use paxos_model::identity::{Step, StoreNumber};
+use paxos_model::replica::Role;
+use paxos_model::replica::configuration::Role as MemberRole;
+use paxos_model::replica::message::Act;
+use paxos_model::replica::registration::{Promotion, Registration};
+use stateright::actor::Id;
+
+/// More chores than this in a row never end.
+const CHORES_MAX: usize = 64;
+/// A write that changes nothing. The vote for it saves what a node has decided.
+const SAVE: ActOf = Act::ExpireUnused(0);
+
+impl Meeting<'_> {
+    pub(super) fn do_chores(&mut self) {
+        for _ in 0..CHORES_MAX {
+            if !self.do_chore() {
+                return;
+            }
+            self.connect();
+        }
+        panic!("the hosts never finish their chores");
+    }
+
+    /// Returns whether some host has got something done.
+    pub(super) fn do_chore(&mut self) -> bool {
+        // A promotion comes last: the leader first asks the learner, and waits for a resend tick.
+        let chores: [fn(&mut Self, usize) -> bool; 4] = [Self::admit, Self::save, Self::register, Self::promote];
+        chores.into_iter().any(|chore| self.group.clone().into_iter().any(|host| chore(self, host)))
+    }
+
+    fn admit(&mut self, host: usize) -> bool {
+        let waiting: Vec<_> = self.waiting.iter().filter(|(at, ..)| *at == host).copied().collect();
+        waiting.into_iter().any(|(_, peer, store)| self.replace(host, peer, store))
+    }
+
+    fn replace(&mut self, host: usize, peer: Id, store: StoreNumber) -> bool {
+        let known = self.world.hosts[host].process().barriers.get(&store).copied();
+        let Some(barrier) = known.or_else(|| self.read(host)) else { return false };
+        let view = self.world.view(host);
+        let process = self.world.hosts[host].process_mut();
+        process.barriers.insert(store, barrier);
+        let before = process.identity.record().clone();
+        match process.identity.replace(peer, store, barrier, &view) {
+            Step::Save => self.submit(host, SAVE),
+            Step::Submit(act) => self.submit(host, act) || self.world.view(host).settings != view.settings,
+            _ if *process.identity.record() != before => {
+                self.admit_again(host);
+                true
+            }
+            _ => {
+                self.run();
+                self.world.view(host).applied > view.applied
+            }
+        }
+    }
+
+    fn save(&mut self, host: usize) -> bool {
+        let (view, identity) = (self.world.view(host), &self.world.hosts[host].process().identity);
+        let owes = self.group.iter().any(|peer| identity.owes_save(self.world.node(*peer), &view));
+        owes && self.submit(host, SAVE) && self.world.view(host).stored > view.stored
+    }
+
+    fn register(&mut self, host: usize) -> bool {
+        let (node, view) = (self.world.node(host), self.world.view(host));
+        let identity = &self.world.hosts[host].process().identity;
+        let Some(settings) = view.settings.as_ref().filter(|settings| settings.latest().members.contains_key(&node))
+        else {
+            return false;
+        };
+        let known = settings.registration(node).cloned().unwrap_or_default();
+        let store = format!("{:032x}", identity.record().store).into();
+        if known.store == store || !identity.may_register(&view) {
+            return false;
+        }
+        let registration = Registration { store, ..known }.into();
+        self.submit(host, Act::Register { based_on: settings.since, node, registration })
+            || self.world.view(host).settings != view.settings
+    }
+
+    fn promote(&mut self, host: usize) -> bool {
+        let state = self.world.hosts[host].state();
+        let is_candidate = self.group.first() == Some(&host);
+        let Some(settings) = &state.executor.settings else { return false };
+        let waits = |node: &Id| {
+            let registration = settings.registration(*node);
+            settings.latest().members.get(node) == Some(&MemberRole::Learner)
+                && registration.is_some_and(|known| known.promotion != Promotion::Never && !known.store.is_empty())
+        };
+        let learner = self.peers(host).map(|peer| self.world.node(peer)).find(waits);
+        let act = learner.and_then(|learner| change_of_members(settings, learner, Some(MemberRole::Voter)));
+        let leads = is_candidate || matches!(state.role, Role::Leading(_));
+        act.filter(|_| leads).is_some_and(|act| self.submit(host, act))
+    }
+}

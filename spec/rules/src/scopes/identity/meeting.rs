@@ -1,0 +1,401 @@
+//! The hosts that reach each other during one action: their handshakes and their messages. This
+//! file does what the documentation of [`paxos_model::identity`] asks of the runtime, and decides
+//! nothing itself.
+
+use super::world::{ActOf, World};
+use crate::properties::audit::{Audit, Tagged};
+use crate::properties::participants::Msg;
+use paxos_model::identity::{Contact, Greeting, Participation, Record, Refusal, Standing, StoreNumber};
+use paxos_model::kv::{Command, Put, Query};
+use paxos_model::replica::ballot::{Ballot, Slot};
+use paxos_model::replica::message::{Act, Done, Message, Outcome, OutcomeOf, Request};
+use paxos_model::replica::{Role, Timer};
+use stateright::actor::{Actor, Command as Output, Id, Out};
+use std::borrow::Cow;
+use std::collections::{BTreeSet, VecDeque};
+
+/// The address of the clients.
+const CLIENT: usize = 1 << 10;
+/// How often hosts call again in one action, while each round changes a record.
+const CALLS_MAX: usize = 4;
+/// How many ballots a candidate begins in one action.
+const BALLOTS_MAX: usize = 16;
+/// A group has come to rest after this many resend ticks without a decision. A promotion takes two.
+const IDLE_TICKS: usize = 2;
+/// A group that exchanges more messages than this in one go never stops.
+const MESSAGES_MAX: usize = 100_000;
+
+/// A message that is held in its connection.
+#[derive(Clone, Debug, Hash)]
+pub(super) struct Held {
+    pub(super) to: usize,
+    /// The greeting with which the sender opened the connection.
+    greeting: Greeting,
+    is_at_its_address: bool,
+    message: Msg,
+}
+
+/// One end of an open connection.
+struct End {
+    host: usize,
+    /// The greeting of the other end.
+    greeting: Greeting,
+    contact: Contact,
+}
+
+/// The connections and messages of one action.
+pub(super) struct Meeting<'a> {
+    pub(super) world: &'a mut World,
+    /// The hosts that run, the candidate first.
+    pub(super) group: Vec<usize>,
+    /// The caller's end and the callee's end of each open connection.
+    links: Vec<[End; 2]>,
+    /// Each host with a peer that it has admitted. It knows the address of that peer.
+    admitted: BTreeSet<(usize, usize)>,
+    /// Each host with the number and the store of a peer that it has not admitted yet.
+    pub(super) waiting: BTreeSet<(usize, Id, StoreNumber)>,
+    /// The messages in flight, with the hosts that send and receive them.
+    network: VecDeque<(usize, usize, Msg)>,
+    /// The hosts whose flush timer is set.
+    flushes: BTreeSet<usize>,
+    answer: Option<OutcomeOf<Audit>>,
+}
+
+impl<'a> Meeting<'a> {
+    /// The hosts of `group` that run, without connections.
+    pub(super) fn of(world: &'a mut World, group: &[usize]) -> Meeting<'a> {
+        let group = group.iter().copied().filter(|host| world.is_up(*host)).collect();
+        let (links, admitted, waiting, network, flushes) = Default::default();
+        Meeting { world, group, links, admitted, waiting, network, flushes, answer: None }
+    }
+
+    pub(super) fn connected(world: &'a mut World, group: &[usize]) -> Meeting<'a> {
+        let mut meeting = Meeting::of(world, group);
+        meeting.connect();
+        meeting
+    }
+
+    /// Every host calls every other one, and again as long as that opens or changes anything.
+    pub(super) fn connect(&mut self) {
+        self.waiting.clear();
+        for _ in 0..CALLS_MAX {
+            let mut pairs: Vec<_> = self.group.iter().flat_map(|a| self.group.iter().map(|b| (*a, *b))).collect();
+            pairs.retain(|(caller, callee)| self.may_call(*caller, *callee));
+            if pairs.is_empty() {
+                return;
+            }
+            let before = self.records();
+            pairs.into_iter().for_each(|(caller, callee)| self.call(caller, callee));
+            if self.records() == before {
+                return;
+            }
+        }
+    }
+
+    fn records(&self) -> (Vec<Record>, usize) {
+        let record = |host: &usize| self.world.hosts[*host].process().identity.record().clone();
+        (self.group.iter().map(record).collect(), self.admitted.len())
+    }
+
+    /// A node calls the addresses of the members that it knows, and those of the peers that it has
+    /// admitted. One that joins calls all.
+    fn may_call(&self, caller: usize, callee: usize) -> bool {
+        let is_open = self.links.iter().any(|[from, to]| (from.host, to.host) == (caller, callee));
+        if is_open || !self.group.contains(&caller) || !self.group.contains(&callee) {
+            return false;
+        }
+        let (node, view) = (self.world.node(callee), self.world.view(caller));
+        let is_known = view.standing(node, false) == Standing::Member || view.file == 0 && view.settings.is_none();
+        node != self.world.node(caller)
+            && (is_known && self.is_at_its_address(caller, callee) || self.admitted.contains(&(caller, callee)))
+    }
+
+    fn is_at_its_address(&self, host: usize, peer: usize) -> bool {
+        self.world.seat(host).addresses.get(self.world.seat(peer).node) == Some(&peer)
+    }
+
+    /// One handshake.
+    pub(super) fn call(&mut self, caller: usize, callee: usize) {
+        if !self.may_call(caller, callee) {
+            return;
+        }
+        let hello = self.end(callee, caller);
+        let verdict = self.take_greeting(&hello, caller, None);
+        let answer = self.end(caller, callee);
+        if self.take_greeting(&answer, callee, Some(verdict)).is_ok() && verdict.is_ok() {
+            self.links.push([answer, hello]);
+        }
+        self.admit_again(caller);
+        self.admit_again(callee);
+    }
+
+    /// What `host` gets of `peer` in a handshake.
+    fn end(&self, host: usize, peer: usize) -> End {
+        let world = &*self.world;
+        let told = Contact::new(self.is_at_its_address(peer, host), false);
+        let mut greeting = world.hosts[peer].process().identity.greet(world.node(host), told, &world.view(peer));
+        if world.hosts[host].is_release || world.hosts[peer].is_release {
+            greeting.testimony = None;
+        }
+        let rival = world.hosts[host].process().identity.rival_of(&greeting);
+        let is_rival =
+            |other: usize| rival.is_some() && world.hosts[other].process().identity.record().runs.latest() == rival;
+        let contact = Contact::new(self.is_at_its_address(host, peer), self.peers(host).any(is_rival));
+        End { host, greeting, contact }
+    }
+
+    /// `verdict` is that of `peer`, if it was called.
+    fn take_greeting(&mut self, end: &End, peer: usize, verdict: Option<Result<(), Refusal>>) -> Result<(), Refusal> {
+        let End { host, ref greeting, contact } = *end;
+        let (view, peers) = (self.world.view(host), self.peers(host).collect::<Vec<_>>());
+        let is_release = self.world.hosts[host].is_release;
+        self.world.note_greeting(host, peer, verdict);
+        let identity = &mut self.world.hosts[host].process_mut().identity;
+        let own = match verdict {
+            _ if is_release => identity.admit(greeting, contact, &view),
+            None => identity.meet(greeting, contact, &view),
+            Some(verdict) => identity.answered((greeting, verdict), contact, &view),
+        };
+        match own {
+            Ok(()) => {
+                self.admitted.insert((host, peer));
+                self.world.judge_admission(host, peer, &peers);
+            }
+            Err(Refusal::NotAdmittedYet) => _ = self.waiting.insert((host, greeting.node, greeting.store)),
+            Err(_) => {}
+        }
+        own
+    }
+
+    /// The hosts with which `host` has an open connection.
+    pub(super) fn peers(&self, host: usize) -> impl Iterator<Item = usize> + '_ {
+        let other = move |[from, to]: &[End; 2]| match host {
+            _ if from.host == host => Some(to.host),
+            _ if to.host == host => Some(from.host),
+            _ => None,
+        };
+        self.links.iter().filter_map(other)
+    }
+
+    /// Closes the connections that `host` does not admit any more.
+    pub(super) fn admit_again(&mut self, host: usize) {
+        let view = self.world.view(host);
+        let identity = &mut self.world.hosts[host].process_mut().identity;
+        let mut admits = |end: &End| end.host != host || identity.admit(&end.greeting, end.contact, &view).is_ok();
+        self.links.retain(|ends| ends.iter().all(&mut admits));
+    }
+
+    fn participation(&self, host: usize) -> Participation {
+        let at = &self.world.hosts[host];
+        if at.is_release { Participation::Full } else { at.process().identity.participation(&self.world.view(host)) }
+    }
+
+    fn receive(&mut self, host: usize, src: Id, message: Msg) {
+        if self.participation(host).takes_message(&message) {
+            self.handle(host, Some((src, message)), &Timer::Flush);
+        }
+    }
+
+    fn fire(&mut self, host: usize, timer: &Timer) {
+        if self.participation(host).takes_timer(timer, self.world.hosts[host].state().executor.applied) {
+            self.handle(host, None, timer);
+        }
+    }
+
+    /// One step of a replica: it handles the message, or else the timer.
+    fn handle(&mut self, host: usize, message: Option<(Id, Msg)>, timer: &Timer) {
+        let (node, before) = (self.world.node(host), self.world.view(host));
+        let World { seats, hosts, .. } = &mut *self.world;
+        let process = hosts[host].process_mut();
+        // A handler changes a state that it owns in place, which is faster than a copy.
+        let (mut state, mut out) = (Cow::Owned(process.state.take().expect("no handler runs")), Out::new());
+        match message {
+            Some((src, message)) => seats[host].1.on_msg(node, &mut state, src, message, &mut out),
+            None => seats[host].1.on_timeout(node, &mut state, timer, &mut out),
+        }
+        process.state = Some(state.into_owned());
+        for output in out {
+            match output {
+                Output::Save(durable) => self.world.hosts[host].disk_mut().durable = durable,
+                Output::SetTimer(Timer::Flush, _) => _ = self.flushes.insert(host),
+                Output::Send(_, Message::Reply { outcome, .. }) => self.answer = Some(outcome),
+                Output::Send(dst, message) => self.send(host, dst, message),
+                Output::SetTimer(..) | Output::CancelTimer(_) | Output::ChooseRandom(..) => {}
+            }
+        }
+        let view = self.world.view(host);
+        if view != before {
+            self.world.judge_decisions(host, before.applied);
+            self.world.hosts[host].process_mut().identity.observe(&view);
+            self.admit_again(host);
+        }
+    }
+
+    fn send(&mut self, host: usize, dst: Id, message: Msg) {
+        self.world.judge_sent(host, &message);
+        let is_receiver = |peer: &usize| self.world.node(*peer) == dst;
+        let to = self.peers(host).chain([host]).find(is_receiver);
+        self.network.extend(to.map(|to| (host, to, message)));
+    }
+
+    /// Delivers messages in order, and fires flush timers, until none is left.
+    fn deliver(&mut self) {
+        for _ in 0..MESSAGES_MAX {
+            let Some((from, to, message)) = self.network.pop_front() else {
+                let Some(host) = self.flushes.pop_first() else { return };
+                self.fire(host, &Timer::Flush);
+                continue;
+            };
+            if !self.group.contains(&to) {
+                self.hold_message(from, to, message);
+            } else if from == to || self.peers(to).any(|peer| peer == from) {
+                self.world.judge_delivery(from, to, &message);
+                self.receive(to, self.world.node(from), message);
+            }
+        }
+        panic!("the hosts never stop sending");
+    }
+
+    /// The first host tries to lead, and the group runs until it has come to rest.
+    pub(super) fn run(&mut self) {
+        let Some(&candidate) = self.group.first() else { return };
+        self.tick(candidate);
+        for _ in 0..BALLOTS_MAX {
+            let before = self.ballot(candidate);
+            let is_outbid = self.peers(candidate).any(|peer| self.group.contains(&peer) && self.ballot(peer) > before);
+            let role = &self.world.hosts[candidate].state().role;
+            let leads = matches!(role, Role::Leading(_));
+            if !is_outbid && !matches!(role, Role::Following) {
+                break;
+            }
+            self.fire(candidate, &Timer::Election);
+            self.tick(candidate);
+            if !leads && self.ballot(candidate) == before {
+                break;
+            }
+        }
+        let mut idle = 0;
+        while idle < IDLE_TICKS && !self.is_at_rest(candidate) {
+            let before = self.decided();
+            self.connect();
+            for host in self.group.clone() {
+                if host == candidate || matches!(self.world.hosts[host].state().role, Role::Following) {
+                    self.tick(host);
+                }
+            }
+            idle = if self.decided() == before { idle + 1 } else { 0 };
+        }
+    }
+
+    fn tick(&mut self, host: usize) {
+        self.deliver();
+        self.fire(host, &Timer::Resend);
+        self.deliver();
+    }
+
+    fn ballot(&self, host: usize) -> Ballot {
+        self.world.hosts[host].state().durable.promised
+    }
+
+    fn decided(&self) -> Slot {
+        self.group.iter().map(|host| self.world.hosts[*host].state().durable.decided).sum()
+    }
+
+    /// Whether the candidate leads, and no host of the group waits for anything.
+    fn is_at_rest(&self, candidate: usize) -> bool {
+        let leader = self.world.hosts[candidate].state();
+        let is_done = |host: &usize| {
+            let state = self.world.hosts[*host].state();
+            let is_level = state.durable.decided == leader.durable.decided;
+            (is_level || self.participation(*host) == Participation::Excluded) && self.requests(*host).is_empty()
+        };
+        matches!(&leader.role, Role::Leading(leading) if leading.proposals.is_empty()) && self.group.iter().all(is_done)
+    }
+
+    fn requests(&self, host: usize) -> Vec<u64> {
+        let requests = &self.world.hosts[host].state().gateway;
+        requests.writes.keys().chain(requests.reads.keys()).copied().collect()
+    }
+
+    /// A client asks `host`, the group runs, and then the request's deadline passes.
+    fn ask(&mut self, host: usize, request: Request<Tagged, Query>) -> Option<OutcomeOf<Audit>> {
+        if !self.group.contains(&host) {
+            return None;
+        }
+        self.receive(host, CLIENT.into(), Message::Request { number: 0, timeout_ms: 1, request });
+        self.run();
+        let answer = self.answer.take();
+        for number in self.requests(host) {
+            self.fire(host, &Timer::Deadline(number));
+        }
+        self.answer = None;
+        answer
+    }
+
+    /// Returns whether the act took effect.
+    pub(super) fn submit(&mut self, host: usize, act: ActOf) -> bool {
+        let answer = self.ask(host, Request::Write { session: None, act });
+        matches!(answer, Some(Outcome::Done(done)) if !matches!(done, Done::Set { allowed: false, .. }))
+    }
+
+    /// Writes a key that no other write has. Returns whether that was answered.
+    pub(super) fn write(&mut self, host: usize) -> bool {
+        let tag = self.world.writes;
+        let put = Put { key: tag.to_string().into(), val: "v".into(), ver: None };
+        let command = Command::Write { puts: vec![put], atomic: true };
+        let is_served = self.group.contains(&host) && self.participation(host) != Participation::Excluded;
+        self.world.writes = tag.saturating_add(is_served.into());
+        let is_answered = self.submit(host, Act::Apply(Tagged { tag, command }));
+        if is_answered {
+            self.world.judge_write(host, tag);
+        }
+        is_answered
+    }
+
+    /// Reads all keys. Returns the slot that the answer shows.
+    pub(super) fn read(&mut self, host: usize) -> Option<Slot> {
+        let query = Query::Keys { prefix: "".into(), start: "".into(), limit: 1 << 8 };
+        let Outcome::Answer { applied, answer } = self.ask(host, Request::Read(query))? else { return None };
+        self.world.judge_read(host, &answer);
+        Some(applied)
+    }
+
+    /// See [`super::Action::Hold`].
+    pub(super) fn hold(world: &'a mut World, group: &[usize]) {
+        let all: Vec<usize> = (0..world.hosts.len()).collect();
+        let Some(&first) = group.first().filter(|host| world.is_up(**host)) else { return };
+        let mut meeting = Meeting::of(world, &all);
+        all.iter().for_each(|host| meeting.call(first, *host));
+        meeting.group = group.iter().copied().filter(|host| meeting.world.is_up(*host)).collect();
+        meeting.connect();
+        meeting.write(first);
+    }
+
+    fn hold_message(&mut self, from: usize, to: usize, message: Msg) {
+        let Some([_, end]) = self.links.iter().find(|[caller, callee]| (caller.host, callee.host) == (from, to)) else {
+            return;
+        };
+        if !self.world.held.iter().any(|held| (held.to, &held.greeting, &held.message) == (to, &end.greeting, &message))
+        {
+            self.world.judge_delivery(from, to, &message);
+            let (greeting, is_at_its_address) = (end.greeting.clone(), end.contact.is_at_its_address);
+            self.world.held.push(Held { to, greeting, is_at_its_address, message });
+        }
+    }
+
+    /// See [`super::Action::Arrive`].
+    pub(super) fn let_arrive(&mut self) {
+        for Held { to, greeting, is_at_its_address, message } in std::mem::take(&mut self.world.held) {
+            if !self.world.is_up(to) {
+                continue;
+            }
+            let (view, contact) = (self.world.view(to), Contact::new(is_at_its_address, false));
+            if self.world.hosts[to].process_mut().identity.admit(&greeting, contact, &view).is_ok() {
+                self.world.judge_late_delivery(greeting.node, to);
+                self.group = vec![to];
+                self.receive(to, greeting.node, message);
+                self.deliver();
+            }
+        }
+    }
+}

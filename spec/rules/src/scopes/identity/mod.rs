@@ -1,0 +1,33 @@
+//! Checks founding, admission and fencing: the rules of [`paxos_model::identity`] in front of the
+//! replica.
+//!
+//! A [`World`] is a few hosts. Each has a disk, and a process with the real replica and the real
+//! identity. A search over single messages would not reach the end of a replacement, so an
+//! [`Action`] is coarse: some hosts shake hands, and exchange messages in order until nothing is
+//! left to do. Their connections end with the action.
+//!
+//! | file | job |
+//! |---|---|
+//! | `action.rs` | what can happen, in words |
+//! | `world.rs` | hosts and disks; what the operator and the hardware do to them |
+//! | `meeting.rs` | handshakes and messages: the part of the runtime's transport |
+//! | `chores.rs` | what a node does by itself: the part of the runtime's tasks |
+//! | `judge.rs` | the safety properties, with their assumptions |
+//! | `recovery.rs` | the property that a replacement completes |
+//! | `search.rs` | a scope, and its search |
+//! | `catalogue.rs` | the scopes |
+
+mod action;
+mod catalogue;
+mod chores;
+mod judge;
+mod meeting;
+mod recovery;
+mod search;
+mod world;
+
+pub use action::{Action, Founding};
+pub use catalogue::{find, scopes};
+pub use judge::Findings;
+pub use search::IdentityScope;
+pub use world::{Seat, World};

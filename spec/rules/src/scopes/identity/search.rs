@@ -1,0 +1,193 @@
+//! A scope of identity, and its breadth-first search.
+
+use super::action::Action;
+use super::judge::{Findings, SAFETY};
+use super::recovery::REPLACEMENT_COMPLETES;
+use super::world::{Seat, World};
+use crate::engine::{NO_PANIC, resident_bytes};
+use crate::scopes::run::RunOptions;
+use crate::verdict::{
+    Counterexample, PropertyReport, ScopeReport, ScopeRun, StepKind, StoryStep, Verdict, collision_odds,
+};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::{Duration, Instant};
+
+/// A world, a script, and the actions that may follow in every order.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct IdentityScope {
+    /// Its name.
+    pub name: &'static str,
+    /// What the scope checks, in one sentence.
+    pub description: &'static str,
+    /// Whether `check` visits the scope by default.
+    pub default: bool,
+    /// The hosts.
+    pub seats: Vec<Seat>,
+    /// What happens before the search.
+    pub script: Vec<Action>,
+    /// Sets of actions, each with the number of steps that a run may take from it.
+    pub moves: Vec<(u8, Vec<Action>)>,
+    /// The hosts of which [`World::judge_recovery`] must hold in each state, if any.
+    pub recovering: Vec<usize>,
+    /// What must happen in some run.
+    pub witnesses: Vec<&'static str>,
+}
+
+/// A state that is still to be visited.
+struct Visit {
+    world: World,
+    /// How many steps are left of each set of actions.
+    left: Vec<u8>,
+    path: Vec<Action>,
+}
+
+/// What a search has found so far.
+#[derive(Default)]
+struct Search {
+    /// For each state, the steps that were left at each visit.
+    visited: BTreeMap<u64, Vec<Vec<u8>>>,
+    transitions: u64,
+    depth: usize,
+    seen: BTreeSet<&'static str>,
+    violated: BTreeMap<&'static str, (Vec<Action>, String)>,
+}
+
+impl Search {
+    /// Notes what `step` finds at the end of `path`. Returns false if it panics.
+    fn judge(&mut self, path: &[Action], sought: Option<&str>, step: impl FnOnce() -> Findings) -> bool {
+        let ran = catch_unwind(AssertUnwindSafe(step));
+        let has_ended = ran.is_ok();
+        let findings = ran.unwrap_or_else(|panic| {
+            let text = panic.downcast_ref::<&str>().map(|text| text.to_string());
+            let why = text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_default();
+            Findings { violated: BTreeMap::from([(NO_PANIC, why)]), ..Findings::default() }
+        });
+        self.seen.extend(findings.seen);
+        for (property, why) in findings.violated {
+            if sought.is_none_or(|sought| sought == property) {
+                self.violated.entry(property).or_insert_with(|| (path.to_vec(), why));
+            }
+        }
+        has_ended
+    }
+}
+
+impl IdentityScope {
+    /// The properties that can be violated.
+    pub fn properties(&self) -> Vec<&'static str> {
+        let recovery = (!self.recovering.is_empty()).then_some(REPLACEMENT_COMPLETES);
+        SAFETY.into_iter().chain(recovery).chain([NO_PANIC]).collect()
+    }
+
+    /// Its bounds, in words.
+    pub fn bounds(&self) -> String {
+        let set = |(steps, actions): &(u8, Vec<Action>)| format!("{steps} of {}", actions.len());
+        let moves: Vec<String> = self.moves.iter().map(set).collect();
+        let recovery = if self.recovering.is_empty() { "" } else { ", recovery checked" };
+        let (hosts, moves) = (self.seats.len(), moves.join(" and "));
+        format!("{hosts} hosts, a scripted beginning, then up to {moves} coarse steps in every order{recovery}")
+    }
+
+    /// Visits every state, for `time` at most. Stops at the first violation.
+    #[allow(clippy::disallowed_methods, reason = "the check is timed; what it checks is not")]
+    pub fn search(&self, options: &RunOptions, time: Option<Duration>) -> ScopeRun {
+        let (start, sought) = (Instant::now(), options.property.as_deref());
+        let mut search = Search { seen: BTreeSet::from([NO_PANIC]), ..Search::default() };
+        let mut world = World::new(&self.seats);
+        let has_begun = self.script.iter().all(|action| search.judge(&[], sought, || world.apply(action)));
+        // A witness must show in the search, and not only in the script.
+        search.seen.retain(|name| !self.witnesses.contains(name));
+        let mut queue = VecDeque::new();
+        if has_begun {
+            let left = self.moves.iter().map(|(steps, _)| *steps).collect();
+            queue.extend(self.reach(&mut search, Visit { world, left, path: Vec::new() }, sought));
+        }
+        while search.violated.is_empty()
+            && time.is_none_or(|time| start.elapsed() < time)
+            && let Some(visit) = queue.pop_front()
+        {
+            for (set, (_, actions)) in self.moves.iter().enumerate().filter(|(set, _)| visit.left[*set] > 0) {
+                for action in actions {
+                    let (mut world, mut left, mut path) = (visit.world.clone(), visit.left.clone(), visit.path.clone());
+                    left[set] -= 1;
+                    path.push(action.clone());
+                    search.transitions += 1;
+                    if search.judge(&path, sought, || world.apply(action)) {
+                        queue.extend(self.reach(&mut search, Visit { world, left, path }, sought));
+                    }
+                }
+            }
+        }
+        let why_incomplete = match (search.violated.is_empty(), queue.is_empty()) {
+            (false, _) => Some("stopped at a violation".into()),
+            (true, false) => Some("stopped at the time limit".into()),
+            (true, true) => None,
+        };
+        let counterexamples = search.violated.iter().map(|(property, found)| self.story(property, found)).collect();
+        ScopeRun { report: self.report(&search, why_incomplete, start.elapsed().as_secs_f64()), counterexamples }
+    }
+
+    /// Returns `visit` if it can lead to anything new.
+    fn reach(&self, search: &mut Search, visit: Visit, sought: Option<&str>) -> Option<Visit> {
+        let earlier = search.visited.entry(visit.world.fingerprint()).or_default();
+        if earlier.iter().any(|left| left.iter().zip(&visit.left).all(|(then, now)| then >= now)) {
+            return None;
+        }
+        earlier.push(visit.left.clone());
+        search.depth = search.depth.max(visit.path.len());
+        if earlier.len() == 1 && !self.recovering.is_empty() {
+            search.judge(&visit.path, sought, || visit.world.judge_recovery(&self.recovering));
+        }
+        visit.left.iter().any(|steps| *steps > 0).then_some(visit)
+    }
+
+    fn report(&self, search: &Search, why_incomplete: Option<String>, seconds: f64) -> ScopeReport {
+        let exhausted = why_incomplete.is_none();
+        let verdict = |name: &&str| match (self.witnesses.contains(name), search.seen.contains(name)) {
+            _ if search.violated.contains_key(name) => Verdict::Violated,
+            (true, true) => Verdict::Witnessed,
+            _ if !exhausted => Verdict::Incomplete,
+            (true, false) => Verdict::NotWitnessed,
+            (false, true) => Verdict::Holds,
+            (false, false) => Verdict::NotAsked,
+        };
+        let names = self.properties().into_iter().chain(self.witnesses.iter().copied());
+        ScopeReport {
+            name: self.name.into(),
+            description: self.description.into(),
+            bounds: self.bounds(),
+            exhausted,
+            why_incomplete,
+            unique_states: search.visited.len() as u64,
+            generated_states: search.transitions,
+            depth: search.depth as u64,
+            seconds,
+            states_per_second: search.transitions as f64 / seconds.max(f64::MIN_POSITIVE),
+            peak_memory_bytes: resident_bytes(),
+            collision_odds: collision_odds(search.visited.len() as u64),
+            properties: names.map(|name| PropertyReport { name: name.into(), verdict: verdict(&name) }).collect(),
+        }
+    }
+
+    fn story(&self, property: &str, (path, why): &(Vec<Action>, String)) -> Counterexample {
+        let step = |(number, action): (usize, &Action)| StoryStep {
+            number,
+            actor: self.name.into(),
+            what: action.to_string(),
+            kind: StepKind::Timeout { node: self.name.into(), label: action.to_string() },
+            changes: Vec::new(),
+            sends: Vec::new(),
+            broke: if number == path.len() { vec![property.into()] } else { Vec::new() },
+        };
+        Counterexample {
+            scope: self.name.into(),
+            property: property.into(),
+            explanation: why.clone(),
+            beginning: self.script.iter().map(Action::to_string).collect(),
+            steps: (1..).zip(path).map(step).collect(),
+            explore: String::new(),
+        }
+    }
+}

@@ -1,0 +1,329 @@
+//! The hosts with their disks and processes, and what the operator and the hardware do to them.
+
+use super::action::{Action, Founding};
+use super::judge::{Findings, Judge, Past};
+use super::meeting::{Held, Meeting};
+use crate::properties::audit::{Audit, Tagged};
+use crate::properties::effect::digest;
+use paxos_model::identity::{History, Identity, Origin, Record, StoreNumber, View, is_pair};
+use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::configuration::{Configuration, Role};
+use paxos_model::replica::durable::Durable;
+use paxos_model::replica::message::Act;
+use paxos_model::replica::registration::{Promotion, Registration};
+use paxos_model::replica::settings::Settings;
+use paxos_model::replica::{Options, Replica, State};
+use stateright::actor::{Actor, Id, Out};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// What is fixed about a host: its command line and its configuration file. The index of a host is
+/// its address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Seat {
+    /// Its node number.
+    pub node: usize,
+    /// How many nodes its file lists; 0 if it joins.
+    pub file: usize,
+    /// The address that it has for each node number.
+    pub addresses: Vec<usize>,
+    /// The cluster that the operator means it for. Only the judge knows that.
+    pub site: usize,
+    /// Whether its new stores get the founder's mark.
+    pub is_marked: bool,
+    /// Whether it runs an earlier release until it is upgraded. Such a node only pins stores: it
+    /// neither gives testimony nor takes any.
+    pub is_release: bool,
+}
+
+impl Seat {
+    /// The hosts of a cluster of `nodes` nodes. The file lists the first `file`; the others join.
+    pub fn cluster(nodes: usize, file: usize, is_marked: bool) -> Vec<Seat> {
+        let seat = |node| {
+            let (file, addresses) = (if node < file { file } else { 0 }, (0..nodes).collect());
+            Seat { node, file, addresses, site: 0, is_marked, is_release: false }
+        };
+        (0..nodes).map(seat).collect()
+    }
+}
+
+/// What a crash leaves.
+#[derive(Clone, Debug, Hash)]
+pub(super) struct Disk {
+    /// The replica's state as it was last saved.
+    pub(super) durable: Arc<Durable<Audit>>,
+    /// The record as of the last crash. A process saves each change at once, and has the latest.
+    record: Record,
+    pub(super) past: Past,
+}
+
+/// What a crash takes.
+#[derive(Clone, Debug, Hash)]
+pub(super) struct Process {
+    /// `None` only while a handler runs.
+    pub(super) state: Option<State<Audit>>,
+    pub(super) identity: Identity,
+    /// For each new store that waits here, the slot of a read that began after it came.
+    pub(super) barriers: BTreeMap<StoreNumber, Slot>,
+}
+
+#[derive(Clone, Debug, Default, Hash)]
+pub(super) struct Host {
+    pub(super) disk: Option<Disk>,
+    pub(super) process: Option<Process>,
+    image: Option<Arc<Disk>>,
+    pub(super) is_release: bool,
+    /// How often it has started.
+    pub(super) starts: u64,
+}
+
+impl Host {
+    pub(super) fn disk(&self) -> &Disk {
+        self.disk.as_ref().expect("the host has a disk")
+    }
+
+    pub(super) fn disk_mut(&mut self) -> &mut Disk {
+        self.disk.as_mut().expect("the host has a disk")
+    }
+
+    pub(super) fn process(&self) -> &Process {
+        self.process.as_ref().expect("the host runs")
+    }
+
+    pub(super) fn process_mut(&mut self) -> &mut Process {
+        self.process.as_mut().expect("the host runs")
+    }
+
+    pub(super) fn state(&self) -> &State<Audit> {
+        self.process().state.as_ref().expect("no handler runs")
+    }
+
+    /// The disk as a crash would leave it now.
+    fn saved(&self) -> Option<Disk> {
+        let disk = self.disk.clone()?;
+        Some(match &self.process {
+            Some(process) => Disk { record: process.identity.record().clone(), ..disk },
+            None => disk,
+        })
+    }
+
+    fn stop(&mut self) {
+        self.disk = self.saved();
+        self.process = None;
+    }
+}
+
+/// A few hosts, and what the judge remembers of them.
+#[derive(Clone, Debug)]
+pub struct World {
+    pub(super) seats: Arc<[(Seat, Replica<Audit>)]>,
+    pub(super) hosts: Vec<Host>,
+    pub(super) held: Vec<Held>,
+    /// How many writes clients have sent.
+    pub(super) writes: u8,
+    pub(super) judge: Judge,
+    /// What the judge has found in the present action.
+    pub(super) findings: Findings,
+}
+
+impl World {
+    /// A world in which no host has a disk yet.
+    pub fn new(seats: &[Seat]) -> World {
+        let options = Options { pre_vote: false, window: 1, horizon: 1, snapshot_every: 0, ..Options::default() };
+        let replica = |seat: &Seat| Replica::new(Configuration::of_voters(seat.file), options.clone());
+        World {
+            seats: seats.iter().map(|seat| (seat.clone(), replica(seat))).collect(),
+            hosts: seats.iter().map(|seat| Host { is_release: seat.is_release, ..Host::default() }).collect(),
+            held: Vec::new(),
+            writes: 0,
+            judge: Judge::default(),
+            findings: Findings::default(),
+        }
+    }
+
+    /// A hash of all that can change.
+    pub fn fingerprint(&self) -> u64 {
+        digest(&(&self.hosts, &self.held, self.writes, &self.judge))
+    }
+
+    /// Takes a step, and returns what the judge has found in it. Any action may be given: one that
+    /// is impossible changes nothing, and a group leaves out the hosts that are down.
+    pub fn apply(&mut self, action: &Action) -> Findings {
+        match action {
+            Action::Empty(host, founding) => self.start_empty(*host, *founding),
+            Action::Stop(host) => self.hosts[*host].stop(),
+            Action::Restart(host) => self.start(*host),
+            Action::Image(host) => self.take_image(*host),
+            Action::Restore(from, host) => self.restore(*from, *host),
+            Action::Upgrade(host) if self.hosts[*host].is_release => {
+                self.hosts[*host].is_release = false;
+                self.start(*host);
+            }
+            Action::Upgrade(_) => {}
+            Action::Listen => self.listen(),
+            Action::Call(caller, callee) => Meeting::of(self, &[*caller, *callee]).call(*caller, *callee),
+            Action::Meet(group) => Meeting::of(self, group).connect(),
+            Action::Run(group) => Meeting::connected(self, group).run(),
+            Action::Write(host, group) => _ = Meeting::connected(self, group).write(*host),
+            Action::Read(host, group) => _ = Meeting::connected(self, group).read(*host),
+            Action::Hold(group) => Meeting::hold(self, group),
+            Action::Arrive => Meeting::of(self, &[]).let_arrive(),
+            Action::Chore(group) => _ = Meeting::connected(self, group).do_chore(),
+            Action::Chores(group) => Meeting::connected(self, group).do_chores(),
+            Action::Replace(host, lost) => self.declare_lost(*host, self.node(*lost), false),
+            Action::ForceReplace(host, lost) => self.declare_lost(*host, self.node(*lost), true),
+            Action::Raise(group) => self.raise(group),
+            Action::Add(host, group) => self.add(self.node(*host), group),
+            Action::Remove(host, group) => {
+                let node = self.node(*host);
+                self.change(group, |settings| change_of_members(settings, node, None));
+            }
+        }
+        self.judge_fences();
+        std::mem::take(&mut self.findings)
+    }
+
+    pub(super) fn seat(&self, host: usize) -> &Seat {
+        &self.seats[host].0
+    }
+
+    pub(super) fn node(&self, host: usize) -> Id {
+        self.seat(host).node.into()
+    }
+
+    pub(super) fn is_up(&self, host: usize) -> bool {
+        self.hosts[host].process.is_some()
+    }
+
+    pub(super) fn view(&self, host: usize) -> View {
+        View::of(self.seat(host).file, self.hosts[host].state(), &self.hosts[host].disk().durable)
+    }
+
+    fn start_empty(&mut self, host: usize, founding: Founding) {
+        let seat = self.seat(host).clone();
+        // A node joins with the ID of its cluster.
+        let cluster = self.judge.settings(seat.site).map(|settings| settings.cluster_id);
+        if seat.file == 0 && cluster.is_none() {
+            return;
+        }
+        let (is_release, joins) = (self.hosts[host].is_release, seat.file == 0);
+        let is_marked = seat.is_marked && !is_release && !joins;
+        let past = self.note_new_store(host, founding);
+        let (store, created) = (past.store.into(), past.store);
+        let origin = if is_release || joins { Origin::Existing } else { Origin::Implicit };
+        let mut record = Record::new(store, origin, is_marked, if is_release { 0 } else { created });
+        record.cluster = cluster.filter(|_| joins);
+        match founding {
+            Founding::Implicit => {}
+            Founding::RequireInit => record.require_init(History::Blank),
+            Founding::Init => _ = record.init(false),
+        }
+        let durable = if is_marked { Durable::of_founder(created << 40) } else { Durable::of_new_store(created << 40) };
+        let at = &mut self.hosts[host];
+        at.stop();
+        if let Some(lost) = at.disk.replace(Disk { durable: Arc::new(durable), record, past }) {
+            at.image = Some(Arc::new(lost));
+        }
+        self.start(host);
+    }
+
+    pub(super) fn start(&mut self, host: usize) {
+        self.hosts[host].stop();
+        if self.hosts[host].disk.is_none() {
+            return;
+        }
+        self.held.retain(|held| held.to != host);
+        self.hosts[host].starts += 1;
+        let run = 1000 * host as u64 + self.hosts[host].starts;
+        self.note_start(host, run);
+        let state = self.replica_from_disk(host);
+        let (node, at) = (self.node(host), &mut self.hosts[host]);
+        let identity = Identity::start(node, at.disk().record.clone(), (!at.is_release).then_some(run));
+        at.process = Some(Process { state: Some(state), identity, barriers: BTreeMap::new() });
+        let view = self.view(host);
+        self.hosts[host].process_mut().identity.observe(&view);
+    }
+
+    fn replica_from_disk(&self, host: usize) -> State<Audit> {
+        let stored = Some(Arc::clone(&self.hosts[host].disk().durable));
+        self.seats[host].1.on_start(self.node(host), &stored, &mut Out::new())
+    }
+
+    fn take_image(&mut self, host: usize) {
+        let at = &mut self.hosts[host];
+        if let Some(mut image) = at.saved() {
+            image.past.is_old_copy |= at.process.is_some();
+            at.image = Some(Arc::new(image));
+        }
+    }
+
+    fn restore(&mut self, from: usize, host: usize) {
+        // A node refuses the store of another number.
+        let Some(image) = self.hosts[from].image.clone().filter(|_| self.node(from) == self.node(host)) else { return };
+        self.hosts[host].process = None;
+        self.hosts[host].disk = Some(Disk::clone(&image));
+        self.start(host);
+    }
+
+    fn listen(&mut self) {
+        for host in 0..self.hosts.len() {
+            if self.is_up(host) {
+                self.hosts[host].process_mut().identity.listened();
+                self.note_listened(host);
+            }
+        }
+    }
+
+    fn declare_lost(&mut self, host: usize, lost: Id, accepts_lost_writes: bool) {
+        if self.hosts[host].disk.is_none() || self.node(host) == lost {
+            return;
+        }
+        self.hosts[host].stop();
+        let state = self.replica_from_disk(host);
+        let at_once = accepts_lost_writes || is_pair(&self.seats[host].1, &state, self.node(host), lost);
+        self.hosts[host].disk_mut().record.declare_lost(lost, at_once);
+        self.note_declared(host, lost, accepts_lost_writes, at_once);
+        self.start(host);
+    }
+
+    fn raise(&mut self, group: &[usize]) {
+        let Some(&host) = group.first().filter(|host| self.is_up(**host) && self.seat(**host).file > 0) else { return };
+        let (seat, replica) = &self.seats[host];
+        let of_file = Settings::of_file(replica.configurations.at(0), &replica.options);
+        let settings = Settings { cluster_id: self.hosts[host].disk().past.store, horizon: 1, ..of_file };
+        // A node of an earlier release would not support the level.
+        let site = seat.site;
+        if (0..self.hosts.len()).all(|other| self.seat(other).site != site || !self.hosts[other].is_release) {
+            Meeting::connected(self, group).submit(host, Act::RaiseLevel(settings.into()));
+        }
+    }
+
+    fn add(&mut self, node: Id, group: &[usize]) {
+        if self.change(group, |settings| {
+            change_of_members(settings, node, Some(Role::Learner)).filter(|_| !settings.has_had(node))
+        }) {
+            let registration = Arc::new(Registration { promotion: Promotion::Votes, ..Registration::default() });
+            self.change(group, |settings| Some(Act::Register { based_on: settings.since, node, registration }));
+        }
+    }
+
+    /// Submits an act that is based on the settings of the group's first host. Returns whether it
+    /// took effect.
+    fn change(&mut self, group: &[usize], act: impl FnOnce(&Settings) -> Option<ActOf>) -> bool {
+        let Some(&host) = group.first().filter(|host| self.is_up(**host)) else { return false };
+        let Some(act) = self.hosts[host].state().executor.settings.as_deref().and_then(act) else { return false };
+        Meeting::connected(self, group).submit(host, act)
+    }
+}
+
+/// An act of the checked state machine.
+pub(super) type ActOf = Act<Tagged>;
+
+/// The act that gives `node` this role, or removes it; `None` if that is so already.
+pub(super) fn change_of_members(settings: &Settings, node: Id, role: Option<Role>) -> Option<ActOf> {
+    let present = &settings.latest().members;
+    let others = present.iter().map(|(node, role)| (*node, *role)).filter(|(other, _)| *other != node);
+    let members = others.chain(role.map(|role| (node, role))).collect();
+    (present.get(&node) != role.as_ref()).then_some(Act::ChangeMembers { based_on: settings.since, members })
+}
