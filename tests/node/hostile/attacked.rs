@@ -30,6 +30,7 @@ impl Attacked {
         let config: Value = serde_json::from_str(&text).expect("JSON");
         let address = |node: &Value| node["rpc"].as_str().and_then(|rpc| rpc.parse().ok()).expect("an address");
         let rpc = config["nodes"].as_array().expect("nodes").iter().map(address).collect();
+        started.iter().for_each(|node| cluster.init(*node));
         started.iter().for_each(|node| cluster.start(*node));
         Attacked { cluster, rpc, begun: Instant::now() }
     }

@@ -1,12 +1,15 @@
 //! Attackers that pretend to be another node, and attackers that send again what nodes have sent.
 
-use super::attacked::{Attacked, datagram, hello, introduce, is_alive, socket};
+use super::attacked::{Attacked, datagram, framed, hello, introduce, is_alive, read_frame, socket};
 use paxos::model::replica::ballot::Ballot;
 use paxos::model::replica::message::Message;
 use paxos::storage::identity::StoreId;
-use paxos::transport::codec::{self, Hello, PROTOCOL};
+use paxos::storage::identity_in;
+use paxos::transport::Rejection;
+use paxos::transport::codec::{self, Hello, PROTOCOL, Seal};
 use serde_json::json;
-use std::net::UdpSocket;
+use std::io::Write;
+use std::net::{TcpListener, UdpSocket};
 use std::time::Duration;
 
 const MIB_MAX: u64 = 64;
@@ -86,12 +89,23 @@ fn an_introduction_that_is_said_again_and_again() {
 
 #[test]
 fn datagrams_that_are_sent_again_and_again() {
-    // Records what the other two nodes send to node 2 before it is started.
+    // Records what the other two nodes send to node 2 before it is started. They send datagrams
+    // only while they are connected, so the test answers their handshakes.
     let mut attacked = Attacked::new(&[], &[("transport", json!("udp"))]);
     let absent = UdpSocket::bind(attacked.rpc[2]).expect("the port is free");
     absent.set_read_timeout(Some(Duration::from_secs(20))).expect("a read timeout can be set");
-    attacked.cluster.start(0);
-    attacked.cluster.start(1);
+    let listener = TcpListener::bind(attacked.rpc[2]).expect("the port is free");
+    (0..3).for_each(|node| attacked.cluster.init(node));
+    let store = identity_in(&attacked.cluster.data(2)).expect("a store").store;
+    let connected = [0, 1].map(|node| {
+        attacked.cluster.start(node);
+        let (mut stream, _) = listener.accept().expect("a connection");
+        read_frame(&mut stream, Seal::NONE);
+        let answer = Ok::<_, Rejection>(hello(2, node as u64, store.0));
+        let answer = postcard::to_stdvec(&answer).expect("bytes");
+        stream.write_all(&framed(Seal::NONE, &answer)).expect("the answer is sent");
+        stream
+    });
     (0..5).for_each(|turn| attacked.serves(&format!("heard {turn}")));
     let mut buffer = vec![0; 1 << 16];
     let mut record = |heard: &mut Vec<Vec<u8>>| {
@@ -100,7 +114,7 @@ fn datagrams_that_are_sent_again_and_again() {
     };
     let mut heard = Vec::new();
     (0..50).for_each(|_| record(&mut heard));
-    drop(absent);
+    drop((absent, listener, connected));
     attacked.cluster.start(2);
     attacked.serves("newer");
     let socket = socket();
