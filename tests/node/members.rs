@@ -171,7 +171,8 @@ fn all_nodes_change_their_addresses_at_once() {
     cluster.start(3);
     until("the node to hear it", || {
         let log = std::fs::read_to_string(cluster.log(3)).ok()?;
-        log.contains("this node was rejected: node 3 was removed from the cluster").then_some(())
+        let is_logged = log.contains("this node was removed from the cluster");
+        (is_logged && cluster.status(3)?["removed"] == true).then_some(())
     });
 }
 

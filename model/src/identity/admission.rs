@@ -154,11 +154,13 @@ impl Identity {
             Known::Pinned { holder, .. } => holder.store() != Some(self.record.store),
             Known::Removed => true,
         };
+        // The operator has admitted the peer although no quorum is left. It can catch up only here.
+        let is_forced = self.record.pins.get(&peer.node).is_some_and(|pin| matches!(pin.holder, Holder::Forced(..)));
         if self.is_excluded() || told.is_some_and(refuses) {
             Err(Refusal::Excluded)
         } else if told.is_some_and(|told| told.is_excluded) {
             Err(Refusal::PeerExcluded)
-        } else if told.map_or(0, |told| told.stored) < self.record.floor {
+        } else if told.map_or(0, |told| told.stored) < self.record.floor && !is_forced {
             Err(Refusal::BelowFloor)
         } else {
             Ok(())

@@ -72,7 +72,13 @@ impl Identity {
             Known::Removed if self.is_of_same_cluster(peer) || self.may_be_lost_disk(view) => {
                 self.record.fence = Some(Fence::Removed);
             }
-            Known::Removed => {}
+            Known::Removed => {
+                // The witness may have forgotten the address. Then this node must have called it.
+                let is_in_its_place = told.is_at_its_address || contact.is_at_its_address;
+                if is_in_its_place && self.yields_to((peer, told), contact) && self.is_foreign(peer, view) {
+                    self.record.fence = self.record.fence.or(Some(Fence::SecondCluster { witness: peer.node }));
+                }
+            }
             Known::Pinned { holder, floor } if holder.store() == Some(self.record.store) => {
                 if !self.is_foreign(peer, view) {
                     self.take_admission((peer, told), holder, floor, view);
@@ -83,6 +89,15 @@ impl Identity {
                 self.record.fence = self.record.fence.or(fence);
             }
         }
+    }
+
+    /// Whether the evidence of another cluster counts against this store.
+    fn yields_to(&self, (peer, told): (&Greeting, &Testimony), contact: Contact) -> bool {
+        let record = &self.record;
+        let has_counter_evidence = contact.is_at_its_address
+            && record.pins.get(&peer.node).is_some_and(|pin| pin.holder.store() != Some(peer.store));
+        let is_older = (record.created, record.store) < (told.created, peer.store);
+        record.origin == Origin::Implicit && !(has_counter_evidence && is_older)
     }
 
     /// What follows if a witness has `holder` under this node's number.
@@ -101,12 +116,7 @@ impl Identity {
         if self.is_of_same_cluster(peer) {
             return self.is_superseded_at(holder.registered()).then_some(other_store);
         }
-        if record.origin != Origin::Implicit || !told.is_at_its_address {
-            return None;
-        }
-        let has_counter_evidence = contact.is_at_its_address
-            && record.pins.get(&witness).is_some_and(|pin| pin.holder.store() != Some(peer.store));
-        if has_counter_evidence && (record.created, record.store) < (told.created, peer.store) {
+        if !told.is_at_its_address || !self.yields_to((peer, told), contact) {
             return None;
         }
         if self.is_foreign(peer, view) {

@@ -131,8 +131,8 @@ impl Record {
         let is_overruled = match self.fence {
             None => true,
             Some(Fence::SecondCluster { .. }) => force,
-            Some(Fence::OtherStore { .. }) => force && self.cluster.is_none(),
-            Some(Fence::Copy { .. } | Fence::Removed) => false,
+            Some(Fence::OtherStore { .. } | Fence::Removed) => force && self.cluster.is_none(),
+            Some(Fence::Copy { .. }) => false,
         };
         if is_overruled {
             self.fence = None;

@@ -52,6 +52,12 @@ pub fn is_pair<S: StateMachine>(replica: &Replica<S>, state: &State<S>, id: Id, 
 }
 
 impl Record {
+    /// Whether the store holds all that was ever stored under its number. `stored` is its first
+    /// undecided slot. Only such a store can stand for a cluster of two: see [`is_pair`].
+    pub fn is_whole(&self, stored: Slot) -> bool {
+        self.fence.is_none() && self.origin != Origin::Awaiting && self.floor <= stored
+    }
+
     /// The operator declares that `peer` has lost its store. With `at_once` its next store is
     /// admitted without a quorum. Returns whether the peer had a pin.
     ///
@@ -154,6 +160,13 @@ impl Identity {
             return Step::Done;
         }
         replace_in_log(settings, peer, store, view.is_complete())
+    }
+
+    /// Whether this store has caught up with its floor, and needs only a vote to be rid of it. An
+    /// idle cluster has none, so the node makes any write.
+    pub fn owes_vote(&self, view: &View) -> bool {
+        let votes = view.settings.as_ref().is_none_or(|settings| settings.latest().is_voter(self.node));
+        votes && !self.is_excluded() && (1..=view.applied).contains(&self.record.floor)
     }
 
     /// Whether the successor of a lost store waits until this node has saved what it has decided.

@@ -28,10 +28,17 @@ pub(crate) fn replace(file: &Path, index: usize, peer: usize, accept_lost_writes
     // store fails if the node is running, and keeps the node from starting during this command.
     let (mut store, pins) = open_store(&config, Seat::InFile(index), true)?;
     let stored = store.load().map_err(|error| format!("{}: {error}", config.field(index, "data")))?;
+    if !accept_lost_writes && !pins.is_whole(stored.as_ref().map_or(0, |stored| stored.decided)) {
+        return Err(format!(
+            "node {peer} is not replaced, because answered writes could be lost: node {index} is fenced, or has a new store itself \
+             that has not caught up. Run the command at another node"
+        ));
+    }
     if let Some(known) = pins.known(peer as u64)
         && !accept_lost_writes
     {
-        let checked = match pins.expected().find(|other| *other != peer as u64) {
+        let is_member = |node: &u64| replacement::is_member(&config, index, *node, stored.as_ref());
+        let checked = match pins.expected().filter(is_member).find(|other| *other != peer as u64) {
             Some(other) => {
                 Err(format!("node {other} was replaced as well, and is not back yet. Wait until it is ready"))
             }

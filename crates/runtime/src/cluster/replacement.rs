@@ -62,7 +62,10 @@ pub(crate) async fn run<M: Hosted>(pins: Arc<Pins>, node: NodeHandle<M>) {
                 log_throttle::warn("not admitted yet", "newcomer", why);
             }
         }
-        if pins.apply(|identity, view| identity.record().pins.keys().any(|peer| identity.owes_save(*peer, view))) {
+        let owes_write = pins.apply(|identity, view| {
+            identity.owes_vote(view) || identity.record().pins.keys().any(|peer| identity.owes_save(*peer, view))
+        });
+        if owes_write {
             write_nothing(&node).await;
         }
     }
@@ -167,6 +170,12 @@ fn started(config: &Config, index: usize, stored: Option<&Stored>) -> (Replica<M
 pub fn is_pair(config: &Config, index: usize, peer: usize, stored: Option<&Stored>) -> bool {
     let (replica, state) = started(config, index, stored);
     identity::is_pair(&replica, &state, index.into(), peer.into())
+}
+
+/// Whether `node` is a member, as far as the stopped node `index` has `stored` that.
+pub fn is_member(config: &Config, index: usize, node: u64, stored: Option<&Stored>) -> bool {
+    let (replica, state) = started(config, index, stored);
+    state.executor.configurations(&replica.configurations).latest().1.members.contains_key(&Id::from(node as usize))
 }
 
 /// Checks that it is safe to tell the stopped node `index` that `peer` has a new store. `stored` is

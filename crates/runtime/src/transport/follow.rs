@@ -52,7 +52,14 @@ fn abandon_addresses(book: &AddressBook, pins: &Pins, stored: &Common) {
     let mut file = book.addresses.clone();
     file.insert(book.me.from, pins.roster.own_address());
     let saved = pins.save_with(|content| {
-        content.abandoned.extend(moved::abandoned(book.me.from, &file, &content.addresses, stored.settings.as_deref()));
+        let abandoned = moved::abandoned(book.me.from, &file, &content.addresses, stored.settings.as_deref());
+        if !abandoned.is_empty() {
+            tracing::warn!(
+                "all nodes have new addresses, so this node may be a copy and does not call the old ones. To move one node at a time, \
+                 keep the present addresses of the others in its configuration. Start a node that has joined with --peer"
+            );
+        }
+        content.abandoned.extend(abandoned);
         content.abandoned.retain(|(node, address)| file.get(node) != Some(address));
         content.addresses = file;
         pins.roster.known.send_modify(|known| known.abandoned.clone_from(&content.abandoned));
@@ -75,7 +82,9 @@ pub(crate) async fn follow_store(pins: Arc<Pins>) {
         let pins = pins.clone();
         // The disk may hang. If it is full, the next interval tries again.
         let saved = spawn_blocking(move || {
-            pins.apply(|_, _| ());
+            if pins.apply(|identity, view| identity.owes_vote(view)) {
+                pins.awaited.notify_one();
+            }
             if pins.is_unsaved() { pins.save() } else { Ok(()) }
         });
         let _ = saved.await;

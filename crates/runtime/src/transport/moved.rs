@@ -1,9 +1,10 @@
 //! Keeps the copies of a cluster from calling the original.
 //!
 //! A copy's log has the original's addresses. If a node starts with a new address for itself *and*
-//! for a peer, the whole cluster has moved or was copied. The node then *abandons* the old
-//! addresses for good: it calls one only if its configuration or the peer itself names it.
+//! for each peer in its configuration, the whole cluster has moved or was copied. The node then
+//! *abandons* the old addresses: it calls one only if its configuration or the peer names it.
 
+use super::pins::id;
 use paxos_model::replica::settings::Settings;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,6 +18,7 @@ pub(super) fn abandoned(
     last: &Addresses,
     log: Option<&Settings>,
 ) -> BTreeSet<(u64, String)> {
+    let is_removed = |node: &u64| log.is_some_and(|log| !log.latest().members.contains_key(&id(*node)));
     let registered = log.into_iter().flat_map(|settings| &settings.registered);
     let log: Addresses = registered
         .filter(|(_, known)| !known.rpc.is_empty())
@@ -26,7 +28,9 @@ pub(super) fn abandoned(
         let before = last.get(node).or(log.get(node));
         before.is_some() && before != file.get(node) && log.get(node) != file.get(node)
     };
-    if !is_new(&own) || !file.keys().any(|node| *node != own && is_new(node)) {
+    // A member that was removed may have kept its line in the file.
+    let peers: Vec<_> = file.keys().filter(|node| **node != own && !is_removed(node)).collect();
+    if !is_new(&own) || peers.is_empty() || !peers.into_iter().all(is_new) {
         return BTreeSet::new();
     }
     let old = log.iter().chain(last).filter(|(node, address)| **node != own && file.get(node) != Some(address));
@@ -38,11 +42,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_abandoned_only_if_a_peer_moves_with_the_node() {
+    fn addresses_are_abandoned_only_if_all_peers_move_with_the_node() {
         let file = |all: [&str; 3]| (0..).zip(all.map(str::to_owned)).collect::<Addresses>();
         let after = |new| abandoned(0, &file(new), &file(["a", "b", "c"]), None).into_iter().collect::<Vec<_>>();
         assert_eq!(after(["x", "b", "c"]), []);
         assert_eq!(after(["a", "y", "z"]), []);
-        assert_eq!(after(["x", "y", "c"]), [(1, "b".to_owned())]);
+        assert_eq!(after(["x", "y", "c"]), []);
+        assert_eq!(after(["x", "y", "z"]), [(1, "b".to_owned()), (2, "c".to_owned())]);
     }
 }

@@ -79,7 +79,7 @@ pub struct Pins {
     pub(crate) admission: watch::Sender<Admission>,
     /// The new stores of replaced peers that have called and are not admitted yet.
     pub(super) newcomers: watch::Sender<BTreeMap<u64, StoreId>>,
-    /// Notified whenever such a store calls, or one that waits for this node to save.
+    /// Notified whenever such a store calls, or one waits for a write of this node.
     pub(crate) awaited: Notify,
     /// The stores that are refused at present, which the operator is told.
     #[doc(hidden)]
@@ -396,6 +396,12 @@ impl Pins {
             record.declare_lost(id(node), true) && !is_any
         });
         self.save().map(|()| was)
+    }
+
+    /// Whether this node's store holds all that was ever stored under its number. `stored` is its
+    /// first undecided slot.
+    pub fn is_whole(&self, stored: u64) -> bool {
+        self.lock().identity.record().is_whole(stored)
     }
 
     /// Whether a file of `nodes` nodes may be used beside a log that names the members.

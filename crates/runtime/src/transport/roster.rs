@@ -181,11 +181,11 @@ impl Roster {
 }
 
 impl Known {
-    /// The members, and the nodes that the latest change removes until it is complete.
+    /// The members, and the nodes that the latest change has removed. Once that is complete these
+    /// are refused, but still called: the handshake tells them so.
     fn peers(&self) -> impl Iterator<Item = u64> {
-        let settings = self.log.settings.iter();
-        let leaving = settings.clone().filter(|_| !self.log.is_complete).map(|settings| settings.configurations.at(0));
-        let members = settings.map(|settings| settings.latest()).chain(leaving).flat_map(|all| all.members.keys());
+        let configurations = self.log.settings.iter().flat_map(|settings| settings.configurations.iter());
+        let members = configurations.flat_map(|(_, configuration)| configuration.members.keys());
         members.map(|node| usize::from(*node) as u64)
     }
 

@@ -61,7 +61,8 @@ impl Meeting<'_> {
 
     fn save(&mut self, host: usize) -> bool {
         let (view, identity) = (self.world.view(host), &self.world.hosts[host].process().identity);
-        let owes = self.group.iter().any(|peer| identity.owes_save(self.world.node(*peer), &view));
+        let owes = identity.owes_vote(&view)
+            || self.group.iter().any(|peer| identity.owes_save(self.world.node(*peer), &view));
         owes && self.submit(host, SAVE) && self.world.view(host).stored > view.stored
     }
 
