@@ -33,7 +33,7 @@ impl Scopes {
 
 impl Catalogue for Scopes {
     fn scopes(&self) -> Vec<ScopeInfo> {
-        let without_replicas = standalone::ALL.iter().flat_map(Catalogue::scopes);
+        let without_replicas = standalone::all().into_iter().flat_map(|alone| alone.scopes());
         let of_identity = identity::scopes().into_iter().flat_map(|scope| scope.scopes());
         catalogue::scopes().iter().map(info).chain(of_identity).chain(without_replicas).collect()
     }

@@ -1,26 +1,36 @@
 //! `founded-if-new`: a cluster starts at feature level 1 if it is new, and never if it is not.
 //!
 //! The rule knows from the scope which nodes began as *founders*, with a store that was created for
-//! a new cluster. It does not look at what the replicas take each other for. It requires that:
+//! a new cluster. A cluster is *new* if only founders elect its first leader. Voters that have not
+//! answered by then do not count. The rule requires that, whatever crashes:
 //!
-//! - The founding entry is proposed only if the founders are a majority of the voters.
-//! - Once it is chosen, no replica that lacks the level has decided a slot. Such a replica is
-//!   refused from then on, so it must hold no state.
-//! - If all voters are founders, nothing else is proposed in slot 0, whatever crashes.
+//! - While only founders have promised, nothing but the founding entry is proposed in slot 0, and
+//!   no write or linearizable read is answered before that entry is chosen.
+//! - Once the entry is chosen, every replica that has applied a slot is at level 1. A replica that
+//!   lacks the level is refused from then on, so it must have decided nothing.
+//! - The entry is proposed only in slot 0, and only once founders that are a majority of the voters
+//!   have promised.
+//! - A candidate gives the entry up when it counts the promise of a node that is no founder. If
+//!   that promise makes it the leader at once, `level-is-supported` checks the step.
 //!
 //! A founder's store begins with a *mark* that has the form of a vote. The abstract protocol has no
 //! such thing, so the other rules leave it out ([`is_vote`]). They judge the founding entry as one
 //! that a leader proposes in a slot for which no vote was reported.
 
+use super::audit::AuditOf;
+use super::judge::Judge;
+use super::participants::WantOf;
 use super::record::RecordOf;
+use super::seen::Seen;
+use super::sequential::RetOf;
 use super::specified::Specified;
 use paxos_model::machine::{StateMachine, Value};
-use paxos_model::replica::Replica;
 use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::configuration::Configuration;
+use paxos_model::replica::configuration::Configurations;
 use paxos_model::replica::durable::Durable;
-use paxos_model::replica::message::{Act, Entry, Operation, OperationId, SessionId};
+use paxos_model::replica::message::{Act, Entry, Message, Operation, OperationId, SessionId};
 use paxos_model::replica::settings::Settings;
+use paxos_model::replica::{Options, Replica, Role, State};
 use stateright::actor::Id;
 use std::collections::BTreeSet;
 
@@ -45,8 +55,19 @@ fn raising<C: Value>(settings: Settings) -> Operation<C> {
 
 /// The operation that `replica` may propose unasked if it starts with the store `first`.
 pub(crate) fn operation_of<S: StateMachine>(replica: &Replica<S>, first: &Durable<S>) -> Operation<S::Command> {
-    let file = Settings::of_file(replica.configurations.at(0), &replica.options);
-    raising(Settings { cluster_id: first.incarnation, ..file })
+    let (file, Options { window, horizon, snapshot_every, .. }) = (replica.configurations.at(0), &replica.options);
+    raising(Settings {
+        level: 1,
+        cluster_id: first.incarnation,
+        since: 0,
+        configurations: Configurations::new(file.clone()),
+        next_number: file.members.keys().map(|node| usize::from(*node) + 1).max().unwrap_or(0),
+        registered: Vec::new(),
+        window: *window,
+        // It never changes, so it has room for twice the widest window.
+        horizon: *horizon.max(&64),
+        snapshot_every: *snapshot_every,
+    })
 }
 
 /// Whether `entry` founds a cluster if it is decided in `slot`.
@@ -59,28 +80,72 @@ pub fn founds<C: Value>(slot: Slot, entry: &Entry<C>) -> bool {
     }
 }
 
-/// How a state breaks the rule, if it does. `old` has the first undecided slot of each replica that
-/// does not support level 1.
+/// Whether a promise without the mark makes a candidate propose the founding entry, for which it
+/// knows no vote.
+pub(super) fn overlooks_older_store<S: StateMachine>(seen: &Seen<'_, S>) -> bool {
+    let (Role::Preparing(candidate), Some((_, Message::Promise { votes, .. }))) = (&seen.before.role, seen.delivered())
+    else {
+        return false;
+    };
+    let proposes = |message: &_| matches!(message, Message::Accept { slot, entry, .. } if founds(*slot, entry));
+    seen.sends.iter().any(|(_, message)| proposes(message))
+        && votes.iter().all(|vote| vote.slot > 0)
+        && candidate.votes.get(&0).is_none_or(|(ballot, _)| !is_vote(0, *ballot))
+}
+
+/// How a state breaks the rule, if it does. `replicas` has the state of each node, in order.
 pub(crate) fn broken<M: Specified>(
-    configuration: &Configuration,
+    judge: &Judge<M>,
     founders: &BTreeSet<Id>,
     record: &RecordOf<M>,
-    mut old: impl Iterator<Item = (usize, Slot)>,
+    replicas: &[&State<AuditOf<M>>],
 ) -> Option<String> {
-    let voters = configuration.voters().count();
-    let new = configuration.voters().filter(|voter| founders.contains(voter)).count();
-    let proposed = record.proposals.iter().filter(|(slot, ..)| *slot == 0).map(|(.., entry)| entry);
-    for entry in proposed.chain(record.chosen.get(&0).into_iter().flatten()) {
+    let has_promised = |voter: &Id| replicas[usize::from(*voter)].durable.promised > Ballot::default();
+    let promised: Vec<Id> = judge.configuration.voters().filter(has_promised).collect();
+    let new = promised.iter().filter(|voter| founders.contains(voter)).count();
+    let (voters, is_new) = (judge.configuration.voters().count(), new == promised.len());
+    let proposed = record.proposals.iter().map(|(slot, _, entry)| (*slot, entry));
+    let chosen = record.chosen.iter().flat_map(|(slot, entries)| entries.iter().map(|entry| (*slot, entry)));
+    for (slot, entry) in proposed.chain(chosen) {
+        if founds(0, entry) && slot > 0 {
+            return Some(format!("a leader raises the feature level unasked, in slot {slot}"));
+        }
         if founds(0, entry) && 2 * new <= voters {
             return Some(format!(
-                "a leader raises the feature level unasked, but only {new} of {voters} voters are new"
+                "a leader raises the feature level unasked, but only {new} of {voters} voters are new and have promised"
             ));
         }
-        if !founds(0, entry) && new == voters {
-            return Some("all voters are new, but a leader starts the cluster at feature level 0".into());
+        if !founds(0, entry) && slot == 0 && is_new {
+            return Some("only new voters have promised, but a leader starts the cluster at feature level 0".into());
         }
     }
     let is_founded = record.chosen.get(&0).is_some_and(|chosen| chosen.iter().any(|entry| founds(0, entry)));
-    let (node, _) = old.find(|(_, decided)| is_founded && *decided > 0)?;
-    Some(format!("the cluster is founded at a feature level that locks out node {node}, which has decided a slot"))
+    let is_answered = record.operations.iter().any(|((client, index), progress)| {
+        let item = judge.scripts.get(client).and_then(|script| script.get(*index));
+        let is_local = item.is_some_and(|item| matches!(item.want, WantOf::LocalRead(_)));
+        !is_local && progress.done.as_ref().is_some_and(|done| *done != RetOf::Refused)
+    });
+    if is_new && is_answered && !is_founded {
+        return Some("a new cluster answers a client at feature level 0".into());
+    }
+    replicas.iter().enumerate().find_map(|(node, state)| {
+        let has_begun = is_founded && state.durable.decided > 0;
+        if has_begun && judge.levels.get(&node.into()) == Some(&0) {
+            return Some(format!(
+                "the cluster is founded at a feature level that locks out node {node}, which has decided a slot"
+            ));
+        }
+        if has_begun && state.executor.level() == 0 {
+            return Some(format!("the founding entry is chosen, but node {node} goes on at feature level 0"));
+        }
+        let Role::Preparing(candidate) = &state.role else { return None };
+        let older = candidate.promised.iter().find(|voter| !founders.contains(voter))?;
+        let (ballot, entry) = candidate.votes.get(&0)?;
+        (!is_vote(0, *ballot) && founds(0, entry)).then(|| {
+            format!(
+                "node {node} would found the cluster, though node {} has promised and is not new",
+                usize::from(*older)
+            )
+        })
+    })
 }

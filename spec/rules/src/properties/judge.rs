@@ -76,7 +76,10 @@ impl<M: Specified> Judge<M> {
             let command = self.command(*tag);
             broken.push((Rule::RefusedIsNeverApplied, format!("`{command}` was refused, and is applied all the same")));
         }
-        let proposed = effect.proposed.iter().map(|(slot, ..)| *slot);
+        // The window limits the proposals that extend the log. A leader must repeat earlier ones,
+        // even if the window has shrunk since, or if it has not yet applied that it grew.
+        let last = record.proposals.last().map(|(slot, ..)| *slot).max(record.chosen.keys().next_back().copied());
+        let proposed = effect.proposed.iter().map(|(slot, ..)| *slot).filter(|slot| Some(*slot) > last);
         let window = effect.settings.as_ref().map_or(self.options.window, |settings| settings.window);
         if let Some(why) = bounds::proposed_beyond_window(window, &after, proposed) {
             broken.push((Rule::Bounded, format!("node {} {why}", usize::from(effect.node))));

@@ -2,12 +2,16 @@
 //! the replica, it uses plain lists and keeps the members of every slot.
 //!
 //! The rule `members` compares replicas with this reference. A replica that proposes in a slot must
-//! use the membership that the log defines for that slot.
+//! use the membership that the log defines for that slot. The rules `sessions` and
+//! `settings-as-specified` compare the applied settings with it. The reference states each limit
+//! itself, so that a wrong limit in the replica cannot hide itself.
 
+use paxos_model::machine::Value;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::{Configuration, Role};
+use paxos_model::replica::message::Act;
 use paxos_model::replica::registration::Registration;
-use paxos_model::replica::settings::{Change, Settings, WINDOW_MAX};
+use paxos_model::replica::settings::{Change, Settings};
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 
@@ -17,6 +21,7 @@ type Members = BTreeMap<Id, Role>;
 #[derive(Clone, Debug)]
 pub struct LoggedSettings {
     level: u32,
+    cluster_id: u64,
     since: Slot,
     window: u64,
     horizon: u64,
@@ -35,52 +40,70 @@ fn members_of(configuration: &Configuration) -> Members {
 }
 
 impl LoggedSettings {
-    /// The settings after an operation in `slot` has raised the level to 1.
-    pub fn raised(slot: Slot, to: &Settings) -> Self {
-        let Settings { level, window, horizon, snapshot_every, next_number, .. } = *to;
-        let limits = to.latest().clone();
-        let members = vec![(0, members_of(&limits))];
-        let registered = to.registered.iter().cloned().collect();
-        let since = slot + 1;
-        LoggedSettings { level, since, window, horizon, snapshot_every, limits, members, next_number, registered }
+    /// The settings after `act` in `slot`, where `before` is `None` at feature level 0. Returns
+    /// `None` if the act is refused, or is not about settings.
+    pub(crate) fn after<C: Value>(before: Option<&Self>, slot: Slot, act: &Act<C>) -> Option<Self> {
+        match act {
+            Act::RaiseLevel(to) => {
+                let is_next = to.level == before.map_or(0, |before| before.level) + 1;
+                is_next.then(|| Self::raised(slot, to)).filter(Self::is_valid)
+            }
+            Act::ChangeSettings(changes) => before?.changed(slot, changes),
+            Act::ChangeMembers { based_on, members } => before?.renamed(slot, *based_on, members),
+            Act::Register { based_on, node, registration } => before?.registered(slot, *based_on, *node, registration),
+            Act::Apply(_) | Act::OpenSession | Act::ExpireSession(_) | Act::ExpireUnused(_) => None,
+        }
     }
 
-    /// The settings after `changes` in `slot`, which are made together or not at all.
+    /// The settings after an operation in `slot` has raised the level.
+    pub fn raised(slot: Slot, to: &Settings) -> Self {
+        let Settings { level, cluster_id, window, horizon, snapshot_every, next_number, .. } = *to;
+        LoggedSettings {
+            level,
+            cluster_id,
+            since: slot + 1,
+            window,
+            horizon,
+            snapshot_every,
+            limits: to.latest().clone(),
+            members: to.configurations.iter().map(|(from, configuration)| (from, members_of(configuration))).collect(),
+            next_number,
+            registered: to.registered.iter().cloned().collect(),
+        }
+    }
+
+    fn is_valid(&self) -> bool {
+        (1..=32).contains(&self.window)
+            && (self.window..=1 << 16).contains(&self.horizon)
+            && self.snapshot_every <= 1 << 20
+            && (1..=1 << 16).contains(&self.limits.sessions_max)
+            && (1..=1 << 16).contains(&self.limits.replies_max)
+            && self.members.iter().all(|(_, members)| members.values().any(|role| *role == Role::Voter))
+            && self.latest().1.keys().all(|node| usize::from(*node) < self.next_number)
+    }
+
+    /// The settings after `changes` in `slot`, which are made together or not at all. Of several
+    /// changes of one setting, only the last counts.
     pub fn changed(&self, slot: Slot, changes: &[Change]) -> Option<Self> {
         let mut all = LoggedSettings { since: slot + 1, ..self.clone() };
         for change in changes {
-            let is_allowed = match *change {
-                Change::Window(slots) => {
-                    all.window = slots;
-                    (1..=WINDOW_MAX).contains(&slots) && slots <= self.horizon
-                }
-                Change::SnapshotEvery(slots) => {
-                    all.snapshot_every = slots;
-                    slots <= 1 << 20
-                }
-                Change::SessionsMax(count) => {
-                    all.limits.sessions_max = count as usize;
-                    (1..=1 << 16).contains(&count)
-                }
-                Change::RepliesMax(count) => {
-                    all.limits.replies_max = count;
-                    (self.limits.replies_max..=1 << 16).contains(&count)
-                }
-            };
-            if !is_allowed {
-                return None;
+            match *change {
+                Change::Window(slots) => all.window = slots,
+                Change::SnapshotEvery(slots) => all.snapshot_every = slots,
+                Change::SessionsMax(count) => all.limits.sessions_max = count.try_into().unwrap_or(usize::MAX),
+                Change::RepliesMax(count) => all.limits.replies_max = count,
             }
         }
-        Some(all)
+        (all.is_valid() && all.limits.replies_max >= self.limits.replies_max).then_some(all)
     }
 
     /// The settings after an operation in `slot` has named members, if it may do so.
     pub fn renamed(&self, slot: Slot, based_on: Slot, named: &[(Id, Role)]) -> Option<Self> {
-        let (ruling, present) = self.members.last().expect("somebody rules from the beginning");
+        let (_, present) = self.latest();
         let members: Members = named.iter().copied().collect();
         let begins = |node: &Id, role: &Role| *role == Role::Learner && usize::from(*node) >= self.next_number;
         let is_allowed = based_on == self.since
-            && (*ruling == 0 || ruling + self.horizon <= slot)
+            && self.complete_at() <= slot
             && members.len() == named.len()
             && members.values().any(|role| *role == Role::Voter)
             && members.keys().all(|node| usize::from(*node) < 1 << 16)
@@ -94,11 +117,33 @@ impl LoggedSettings {
 
     /// The settings after an operation in `slot` has registered a member, if it may do so.
     pub fn registered(&self, slot: Slot, based_on: Slot, node: Id, registration: &Registration) -> Option<Self> {
-        let (_, present) = self.members.last().expect("somebody rules from the beginning");
-        let is_allowed = based_on == self.since && present.contains_key(&node);
+        let (_, present) = self.latest();
+        let Registration { rpc, http, store, promotion: _ } = registration;
+        let longest = rpc.len().max(http.len()).max(store.len());
+        let is_allowed = based_on == self.since && present.contains_key(&node) && longest <= 260;
         let mut next = LoggedSettings { since: slot + 1, ..self.clone() };
         next.registered.insert(node, registration.clone());
         is_allowed.then_some(next)
+    }
+
+    /// The first slot for which these settings hold.
+    pub(crate) fn since(&self) -> Slot {
+        self.since
+    }
+
+    /// The members that were named last, with the first slot in which they are in effect.
+    pub(crate) fn latest(&self) -> &(Slot, Members) {
+        self.members.last().expect("somebody rules from the beginning")
+    }
+
+    /// The number of decided slots with which the latest membership change is complete.
+    pub(crate) fn complete_at(&self) -> Slot {
+        if self.members.len() == 1 { 0 } else { self.latest().0 + self.horizon }
+    }
+
+    /// Whether `node` may be switched off once `decided` slots are decided.
+    pub(crate) fn has_left(&self, node: Id, decided: Slot) -> bool {
+        usize::from(node) < self.next_number && !self.latest().1.contains_key(&node) && self.complete_at() <= decided
     }
 
     fn members_at(&self, slot: Slot) -> &Members {
@@ -124,19 +169,50 @@ impl LoggedSettings {
     }
 
     /// How a replica that has applied the slots below `applied` has other settings, if it does.
+    /// This covers what nodes and operators ask of the settings, such as when a change is complete.
     pub fn differ(&self, applied: Slot, settings: &Settings) -> Option<String> {
-        let Settings { level, since, window, horizon, snapshot_every, next_number, .. } = *settings;
-        let own = (self.level, self.since, self.window, self.horizon, self.snapshot_every, self.next_number);
-        let limits = |of: &Configuration| (of.sessions_max, of.replies_max);
-        let registered: BTreeMap<Id, Registration> = settings.registered.iter().cloned().collect();
-        if (level, since, window, horizon, snapshot_every, next_number) != own
-            || registered != self.registered
-            || limits(settings.latest()) != limits(&self.limits)
-        {
-            return Some("has other settings than the log implies".into());
+        let numbers = [
+            ("feature level", settings.level.into(), self.level.into()),
+            ("cluster ID", settings.cluster_id, self.cluster_id),
+            ("first slot of its settings", settings.since, self.since),
+            ("window", settings.window, self.window),
+            ("horizon", settings.horizon, self.horizon),
+            ("snapshot interval", settings.snapshot_every, self.snapshot_every),
+            ("next node number", settings.next_number as u64, self.next_number as u64),
+            ("slot at which its members have changed completely", settings.complete_at(), self.complete_at()),
+        ];
+        if let Some((name, has, implied)) = numbers.into_iter().find(|(_, has, implied)| has != implied) {
+            return Some(format!("has {has} as the {name}, but the log implies {implied}"));
         }
-        let is_other = |slot: &Slot| members_of(settings.configurations.at(*slot)) != *self.members_at(*slot);
-        let slot = (applied..=applied + self.horizon + 1).find(is_other)?;
-        Some(format!("takes other members for slot {slot} than the log implies"))
+        let Configuration { sessions_max, replies_max, .. } = self.limits;
+        let values = [
+            Change::Window(self.window),
+            Change::SnapshotEvery(self.snapshot_every),
+            Change::SessionsMax(sessions_max as u64),
+            Change::RepliesMax(replies_max),
+        ];
+        if settings.values() != values {
+            return Some(format!("shows {:?}, but the log implies {values:?}", settings.values()));
+        }
+        if !settings.registered.iter().map(|(node, registration)| (node, registration)).eq(&self.registered) {
+            return Some("has other registrations than the log implies".into());
+        }
+        let last = self.next_number.saturating_sub(1);
+        let mut nodes = self.latest().1.keys().copied().chain([last, self.next_number].map(Id::from));
+        if let Some(node) = nodes.find(|node| {
+            settings.registration(*node) != self.registered.get(node)
+                || settings.has_had(*node) != (usize::from(*node) < self.next_number)
+        }) {
+            return Some(format!("is wrong about the number or the registration of node {}", usize::from(node)));
+        }
+        // Between these slots, neither side changes its configuration.
+        let firsts = settings.configurations.iter().map(|(from, _)| from);
+        let mut slots = firsts.chain(self.members.iter().map(|(from, _)| *from)).map(|from| from.max(applied));
+        let slot = slots.find(|slot| {
+            let has = settings.configurations.at(*slot);
+            !has.members.iter().eq(self.members_at(*slot))
+                || (has.sessions_max, has.replies_max) != (sessions_max, replies_max)
+        })?;
+        Some(format!("takes other members or limits for slot {slot} than the log implies"))
     }
 }

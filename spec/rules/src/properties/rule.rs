@@ -105,7 +105,7 @@ pub enum Rule {
     LevelIsSupported,
     /// `members`: a node that proposes in a slot uses the membership that the log defines for that
     /// slot, and a learner becomes a voter only once it has caught up. See
-    /// [`logged_settings`](super::logged_settings).
+    /// [`logged_settings`](super::logged_settings) and [`settings`](super::settings).
     Members,
 }
 

@@ -40,14 +40,23 @@ impl LoggedSession {
     }
 }
 
-#[derive(Default)]
-struct Twin {
+/// The reference implementation: what the entries of a log so far imply.
+#[derive(Clone, Default)]
+pub(crate) struct Twin {
     sessions: Vec<LoggedSession>,
     counts: BTreeMap<u8, u8>,
-    settings: Option<LoggedSettings>,
+    pub(crate) settings: Option<LoggedSettings>,
 }
 
 impl Twin {
+    /// Reads the entry of the next slot. `limits` are those at feature level 0.
+    pub(crate) fn apply<C: Value>(&mut self, slot: Slot, entry: &Entry<Tagged<C>>, limits: &Configuration) {
+        let limits = self.settings.as_ref().map_or(limits, |settings| &settings.limits).clone();
+        for (operation, position) in entry.operations().iter().zip(0..) {
+            self.read(SessionId { slot, position }, operation, &limits);
+        }
+    }
+
     fn open(&mut self, id: SessionId, owner: Option<(Id, u64)>, limits: &Configuration) {
         self.leave(limits.sessions_max - 1);
         self.sessions.push(LoggedSession { id, owner, used: id.slot, acknowledged_below: 1, done: BTreeSet::new() });
@@ -88,24 +97,13 @@ impl Twin {
                         Act::ExpireUnused(slot) => {
                             self.sessions.retain(|session| session.used >= *slot || session.owner.is_some());
                         }
-                        Act::RaiseLevel(settings) => {
-                            if self.settings.is_none() && settings.level == 1 {
-                                self.set(LoggedSettings::raised(here.slot, settings));
+                        Act::RaiseLevel(_)
+                        | Act::ChangeSettings(_)
+                        | Act::ChangeMembers { .. }
+                        | Act::Register { .. } => {
+                            if let Some(changed) = LoggedSettings::after(self.settings.as_ref(), here.slot, act) {
+                                self.set(changed);
                             }
-                        }
-                        Act::ChangeSettings(changes) => {
-                            let changed = self.settings.as_ref().and_then(|now| now.changed(here.slot, changes));
-                            changed.into_iter().for_each(|changed| self.set(changed));
-                        }
-                        Act::ChangeMembers { based_on, members } => {
-                            let now = self.settings.as_ref();
-                            let changed = now.and_then(|now| now.renamed(here.slot, *based_on, members));
-                            changed.into_iter().for_each(|changed| self.set(changed));
-                        }
-                        Act::Register { based_on, node, registration } => {
-                            let now = self.settings.as_ref();
-                            let changed = now.and_then(|now| now.registered(here.slot, *based_on, *node, registration));
-                            changed.into_iter().for_each(|changed| self.set(changed));
                         }
                         Act::ExpireSession(target) => {
                             self.sessions.retain(|session| session.id != *target || session.owner.is_some())
@@ -138,11 +136,7 @@ impl Twin {
 fn read<'a, C: Value>(log: impl Iterator<Item = (Slot, &'a Entry<Tagged<C>>)>, limits: &Configuration) -> Twin {
     let mut twin = Twin::default();
     for (slot, entry) in log {
-        let settings = twin.settings.clone();
-        let limits = settings.as_ref().map_or(limits, |settings| &settings.limits);
-        for (operation, position) in entry.operations().iter().zip(0..) {
-            twin.read(SessionId { slot, position }, operation, limits);
-        }
+        twin.apply(slot, entry, limits);
     }
     twin
 }
@@ -161,7 +155,11 @@ pub fn broken<'a, M: Specified>(
     executor: &Executor<AuditOf<M>>,
     limits: &Configuration,
 ) -> Option<String> {
-    let mut twin = read(log, limits);
+    differ(&mut read(log, limits), executor)
+}
+
+/// How the applied state of a replica differs from `twin`, if it does.
+pub(crate) fn differ<M: Specified>(twin: &mut Twin, executor: &Executor<AuditOf<M>>) -> Option<String> {
     twin.sessions.sort_by_key(|session| session.id);
     let session = |(id, session): (&SessionId, &paxos_model::replica::executor::Session<AuditOf<M>>)| LoggedSession {
         id: *id,

@@ -10,15 +10,23 @@
 //! - No replica applies a level that it does not support.
 //! - A replica at level 0 sends only messages that the first release understands. The messages
 //!   needed to raise the level are exempt.
+//!
+//! This file also checks the half of `members` that is about promotions. A leader promotes only the
+//! learners that it has noted as caught up. It notes a learner only on a recent report of a slot
+//! within the horizon. And a learner reports only slots that it has decided. So a promotion rests
+//! on the learner's real state, though each step is checked by itself.
 
+use super::founding;
 use super::judged::Judged;
 use super::seen::Seen;
 use crate::display;
 use paxos_model::machine::Value;
 use paxos_model::replica::configuration::{Configuration, Role as MemberRole};
+use paxos_model::replica::leader::Leader;
 use paxos_model::replica::message::{Act, Entry, Message, Operation};
 use paxos_model::replica::settings::Settings;
-use paxos_model::replica::{Options, Role, State};
+use paxos_model::replica::{Options, Role, State, Timer};
+use paxos_model::trace::Input;
 use stateright::actor::Id;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -41,6 +49,13 @@ pub fn beyond_level<S: Judged>(supported: u32, seen: &Seen<'_, S>) -> Option<Str
     if level > supported {
         return Some(format!("has applied feature level {level}, which it does not support"));
     }
+    if seen.sends.iter().any(|(_, message)| matches!(message, Message::KnownLevel { level, .. } if *level > supported))
+    {
+        return Some("reports a feature level that it does not support".into());
+    }
+    if founding::overlooks_older_store(seen) {
+        return Some("raises the feature level unasked, on the promise of a store that is not new".into());
+    }
     // The three messages below are allowed at feature level 0, because they are needed to raise the
     // level. A leader sends `AskLevel` even to members that run the first release and could not
     // decode it. That is harmless, because the transport does not pass it on to them.
@@ -55,24 +70,60 @@ pub fn beyond_level<S: Judged>(supported: u32, seen: &Seen<'_, S>) -> Option<Str
     })
 }
 
-/// Whether a leader takes up that a learner votes which has not said that it has caught up.
+fn leader_of<S: Judged>(state: &State<S>) -> Option<&Leader<S::Command>> {
+    if let Role::Leading(leader) = &state.role { Some(leader) } else { None }
+}
+
+/// How a step helps to promote a learner that has not caught up, if it does.
 pub fn unready_voter<S: Judged>(seen: &Seen<'_, S>) -> Option<String> {
-    let queued = |state: &State<S>| match &state.role {
-        Role::Leading(leader) => Some((leader.known.clone(), leader.queue.clone(), leader.caught_up.clone())),
-        Role::Following | Role::Polling { .. } | Role::Preparing(_) => None,
+    overstated(seen).or_else(|| noted_without_report(seen)).or_else(|| promoted_unnoted(seen))
+}
+
+/// Whether a replica reports more decided slots than it has.
+fn overstated<S: Judged>(seen: &Seen<'_, S>) -> Option<String> {
+    let has = seen.after.durable.decided;
+    seen.sends.iter().find_map(|(_, message)| match message {
+        Message::KnownLevel { decided: Some(decided), .. } if *decided > has => {
+            Some(format!("reports {decided} decided slots, and has {has}"))
+        }
+        _ => None,
+    })
+}
+
+/// Whether a leader takes a node for caught up without a report that says so. A report counts in
+/// its own ballot, and until the leader's election timer fires.
+fn noted_without_report<S: Judged>(seen: &Seen<'_, S>) -> Option<String> {
+    let (leader, settings) = (leader_of(seen.after)?, seen.after.executor.settings.as_ref()?);
+    let is_recent =
+        |before: &&Leader<_>| before.ballot == leader.ballot && *seen.input != Input::Timeout(Timer::Election);
+    let before = leader_of(seen.before).filter(is_recent);
+    let reports = |node: Id| match seen.delivered() {
+        Some((src, Message::KnownLevel { ballot, decided: Some(decided), .. })) => {
+            (src, *ballot) == (node, leader.ballot) && leader.next.saturating_sub(*decided) <= settings.horizon
+        }
+        _ => false,
     };
-    let (_, queue, caught_up) = queued(seen.after)?;
-    let known = queued(seen.before).map(|(known, ..)| known).unwrap_or_default();
-    let learners = seen.after.executor.settings.as_ref().map(|settings| settings.latest().members.clone())?;
-    let new = queue.iter().filter(|operation| !known.contains(&operation.key()));
-    let named = new.filter_map(|operation| match operation {
-        Operation::InSession { act: Act::ChangeMembers { members, .. }, .. } => Some(members),
+    let is_founded = |node: &Id| before.is_some_and(|before| before.caught_up.contains(node)) || reports(*node);
+    let node = usize::from(*leader.caught_up.iter().find(|node| !is_founded(node))?);
+    Some(format!("takes node {node} for caught up, which has not lately reported a slot within the horizon"))
+}
+
+/// Whether a leader queues or proposes a new promotion of a learner that it has not noted as caught
+/// up. What it takes over from earlier ballots is not new.
+fn promoted_unnoted<S: Judged>(seen: &Seen<'_, S>) -> Option<String> {
+    let (leader, members) = (leader_of(seen.after)?, &seen.after.executor.settings.as_ref()?.latest().members);
+    let before = leader_of(seen.before).filter(|before| before.ballot == leader.ballot);
+    let proposed = leader.proposals.range(before.map_or(leader.next, |before| before.next)..);
+    let operations = leader.queue.iter().chain(proposed.flat_map(|(_, proposal)| proposal.entry.operations()));
+    let is_new = |operation: &Operation<_>| before.is_none_or(|before| !before.known.contains(&operation.key()));
+    let named = operations.filter_map(|operation| match operation {
+        Operation::InSession { act: Act::ChangeMembers { members, .. }, .. } if is_new(operation) => Some(members),
         Operation::InSession { .. } | Operation::Open { .. } => None,
     });
-    let voters = named.flatten().filter(|(_, role)| *role == MemberRole::Voter).map(|(node, _)| *node);
-    let is_unready =
-        |node: &Id| *node != seen.node && learners.get(node) == Some(&MemberRole::Learner) && !caught_up.contains(node);
-    let node = voters.into_iter().find(is_unready)?;
+    let mut voters = named.flatten().filter(|(_, role)| *role == MemberRole::Voter).map(|(node, _)| *node);
+    let node = voters.find(|node| {
+        *node != seen.node && members.get(node) == Some(&MemberRole::Learner) && !leader.caught_up.contains(node)
+    })?;
     Some(format!("takes up that node {} votes, which has not said that it has caught up", usize::from(node)))
 }
 

@@ -10,6 +10,7 @@ mod decisions;
 mod disks;
 mod founding;
 mod handovers;
+mod horizons;
 mod intruders;
 mod invariant;
 mod leadership;
@@ -193,6 +194,7 @@ pub fn scopes() -> Vec<Scope> {
     all.extend(levels::scopes());
     all.extend(founding::scopes());
     all.extend(members::scopes());
+    all.extend(horizons::scopes());
     all.extend(invariant::scopes());
     for scope in all.iter_mut().filter(|scope| LONG.contains(&scope.name)) {
         scope.default = false;

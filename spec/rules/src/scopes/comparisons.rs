@@ -4,6 +4,9 @@
 //!
 //! Each replica holds one of two different snapshots, or has none yet. The leader starts one
 //! comparison. Its `Compare` messages and the answers arrive in any order, or not at all.
+//! `ranges.rs` adds comparisons that follow each other, of states that need several digests.
+
+mod ranges;
 
 use super::standalone::scope::{Alone, Found, time_is_up};
 use crate::display;
@@ -27,14 +30,15 @@ use std::sync::Arc;
 pub const SCOPE: Alone = Alone {
     name: "states-that-differ",
     description: "Of replicas with different states, exactly those stop that differ from a majority.",
-    bounds: "3 and 5 replicas, each with one of two states or with none yet; one comparison",
+    bounds: "3 and 5 replicas, each with one of two states or with none yet, and one comparison in any order; \
+             then a fault in each of 3 ranges of a state, with successive comparisons and late messages",
     default: true,
     property: "differing-state-stops",
     explore,
 };
 
 /// The applied state of a replica.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Held {
     One,
     Another,
@@ -135,7 +139,10 @@ impl Now {
 
 /// Visits every state.
 fn explore() -> Found {
-    let mut found = Found::default();
+    let mut found = ranges::explore();
+    if found.broken.is_some() {
+        return found;
+    }
     let options = Options { pre_vote: false, snapshot_every: 1, ..Options::default() };
     for nodes in [3, 5u32] {
         let configuration = Configuration::of_voters(nodes as usize);
@@ -146,6 +153,10 @@ fn explore() -> Found {
             let kind = |node: u32| [Held::One, Held::Another, Held::Nothing][number / 2 / 3usize.pow(node) % 3];
             let first = [Held::One, Held::Another][number % 2];
             let held: Vec<Held> = [first].into_iter().chain((0..nodes - 1).map(kind)).collect();
+            // Followers are interchangeable, so of five replicas one order of them is enough.
+            if nodes == 5 && !held[1..].is_sorted() {
+                continue;
+            }
             let mut known = BTreeSet::new();
             let mut pending = vec![Now::begin(&replica, &held, &settings)];
             while let Some(now) = pending.pop() {

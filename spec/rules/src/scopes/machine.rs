@@ -15,6 +15,7 @@ use crate::display::{self, Words, listed};
 use crate::properties::sequential::{Op, Ret, Store};
 use paxos_model::kv::{Command, FLOOR_MAX, Kv, Put, Query, StoreKey, VERSION_MAX, Versioned};
 use paxos_model::machine::StateMachine;
+use rustc_hash::FxHashMap;
 use stateright::semantics::SequentialSpec;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -82,10 +83,15 @@ fn queries() -> Vec<Query> {
 /// of the difference if their replies or their states differ.
 #[doc(hidden)]
 pub fn carry_out(machine: &mut Kv, store: &mut Store, command: &Command) -> Option<String> {
+    replies_otherwise(machine, store, command).or_else(|| answers_otherwise(machine, store))
+}
+
+fn replies_otherwise(machine: &mut Kv, store: &mut Store, command: &Command) -> Option<String> {
     let (reply, wanted) = (Ret::Reply(machine.apply(command)), store.invoke(&Op::Command(command.clone())));
-    if reply != wanted {
-        return Some(format!("the machine replies `{}` instead of `{}`", reply.in_words(), wanted.in_words()));
-    }
+    (reply != wanted).then(|| format!("the machine replies `{}` instead of `{}`", reply.in_words(), wanted.in_words()))
+}
+
+fn answers_otherwise(machine: &Kv, store: &mut Store) -> Option<String> {
     queries().into_iter().find_map(|query| {
         let (answer, wanted) = (Ret::Answer(machine.query(&query)), store.invoke(&Op::Query(query.clone())));
         (answer != wanted).then(|| {
@@ -158,6 +164,8 @@ fn explore() -> Found {
     // States are compared by their debug text, because the machine's own `Hash` and `Eq` are tested
     // here as well.
     let mut known = BTreeMap::from([(format!("{:?}", (&states[0].0, &states[0].1)), 0)]);
+    // For each state of the reference store, a machine whose answers were compared with it.
+    let mut compared: FxHashMap<Store, Kv> = FxHashMap::default();
     let mut queue = VecDeque::from([0]);
     let mut found = Found { unique: 1, generated: 0, depth: 0, broken: None };
     while let Some(here) = queue.pop_front()
@@ -166,7 +174,12 @@ fn explore() -> Found {
         for (number, command) in commands.iter().enumerate() {
             let (mut machine, mut store, _, depth) = states[here].clone();
             found.generated += 1;
-            let differs = carry_out(&mut machine, &mut store, command);
+            let differs = replies_otherwise(&mut machine, &mut store, command);
+            if differs.is_none() && compared.get(&store) == Some(&machine) {
+                continue;
+            }
+            compared.insert(store.clone(), machine.clone());
+            let differs = differs.or_else(|| answers_otherwise(&machine, &mut store));
             let key = format!("{:?}", (&machine, &store));
             let is_new = within(&machine) && !known.contains_key(&key);
             let told = || falls_apart(&machine).or_else(|| changes_otherwise(&states[here].0, &machine));

@@ -36,7 +36,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 /// The property that no old member is needed once a membership change is complete. The new members
 /// take over from a certain slot on. When the change is complete, a majority of the new voters must
-/// have stored all earlier slots as decided.
+/// have stored all earlier slots as decided. The same holds when a node says that it may be
+/// switched off, which only a removed node may say.
 pub const SUCCESSORS: &str = "successors-have-all";
 
 /// The property that the proved invariant holds in each state.
@@ -194,11 +195,17 @@ impl<M: Specified> Referee<M> {
                 stored.is_some_and(|stored| stored.decided >= ruling)
             };
             let (voters, count) = (latest.voters().filter(has_all).count(), latest.voters().count());
-            let is_complete = ruling > 0 && state.durable.decided >= settings.complete_at();
+            let node = local.node;
+            let has_left = state.has_left(node.into());
+            if has_left && (latest.members.contains_key(&Id::from(node)) || node >= settings.next_number) {
+                return Some(format!("node {node} says that it may be switched off, and was not removed"));
+            }
+            let claim =
+                if has_left { "says that it may be switched off" } else { "takes the change of members for complete" };
+            let is_complete = ruling > 0 && (has_left || state.durable.decided >= settings.complete_at());
             (is_complete && voters * 2 <= count).then(|| {
                 format!(
-                    "node {} takes the change of members for complete, but only {voters} of {count} voters have stored every slot below {ruling}",
-                    local.node
+                    "node {node} {claim}, but only {voters} of {count} voters have stored every slot below {ruling}"
                 )
             })
         })
@@ -206,9 +213,8 @@ impl<M: Specified> Referee<M> {
 
     /// Says how the cluster starts at the wrong feature level, if it does.
     pub fn founded_wrongly(&self, view: &View<'_, ParticipantOf<M>, Referee<M>>) -> Option<String> {
-        let old = view.locals().filter(|local| self.scope.old.contains(&local.node));
-        let decided = old.filter_map(|local| Some((local.node, local.state.replica()?.durable.decided)));
-        founding::broken(&self.judge.configuration, &self.scope.founders(), view.record(), decided)
+        let replicas: Vec<_> = view.locals().filter_map(|local| local.state.replica()).collect();
+        founding::broken(&self.judge, &self.scope.founders(), view.record(), &replicas)
     }
 
     fn timer_amiss_at(local: &Local<ParticipantOf<M>>) -> Option<String> {

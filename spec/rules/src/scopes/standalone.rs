@@ -5,9 +5,9 @@ pub mod scope;
 
 pub use scope::{Alone, Found};
 
-use super::{anywhere, comparisons, machine};
+use super::{anywhere, comparisons, machine, membership};
 
-/// All scopes of this kind.
+/// The scopes of this kind that release 0.2.0 has. [`all`] lists every one.
 pub const ALL: [Alone; 7] = [
     machine::SCOPE,
     comparisons::SCOPE,
@@ -18,7 +18,12 @@ pub const ALL: [Alone; 7] = [
     anywhere::SCOPE_TRUNCATED,
 ];
 
+/// All scopes of this kind.
+pub fn all() -> Vec<Alone> {
+    ALL.into_iter().chain(membership::SCOPES).collect()
+}
+
 /// The scope called `name`.
 pub fn find(name: &str) -> Option<Alone> {
-    ALL.into_iter().find(|alone| alone.name == name)
+    all().into_iter().find(|alone| alone.name == name)
 }

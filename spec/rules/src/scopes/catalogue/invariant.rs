@@ -25,6 +25,10 @@ pub(super) fn scopes() -> Vec<Scope> {
             "Three nodes compete for one slot, and the record keeps every vote.",
             "one-slot-three-owners",
         ),
-        whole("invariant-hole", "A new leader fills a hole, and the record keeps every vote.", "hole"),
+        // `hole` checks progress from the same states of the replicas.
+        Scope {
+            progress: Vec::new(),
+            ..whole("invariant-hole", "A new leader fills a hole, and the record keeps every vote.", "hole")
+        },
     ]
 }

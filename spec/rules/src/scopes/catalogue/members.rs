@@ -21,7 +21,7 @@ use std::sync::Arc;
 /// The first client of a scope with three nodes.
 const CLIENT: usize = 3;
 /// The settings since this slot are those with which the level is raised.
-const RAISED: u64 = 3;
+pub(super) const RAISED: u64 = 3;
 
 fn narrow() -> Options {
     Options { horizon: 1, ..options() }
@@ -33,13 +33,13 @@ fn settings(options: &Options, voters: &[usize], learners: &[usize]) -> Arc<Sett
     Arc::new(Settings { horizon: options.horizon, ..Settings::of_file(&configuration, options) })
 }
 
-fn named(voters: &[usize], learners: &[usize]) -> Vec<(Id, Role)> {
+pub(super) fn named(voters: &[usize], learners: &[usize]) -> Vec<(Id, Role)> {
     let of = |nodes: &[usize], role| nodes.iter().map(move |node| (Id::from(*node), role)).collect::<Vec<_>>();
     [of(voters, Role::Voter), of(learners, Role::Learner)].concat()
 }
 
 /// Lets these nodes rule, if the settings are still those since slot `based_on`.
-fn name(based_on: u64, voters: &[usize], learners: &[usize]) -> Act<crate::properties::audit::Tagged> {
+pub(super) fn name(based_on: u64, voters: &[usize], learners: &[usize]) -> Act<crate::properties::audit::Tagged> {
     Act::ChangeMembers { based_on, members: named(voters, learners) }
 }
 
@@ -49,7 +49,7 @@ type Nodes<'a> = (&'a [usize], &'a [usize], &'a [usize]);
 /// Builds a scope whose search begins with node 0 leading, at feature level 1, and with a session
 /// open for the first client. `earlier` lists further requests that this client has made before the
 /// search, each with the script lines that carry it out.
-fn begun(
+pub(super) fn begun(
     name: &'static str,
     description: &'static str,
     options: Options,

@@ -1,0 +1,212 @@
+//! Checks the operations for which a leader needs reports of its members: promoting a learner, and
+//! raising the feature level. Real replicas give the reports, and the scope compares what the
+//! leader proposes with their real states.
+
+use crate::properties::audit::{Audit, Tagged};
+use crate::scopes::probe::{Broken, Nodes, Probe, Sends, Tally};
+use crate::scopes::probe::{applied, configuration, naming, openings, operation, proposes, subsets};
+use crate::scopes::standalone::Alone;
+use paxos_model::replica::ballot::{Ballot, Slot};
+use paxos_model::replica::configuration::Configuration;
+use paxos_model::replica::executor::Executor;
+use paxos_model::replica::message::{Act, Entry, Message, Vote};
+use paxos_model::replica::registration::Registration;
+use paxos_model::replica::settings::{Change, Settings};
+use paxos_model::replica::{Options, Replica, Timer};
+
+pub(super) const PROMOTIONS: Alone = Alone {
+    name: "promotions",
+    description: "A leader promotes learners exactly if each has lately been within the horizon.",
+    bounds: "1 voter, 2 learners that lack 0 to 4 slots or all; window 2, horizon 3; reports lost, renewed or outdated",
+    default: true,
+    property: "members",
+    explore: || Tally::run(promotions),
+};
+
+pub(super) const UPGRADES: Alone = Alone {
+    name: "upgrades",
+    description: "A leader raises the level exactly if all members support it, and no replica heeds a level it lacks.",
+    bounds: "3 voters and 1 learner, each of level 0 or 1; reports lost, renewed or outdated",
+    default: true,
+    property: "level-is-supported",
+    explore: || Tally::run(upgrades),
+};
+
+const HORIZON: Slot = 3;
+
+/// What happens between a leader's question and its next try.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Course {
+    /// The reports arrive.
+    Reported,
+    /// They arrive after reports of other states, which they replace.
+    Renewed,
+    /// They arrive, and then the leader's election timer fires.
+    Expired,
+    /// They arrive when the leader has begun another ballot.
+    Late,
+}
+
+impl Course {
+    const ALL: [Course; 4] = [Course::Reported, Course::Renewed, Course::Expired, Course::Late];
+
+    fn are_recent(self) -> bool {
+        matches!(self, Course::Reported | Course::Renewed)
+    }
+
+    /// `members` answer the `questions` of `leader`. Each has its number, an earlier state and its
+    /// present one.
+    fn play(self, leader: &mut Probe<'_>, questions: &Sends, members: Vec<(usize, Probe<'_>, Probe<'_>)>) {
+        if self == Course::Late {
+            let promised = leader.ballot().next(1.into());
+            leader.deliver(1, Message::PreVote { ballot: promised.next(1.into()), promised });
+            leader.promise(&[1, 2].into());
+        }
+        for (number, earlier, present) in members {
+            for mut member in (self == Course::Renewed).then_some(earlier).into_iter().chain([present]) {
+                for (_, question) in questions.iter().filter(|(dst, _)| *dst == number) {
+                    for (_, answer) in member.deliver(0, question.clone()) {
+                        leader.deliver(number, answer);
+                    }
+                }
+            }
+        }
+        if self == Course::Expired {
+            leader.fire(Timer::Election);
+        }
+    }
+}
+
+fn options() -> Options {
+    Options { pre_vote: false, pipeline: 2, snapshot_every: 0, ..Options::default() }
+}
+
+fn elected(mut node: Probe<'_>) -> Probe<'_> {
+    node.fire(Timer::Election);
+    node.promise(&[1, 2].into());
+    node
+}
+
+fn promotions(tally: &Tally) -> Result<(), Broken> {
+    const DECIDED: Slot = 9;
+    let file = configuration(&[0], &[1, 2]);
+    let settings = Settings { window: 2, horizon: HORIZON, ..Settings::of_file(&file, &options()) };
+    let (replica, joining) = (Replica::new(file, options()), Replica::new(Configuration::of_voters(0), options()));
+    let snapshots: Vec<_> = (0..=DECIDED).map(|decided| applied(&settings, None, decided)).collect();
+    let learner = |node, decided| Probe::start(tally, &joining, node, snapshots[decided as usize].clone(), "");
+    let slots = || (DECIDED - HORIZON - 1..=DECIDED).chain([0]);
+    for (first, second) in slots().flat_map(|first| slots().map(move |second| (first, second))) {
+        let told = format!("the voter, node 0, has decided {DECIDED} slots, learner 1 {first}, and learner 2 {second}");
+        let decided = [DECIDED, first, second];
+        let mut leader = elected(Probe::start(tally, &replica, 0, applied(&settings, None, DECIDED), &told));
+        for next in [DECIDED, DECIDED + 1] {
+            if next > DECIDED {
+                leader.forward(&operation(DECIDED, Act::OpenSession));
+            }
+            for promoted in subsets(&[1, 2]) {
+                let (voters, learners): (Vec<_>, Vec<_>) =
+                    (0..3).partition(|node| *node == 0 || promoted.contains(node));
+                let change = operation(next + 1, naming(1, &configuration(&voters, &learners)));
+                let mut leader = leader.clone();
+                let questions = leader.forward(&change);
+                leader.expect("whether it proposes the change", proposes(&questions, &change), promoted.is_empty())?;
+                for (answering, course) in courses(&[1, 2]).filter(|_| !promoted.is_empty()) {
+                    tally.situation();
+                    let mut leader = leader.clone();
+                    let members = answering.iter().map(|n| (*n, learner(*n, 0), learner(*n, decided[*n])));
+                    course.play(&mut leader, &questions, members.collect());
+                    let is_near = |node: &usize| answering.contains(node) && next - decided[*node] <= HORIZON;
+                    let (sends, should) =
+                        (leader.forward(&change), course.are_recent() && promoted.iter().all(is_near));
+                    leader.expect("whether it proposes the change", proposes(&sends, &change), should)?;
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Each set of `members` that answer, with each course.
+fn courses(members: &[usize]) -> impl Iterator<Item = (Nodes, Course)> {
+    subsets(members).flat_map(|answering| Course::ALL.map(|course| (answering.clone(), course)))
+}
+
+fn upgrades(tally: &Tally) -> Result<(), Broken> {
+    let file = configuration(&[0, 1, 2], &[3]);
+    let settings = Settings::of_file(&file, &options());
+    let replicas = [0, 1].map(|level| {
+        let mut replica = Replica::<Audit>::new(file.clone(), options());
+        replica.level = level;
+        replica
+    });
+    for upgraded in subsets(&[0, 1, 2, 3]) {
+        let told = format!("at feature level 0, nodes {upgraded:?} support level 1; node 3 is a learner");
+        let start =
+            |node, is_new| Probe::start(tally, &replicas[usize::from(is_new)], node, Executor::default(), &told);
+        for level in [1, 2] {
+            let raise = operation(0, Act::RaiseLevel(Settings { level, ..settings.clone() }.into()));
+            let mut leader = elected(start(0, upgraded.contains(&0)));
+            let questions = leader.forward(&raise);
+            leader.expect("whether it proposes to raise the level", proposes(&questions, &raise), false)?;
+            for (answering, course) in courses(&[1, 2, 3]) {
+                tally.situation();
+                let mut leader = leader.clone();
+                let member = |n: &usize| (*n, start(*n, !upgraded.contains(n)), start(*n, upgraded.contains(n)));
+                course.play(&mut leader, &questions, answering.iter().map(member).collect());
+                let should = level == 1 && upgraded.len() == 4 && answering.len() == 3 && course.are_recent();
+                let sends = leader.forward(&raise);
+                leader.expect("whether it proposes to raise the level", proposes(&sends, &raise), should)?;
+            }
+        }
+    }
+    acts_wait_for_their_level(tally, &replicas[1], &settings)?;
+    replicas.iter().try_for_each(|replica| heeds_known_levels(tally, replica, &settings))
+}
+
+/// A leader proposes the acts of level 1 at that level, and not before.
+fn acts_wait_for_their_level(tally: &Tally, replica: &Replica<Audit>, settings: &Settings) -> Result<(), Broken> {
+    let acts: [Act<Tagged>; 4] = [
+        Act::RaiseLevel(settings.clone().into()),
+        Act::ChangeSettings(vec![Change::Window(1)]),
+        naming(1, &configuration(&[0, 1], &[])),
+        Act::Register { based_on: 1, node: 0.into(), registration: Registration::default().into() },
+    ];
+    for (level, act) in [0, 1].into_iter().flat_map(|level| acts.clone().map(|act| (level, act))) {
+        tally.situation();
+        let (told, act) = (format!("the cluster is at feature level {level}"), operation(1, act));
+        let mut leader = elected(Probe::start(tally, replica, 0, applied(settings, None, level), &told));
+        let sends = leader.forward(&act);
+        leader.expect("whether it proposes the operation", proposes(&sends, &act), level == 1)?;
+    }
+    Ok(())
+}
+
+/// A candidate heeds a message that brings level 1, wherever in the message, only if it supports
+/// that level.
+fn heeds_known_levels(tally: &Tally, replica: &Replica<Audit>, settings: &Settings) -> Result<(), Broken> {
+    let told = format!("node 0 supports feature level {}", replica.level);
+    let mut candidate = Probe::start(tally, replica, 0, Executor::default(), &told);
+    candidate.fire(Timer::Election);
+    let raise = operation(0, Act::RaiseLevel(settings.clone().into()));
+    let entry = Entry::Batch(openings(1).chain([raise]).collect());
+    let ballot = candidate.ballot();
+    let vote = |(slot, entry)| Vote { slot, ballot: Ballot { round: 0, node: 1.into() }, entry };
+    let entries = vec![Entry::Noop, entry.clone()];
+    let messages = [
+        Message::Accept { ballot: ballot.next(1.into()), slot: 0, entry },
+        Message::Promise { ballot, first: 0, votes: (0..).zip(entries.clone()).map(vote).collect() },
+        Message::Decided { from: 0, entries },
+        Message::Part { slot: 1, after: None, pieces: applied(settings, None, 1).pieces(None).collect(), last: true },
+    ];
+    for message in messages {
+        tally.situation();
+        let mut node = candidate.clone();
+        let sends = node.deliver(1, message);
+        node.expect(
+            "whether it heeds the message",
+            !sends.is_empty() || node.state != candidate.state,
+            replica.level > 0,
+        )?;
+    }
+    Ok(())
+}

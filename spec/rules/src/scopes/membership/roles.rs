@@ -1,0 +1,261 @@
+//! Checks whom a replica asks, counts and tells in each phase of each small membership change.
+//!
+//! Node 0 has applied a change from old to new members, and then some no-ops. The scope lets it
+//! campaign, lead, hand over and follow, and compares what it does with the two plain lists of
+//! members.
+
+use crate::display;
+use crate::properties::audit::Audit;
+use crate::properties::participants::Msg;
+use crate::scopes::probe::{Broken, Nodes, Probe, Sends, Tally};
+use crate::scopes::probe::{applied, configuration, naming, operation, receivers, subsets};
+use crate::scopes::standalone::Alone;
+use paxos_model::replica::ballot::{Ballot, Slot};
+use paxos_model::replica::configuration::Configuration;
+use paxos_model::replica::message::Message;
+use paxos_model::replica::settings::Settings;
+use paxos_model::replica::{Options, Replica, Timer};
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, VecDeque};
+
+pub(super) const SCOPE: Alone = Alone {
+    name: "member-roles",
+    description: "A replica campaigns, leads, hands over and leaves as its role says, in each phase of a change.",
+    bounds: "1 replica, a voter or a learner; every change of 4 members' roles, at 6 slots; window 2, horizon 3",
+    default: true,
+    property: "roles-as-specified",
+    explore: || Tally::run(explore),
+};
+
+const WINDOW: Slot = 2;
+const HORIZON: Slot = 3;
+/// The slot that holds the change.
+const NAMED: Slot = 1;
+/// The first slot of the new members.
+const IN_EFFECT: Slot = NAMED + HORIZON + 1;
+/// The number of decided slots with which the change is complete.
+const COMPLETE: Slot = IN_EFFECT + HORIZON;
+const OTHERS: [usize; 3] = [1, 2, 3];
+
+struct Members {
+    voters: Nodes,
+    all: Nodes,
+}
+
+impl Members {
+    fn configuration(&self) -> Configuration {
+        let learners: Vec<usize> = self.all.difference(&self.voters).copied().collect();
+        configuration(&Vec::from_iter(self.voters.clone()), &learners)
+    }
+
+    /// Whether node 0 and `others` are a majority of the voters.
+    fn is_quorum_with(&self, others: &Nodes) -> bool {
+        2 * self.voters.iter().filter(|voter| **voter == 0 || others.contains(voter)).count() > self.voters.len()
+    }
+}
+
+struct Situation<'a> {
+    old: &'a Members,
+    new: &'a Members,
+    decided: Slot,
+}
+
+impl Situation<'_> {
+    fn at(&self, slot: Slot) -> &Members {
+        if slot < IN_EFFECT { self.old } else { self.new }
+    }
+
+    /// The members of the undecided slots.
+    fn open(&self) -> [&Members; 2] {
+        [self.at(self.decided), self.new]
+    }
+
+    fn others(&self, of: fn(&Members) -> &Nodes) -> Nodes {
+        self.open().into_iter().flat_map(of).copied().filter(|node| *node != 0).collect()
+    }
+
+    fn may_lead(&self) -> bool {
+        self.open().iter().any(|members| members.voters.contains(&0))
+    }
+
+    fn is_removed(&self, node: usize) -> bool {
+        self.old.all.contains(&node) && !self.new.all.contains(&node) && self.decided >= IN_EFFECT
+    }
+
+    /// A voter prepares, and leads with a majority of the voters of every undecided slot.
+    fn campaigns(&self, mut node: Probe<'_>) -> Result<(), Broken> {
+        let asked = receivers(&node.fire(Timer::Election), |message| matches!(message, Message::Prepare { .. }));
+        let voters = if self.may_lead() { self.others(|members| &members.voters) } else { Nodes::new() };
+        node.expect("the nodes that it asks to promise", asked, voters)?;
+        for promising in subsets(&OTHERS) {
+            let mut node = node.clone();
+            node.promise(&promising);
+            let is_elected = self.may_lead() && self.open().iter().all(|members| members.is_quorum_with(&promising));
+            node.expect("whether it leads", node.leads(), is_elected)?;
+        }
+        node.promise(&OTHERS.into());
+        if node.leads() { self.leads(node) } else { Ok(()) }
+    }
+
+    /// A leader completes the change, tells all members, and steps down without a quorum.
+    fn leads(&self, mut node: Probe<'_>) -> Result<(), Broken> {
+        let next = COMPLETE.clamp(self.decided, self.decided + WINDOW);
+        let asked = (self.decided..next).flat_map(|slot| self.at(slot).voters.iter().map(move |voter| (slot, *voter)));
+        let proposed = accepts(&node.flush());
+        node.expect("the slots that it fills, with the nodes that it asks to vote", proposed, asked.collect())?;
+        let sends = node.clone().fire(Timer::Resend);
+        let told = receivers(&sends, |message| matches!(message, Message::Heartbeat { .. }));
+        node.expect("the nodes that a resend tick sends heartbeats", told, self.others(|members| &members.all))?;
+        let successor = self.new.voters.first().filter(|_| !self.new.voters.contains(&0));
+        node.expect(
+            "to whom a resend tick hands over",
+            self.successors(&node, &sends),
+            successor.copied().into_iter().collect(),
+        )?;
+        for to in 0..5 {
+            let mut node = node.clone();
+            let sends = node.deliver(9, Message::HandOver { to: Some(to.into()) });
+            let successor = Some(to).filter(|to| *to != 0 && self.new.voters.contains(to));
+            node.expect("to whom it hands over", self.successors(&node, &sends), successor.into_iter().collect())?;
+        }
+        // In the first phase, one vote decides nothing.
+        let voting = if self.decided == NAMED + 1 { &[None, Some(1), Some(2)][..] } else { &[None] };
+        for (voted, heard) in voting.iter().flat_map(|voted| subsets(&OTHERS).map(move |heard| (*voted, heard))) {
+            let (mut node, ballot) = (node.clone(), node.ballot());
+            if let Some(voter) = voted {
+                node.deliver(voter, Message::Accepted { ballot, slot: self.decided });
+            }
+            node.fire(Timer::Election);
+            for member in &heard {
+                node.deliver(*member, Message::HeartbeatAck { ballot, round: 0 });
+            }
+            let sends = node.deliver(9, Message::HandOver { to: None });
+            let others = self.new.voters.iter().copied().filter(|voter| *voter != 0);
+            let best = others.max_by_key(|voter| (heard.contains(voter), voted == Some(*voter), Reverse(*voter)));
+            node.expect("to whom it hands over", self.successors(&node, &sends), best.into_iter().collect())?;
+            node.fire(Timer::Election);
+            let is_heard = (self.decided..=next).all(|slot| self.at(slot).is_quorum_with(&heard));
+            node.expect("whether it still leads", node.leads(), is_heard)?;
+        }
+        Ok(())
+    }
+
+    /// The nodes that a leader asks to take over from its ballot and its decided slots.
+    fn successors(&self, leader: &Probe<'_>, sends: &Sends) -> Nodes {
+        receivers(sends, |message| *message == Message::TakeOver { ballot: leader.ballot(), decided: self.decided })
+    }
+
+    /// A voter takes over from its own leader, unless it is far behind.
+    fn follows(&self, mut node: Probe<'_>) -> Result<(), Broken> {
+        let Some(leader) = self.new.voters.iter().copied().find(|voter| *voter != 0) else { return Ok(()) };
+        let of_round = |round| Ballot { round, node: leader.into() };
+        node.deliver(leader, Message::Heartbeat { ballot: of_round(2), decided: self.decided, round: 0 });
+        for (round, ahead) in [(1, 0), (3, 0), (2, 0), (2, HORIZON - 1), (2, HORIZON)] {
+            let mut node = node.clone();
+            node.deliver(leader, Message::TakeOver { ballot: of_round(round), decided: self.decided + ahead });
+            let takes_over = self.may_lead() && round == 2 && ahead < HORIZON;
+            node.expect("whether it begins a ballot", node.ballot() != Ballot::default(), takes_over)?;
+        }
+        Ok(())
+    }
+
+    /// Without a leader, a non-voter asks the voters until it has left. A removed node gets no
+    /// pre-vote, and is told how far the log is decided.
+    fn hears_no_leader(&self, mut node: Probe<'_>) -> Result<(), Broken> {
+        let tells = |message: &Msg| *message == Message::Decided { from: self.decided, entries: Vec::new() };
+        for src in 1..5 {
+            let (mut node, ballot) = (node.clone(), Ballot { round: 1, node: src.into() });
+            let sends = node.deliver(src, Message::PreVote { ballot, promised: Ballot::default() });
+            let is_granted = receivers(&sends, |message| *message == Message::PreVoted { ballot }).contains(&src);
+            node.expect("whether it grants the pre-vote", is_granted, !self.is_removed(src))?;
+            if !is_granted {
+                node.expect("the nodes that it tells its decided slots", receivers(&sends, tells), [src].into())?;
+            }
+        }
+        if self.may_lead() {
+            return Ok(());
+        }
+        let has_left = self.is_removed(0) && self.decided >= COMPLETE;
+        let voters = if has_left { Nodes::new() } else { self.new.voters.clone() };
+        let sends = node.fire(Timer::Resend);
+        node.expect("the nodes that it tells its decided slots", receivers(&sends, tells), voters.clone())?;
+        let asked = receivers(&sends, |message| matches!(message, Message::Fetch { .. }));
+        node.expect("the nodes that it fetches from", asked, voters)
+    }
+
+    /// A leader that decides the change itself asks the new members for no vote before a majority
+    /// of them has promised its ballot. Here every vote is granted, and no further promise.
+    fn changes_members(&self, mut node: Probe<'_>) -> Result<(), Broken> {
+        node.fire(Timer::Election);
+        for promising in subsets(&OTHERS).filter(|promising| self.old.is_quorum_with(promising)) {
+            let (mut node, first) = (node.clone(), node.ballot());
+            node.promise(&promising);
+            node.deliver(3, Message::KnownLevel { ballot: first, level: 1, decided: Some(NAMED) });
+            let change = operation(NAMED, naming(NAMED, &self.new.configuration()));
+            let mut pending = VecDeque::from(node.forward(&change));
+            while let Some((dst, message)) = pending.pop_front() {
+                let Message::Accept { ballot, slot, .. } = message else { continue };
+                let promised = if ballot == first { promising.clone() } else { Nodes::new() };
+                node.expect(
+                    "whether a quorum of its slot has promised",
+                    self.at(slot).is_quorum_with(&promised),
+                    true,
+                )?;
+                node.expect("whether it stops filling slots when the change is complete", slot < COMPLETE, true)?;
+                pending.extend(node.deliver(dst, Message::Accepted { ballot, slot }));
+                pending.extend(node.flush());
+            }
+            node.expect("whether it has decided the change", node.state.durable.decided > NAMED, true)?;
+        }
+        Ok(())
+    }
+}
+
+/// The slot and the receiver of each `Accept`.
+fn accepts(sends: &Sends) -> BTreeSet<(Slot, usize)> {
+    let accept = |(dst, message): &(usize, Msg)| match message {
+        Message::Accept { slot, .. } => Some((*slot, *dst)),
+        _ => None,
+    };
+    sends.iter().filter_map(accept).collect()
+}
+
+fn explore(tally: &Tally) -> Result<(), Broken> {
+    let everybody = [0, 1, 2, 3];
+    let mut changes = Vec::new();
+    for all in subsets(&everybody) {
+        let listed = Vec::from_iter(all.clone());
+        let voters = subsets(&listed).filter(|voters| !voters.is_empty());
+        changes.extend(voters.map(|voters| Members { voters, all: all.clone() }));
+    }
+    // The file has other numbers than the log, and must not count.
+    let options = Options { window: 1, horizon: 9, pre_vote: false, snapshot_every: 0, ..Options::default() };
+    for voters in [Nodes::from([0, 1, 2]), Nodes::from([1, 2])] {
+        let old = &Members { voters, all: everybody.into() };
+        let replica = Replica::<Audit>::new(old.configuration(), options.clone());
+        let settings =
+            Settings { window: WINDOW, horizon: HORIZON, ..Settings::of_file(&old.configuration(), &options) };
+        for new in &changes {
+            let change = naming(NAMED, &new.configuration());
+            for decided in [NAMED, NAMED + 1, IN_EFFECT - 1, IN_EFFECT, COMPLETE - 1, COMPLETE] {
+                let told = format!(
+                    "of nodes 0 to 3, {:?} vote; slot {NAMED} is to {}; node 0 has decided {decided} slots",
+                    old.voters,
+                    display::act::<Audit>(&change)
+                );
+                let node = Probe::start(tally, &replica, 0, applied(&settings, Some(change.clone()), decided), &told);
+                let situation = Situation { old, new, decided };
+                if decided > NAMED {
+                    tally.situation();
+                    situation.campaigns(node.clone())?;
+                    situation.follows(node.clone())?;
+                    situation.hears_no_leader(node)?;
+                } else if old.voters.contains(&0) {
+                    tally.situation();
+                    situation.changes_members(node)?;
+                }
+            }
+        }
+    }
+    Ok(())
+}

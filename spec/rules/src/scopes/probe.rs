@@ -1,0 +1,219 @@
+//! Drives one replica by hand, for scopes that list their situations and compare what the replica
+//! does in each with what it should do.
+
+use super::standalone::Found;
+use crate::display;
+use crate::engine::panic_text;
+use crate::properties::audit::{Audit, Tagged};
+use crate::properties::participants::Msg;
+use paxos_model::replica::ballot::{Ballot, Slot};
+use paxos_model::replica::configuration::{Configuration, Role as MemberRole};
+use paxos_model::replica::durable::Durable;
+use paxos_model::replica::executor::Executor;
+use paxos_model::replica::message::{Act, Entry, Message, Operation, OperationId, SessionId};
+use paxos_model::replica::settings::Settings;
+use paxos_model::replica::{Replica, Role, State, Timer};
+use paxos_model::trace::{Input, step};
+use stateright::actor::{Command as Output, Id};
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::fmt::Debug;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+/// The steps to a violation, and the reason for it.
+pub(super) type Broken = (Vec<String>, String);
+/// The messages of a step, each with its receiver.
+pub(super) type Sends = Vec<(usize, Msg)>;
+/// A set of node numbers.
+pub(super) type Nodes = BTreeSet<usize>;
+
+/// Counts the situations and steps of a scope.
+#[derive(Default)]
+pub(super) struct Tally {
+    situations: Cell<usize>,
+    steps: Cell<usize>,
+    depth: Cell<usize>,
+}
+
+impl Tally {
+    /// Runs a scope. A panic of the replica is a violation.
+    pub(super) fn run(scope: fn(&Tally) -> Result<(), Broken>) -> Found {
+        let tally = Tally::default();
+        let broken = catch_unwind(AssertUnwindSafe(|| scope(&tally).err())).unwrap_or_else(|said| {
+            let step = format!("step {} of the scope is taken", tally.steps.get());
+            Some((vec![step], format!("a handler panicked: {}", panic_text(&*said))))
+        });
+        Found { unique: tally.situations.get(), generated: tally.steps.get(), depth: tally.depth.get(), broken }
+    }
+
+    pub(super) fn situation(&self) {
+        self.situations.set(self.situations.get() + 1);
+    }
+
+    /// Counts a step that is the last of `depth` steps.
+    pub(super) fn step(&self, depth: usize) {
+        self.steps.set(self.steps.get() + 1);
+        self.depth.set(self.depth.get().max(depth));
+    }
+}
+
+/// A replica with the inputs that it has taken.
+#[derive(Clone)]
+pub(super) struct Probe<'a> {
+    tally: &'a Tally,
+    replica: &'a Replica<Audit>,
+    node: usize,
+    /// Where the replica began, in words.
+    situation: &'a str,
+    inputs: Vec<Input<Msg, Timer>>,
+    will_flush: bool,
+    pub(super) state: State<Audit>,
+}
+
+impl<'a> Probe<'a> {
+    /// Starts `node` from a snapshot.
+    pub(super) fn start(
+        tally: &'a Tally,
+        replica: &'a Replica<Audit>,
+        node: usize,
+        snapshot: Executor<Audit>,
+        situation: &'a str,
+    ) -> Self {
+        let state = started(replica, node, snapshot);
+        Probe { tally, replica, node, situation, inputs: Vec::new(), will_flush: false, state }
+    }
+
+    fn take(&mut self, input: Input<Msg, Timer>) -> Sends {
+        self.tally.step(self.inputs.len() + 1);
+        let taken = step(self.replica, self.node.into(), Some(&self.state), &None, &input);
+        self.inputs.push(input);
+        if let Some(state) = taken.state {
+            self.state = state;
+        }
+        let mut sends = Vec::new();
+        for output in taken.outputs {
+            match output {
+                Output::Send(dst, message) => sends.push((dst.into(), message)),
+                Output::SetTimer(Timer::Flush, _) => self.will_flush = true,
+                Output::CancelTimer(Timer::Flush) => self.will_flush = false,
+                Output::SetTimer(..) | Output::CancelTimer(_) | Output::Save(_) | Output::ChooseRandom(..) => {}
+            }
+        }
+        sends
+    }
+
+    pub(super) fn fire(&mut self, timer: Timer) -> Sends {
+        self.take(Input::Timeout(timer))
+    }
+
+    /// Fires the flush timer, if it is set.
+    pub(super) fn flush(&mut self) -> Sends {
+        if std::mem::take(&mut self.will_flush) { self.fire(Timer::Flush) } else { Vec::new() }
+    }
+
+    pub(super) fn deliver(&mut self, src: usize, msg: Msg) -> Sends {
+        self.take(Input::Deliver { src: src.into(), msg })
+    }
+
+    /// Gives the replica an operation to propose, and lets it flush.
+    pub(super) fn forward(&mut self, operation: &Operation<Tagged>) -> Sends {
+        let mut sends = self.deliver(1, Message::Forward { operations: [operation.clone()].into(), relayed: true });
+        sends.extend(self.flush());
+        sends
+    }
+
+    /// Each of `nodes` promises the replica's ballot, and reports no vote.
+    pub(super) fn promise(&mut self, nodes: &Nodes) {
+        let promise = Message::Promise { ballot: self.ballot(), first: self.state.durable.decided, votes: Vec::new() };
+        for node in nodes {
+            self.deliver(*node, promise.clone());
+        }
+    }
+
+    pub(super) fn ballot(&self) -> Ballot {
+        self.state.durable.promised
+    }
+
+    pub(super) fn leads(&self) -> bool {
+        matches!(self.state.role, Role::Leading(_))
+    }
+
+    /// Fails unless `what` is as it should be.
+    pub(super) fn expect<T: PartialEq + Debug>(&self, what: &str, is: T, should: T) -> Result<(), Broken> {
+        if is == should {
+            return Ok(());
+        }
+        let node = self.node;
+        let tell = |input: &Input<Msg, Timer>| match input {
+            Input::Start => format!("node {node} starts"),
+            Input::Timeout(timer) => format!("the {} timer of node {node} runs out", display::timer(timer)),
+            Input::Deliver { src, msg } => {
+                format!("{} from {} arrives at node {node}", display::message::<Audit>(msg), display::node(*src))
+            }
+        };
+        let path = [self.situation.to_owned()].into_iter().chain(self.inputs.iter().map(tell)).collect();
+        Err((path, format!("node {node}: {what}: {is:?}, but it should be {should:?}")))
+    }
+}
+
+/// The state of `node` after a start from a snapshot.
+pub(super) fn started(replica: &Replica<Audit>, node: usize, snapshot: Executor<Audit>) -> State<Audit> {
+    let stored = Some(Arc::new(Durable { decided: snapshot.applied, snapshot, ..Durable::default() }));
+    step(replica, node.into(), None, &stored, &Input::Start).state.expect("a replica that started has a state")
+}
+
+/// The receivers of the messages of one kind.
+pub(super) fn receivers(sends: &Sends, is_kind: impl Fn(&Msg) -> bool) -> Nodes {
+    sends.iter().filter(|(_, message)| is_kind(message)).map(|(dst, _)| *dst).collect()
+}
+
+/// Whether one of the messages proposes `operation`.
+pub(super) fn proposes(sends: &Sends, operation: &Operation<Tagged>) -> bool {
+    let has =
+        |message: &Msg| matches!(message, Message::Accept { entry, .. } if entry.operations().contains(operation));
+    !receivers(sends, has).is_empty()
+}
+
+/// Every subset of `nodes`.
+pub(super) fn subsets(nodes: &[usize]) -> impl Iterator<Item = Nodes> {
+    let subset =
+        move |bits: u32| (0..).zip(nodes).filter(|(bit, _)| bits >> bit & 1 == 1).map(|(_, node)| *node).collect();
+    (0..1 << nodes.len()).map(subset)
+}
+
+/// The configuration with these voters and learners.
+pub(super) fn configuration(voters: &[usize], learners: &[usize]) -> Configuration {
+    let voters = voters.iter().map(|node| (Id::from(*node), MemberRole::Voter));
+    let members = voters.chain(learners.iter().map(|node| (Id::from(*node), MemberRole::Learner))).collect();
+    Configuration { members, sessions_max: 4, replies_max: 4 }
+}
+
+/// The act that asks for the members of `configuration`.
+pub(super) fn naming(based_on: Slot, configuration: &Configuration) -> Act<Tagged> {
+    Act::ChangeMembers { based_on, members: configuration.members.iter().map(|(node, role)| (*node, *role)).collect() }
+}
+
+/// The operations that open `count` sessions, for nodes that take no part.
+pub(super) fn openings(count: usize) -> impl Iterator<Item = Operation<Tagged>> {
+    (100..).take(count).map(|node: usize| Operation::Open { node: node.into(), incarnation: 1 })
+}
+
+/// The operation for `act` in the first session of slot 0. Its number follows from `slot`.
+pub(super) fn operation(slot: Slot, act: Act<Tagged>) -> Operation<Tagged> {
+    let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence: slot + 1 };
+    Operation::InSession { id, by_node: true, acknowledged_below: slot + 1, act }
+}
+
+/// The applied state after `slots` slots. Slot 0 opens two sessions and raises the level with
+/// `settings`. Slot 1 has `act`, if there is one. The others are no-ops.
+pub(super) fn applied(settings: &Settings, act: Option<Act<Tagged>>, slots: Slot) -> Executor<Audit> {
+    let raise = operation(0, Act::RaiseLevel(settings.clone().into()));
+    let second = act.map(|act| Entry::Batch([operation(1, act)].into()));
+    let entries = [Entry::Batch(openings(2).chain([raise]).collect())].into_iter().chain(second);
+    let mut executor = Executor::default();
+    for (slot, entry) in (0..slots).zip(entries.chain(std::iter::repeat(Entry::Noop))) {
+        executor.apply(slot, &entry, settings.latest());
+    }
+    executor
+}
