@@ -130,6 +130,9 @@ impl Identity {
             Standing::Removed => return Err(Refusal::Removed),
             Standing::Member | Standing::MayBeNew => {}
         }
+        if self.has_other_log(peer) {
+            return Err(Refusal::OtherCluster);
+        }
         self.take_successor(peer, view);
         if let Some(pin) = self.record.pins.get(&peer.node) {
             pin.check(peer, contact, view)?;
@@ -144,6 +147,16 @@ impl Identity {
             pin.created = told.created;
         }
         Ok(())
+    }
+
+    /// Whether `peer` comes in place of a lost store, with a log that may be another cluster's.
+    fn has_other_log(&self, peer: &Greeting) -> bool {
+        let is_awaited =
+            |pin: &Pin| pin.holder.store().is_none() && pin.lost.and_then(Holder::store) != Some(peer.store);
+        let has_log = |told: &Testimony| told.history != History::Blank && !told.is_replacement;
+        self.record.pins.get(&peer.node).is_some_and(is_awaited)
+            && peer.testimony.as_ref().is_some_and(has_log)
+            && !self.is_of_same_cluster(peer)
     }
 
     /// The reasons that do not depend on the pin.

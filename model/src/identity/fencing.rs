@@ -51,7 +51,7 @@ impl Identity {
         view.history == History::Blank && matches!(self.record.origin, Origin::Implicit | Origin::Awaiting)
     }
 
-    fn is_of_same_cluster(&self, peer: &Greeting) -> bool {
+    pub(super) fn is_of_same_cluster(&self, peer: &Greeting) -> bool {
         self.record.cluster.is_some() && self.record.cluster == peer.cluster
     }
 

@@ -112,10 +112,12 @@ impl Identity {
         floor: Slot,
         view: &View,
     ) {
-        let record = &mut self.record;
         let is_blank = view.history == History::Blank;
+        let may_have_other_log = !is_blank && !self.is_of_same_cluster(peer);
+        let record = &mut self.record;
         let is_admitted = match (record.fence, holder) {
             (_, Holder::Met(_) | Holder::Expected | Holder::Any) => false,
+            (Some(Fence::OtherStore { .. }), _) if may_have_other_log => false,
             // A blank store has not registered itself, so somebody has admitted it.
             (None, _) => is_blank && !record.is_replacement,
             (Some(Fence::OtherStore { .. } | Fence::Copy { .. }), Holder::Forced(_, run))

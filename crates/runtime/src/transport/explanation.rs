@@ -17,8 +17,8 @@ pub(super) fn of_exclusion(record: &Record, node: u64) -> Option<String> {
 pub(super) fn of_fence(fence: Fence) -> String {
     match fence {
         Fence::OtherStore { witness, .. } => format!(
-            "node {} knows another store under its number. If its disk is not mounted, mount it. If the disk is lost, give the node a new \
-             number with `kv member replace`, or run `node replace` at a peer",
+            "node {} knows another store under its number. If its disk is not mounted, mount it. If the disk is lost, see that the data \
+             directory is empty, and run `kv member replace`, or `node replace` at a peer",
             usize::from(witness)
         ),
         Fence::SecondCluster { witness } => format!(
@@ -29,7 +29,8 @@ pub(super) fn of_fence(fence: Fence) -> String {
         ),
         Fence::Copy { witness } => format!(
             "it runs on a copy of its data directory, and node {} has met the original since the copy was taken. Use the original. If \
-             that is lost, empty this directory, and replace the node as one that lost its disk",
+             that is lost, empty this directory, and replace the node as one that lost its disk. If most nodes are such copies, run \
+             `node recover`. A directory that has lost its identity.json looks like a copy, too",
             usize::from(witness)
         ),
         Fence::Removed => "it was removed from the cluster, and can be switched off. To come back it needs a new number and an empty data \

@@ -1,10 +1,12 @@
 //! Keeps the transport in step with the members that the log names.
 
 use super::address_book::AddressBook;
-use super::moved;
+use super::moved::{self, ABANDONED_MAX, Abandoned, Moved};
 use super::peer_queue::PeerQueues;
 use super::pins::{Pins, RECORD_FILE};
 use crate::node::Common;
+use paxos_model::identity::History;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -51,19 +53,39 @@ pub(crate) async fn follow_log(
 fn abandon_addresses(book: &AddressBook, pins: &Pins, stored: &Common) {
     let mut file = book.addresses.clone();
     file.insert(book.me.from, pins.roster.own_address());
+    let is_blank = pins.apply(|_, view| view.history == History::Blank);
     let saved = pins.save_with(|content| {
-        let abandoned = moved::abandoned(book.me.from, &file, &content.addresses, stored.settings.as_deref());
-        if !abandoned.is_empty() {
+        let moved = moved::since_last_start(book.me.from, &file, &content.addresses, stored.settings.as_deref());
+        if let Moved::All(abandoned) = &moved {
             tracing::warn!(
                 "all nodes have new addresses, so this node may be a copy and does not call the old ones. To move one node at a time, \
                  keep the present addresses of the others in its configuration. Start a node that has joined with --peer"
             );
+            content.abandoned.extend(abandoned);
         }
-        content.abandoned.extend(abandoned);
-        content.abandoned.retain(|(node, address)| file.get(node) != Some(address));
+        content.abandoned.retain(|(node, old)| file.get(node).is_none_or(|address| moved::digest(address) != *old));
         content.addresses = file;
-        pins.roster.known.send_modify(|known| known.abandoned.clone_from(&content.abandoned));
+        pins.roster.known.send_modify(|known| {
+            known.abandoned.clone_from(&content.abandoned);
+            known.awaits_call = moved == Moved::Unknown;
+            known.abandons_with_peers = known.awaits_call || is_blank;
+        });
     });
+    warn_unless(saved);
+}
+
+/// Abandons the addresses that an admitted peer has `abandoned`, if this node cannot tell by itself.
+pub(super) fn abandon_with_peer(abandoned: &Abandoned, pins: &Pins) {
+    let is_news = pins.roster.known.send_if_modified(|known| {
+        let is_news = known.abandons_with_peers && known.abandoned.len() < ABANDONED_MAX;
+        is_news && abandoned.iter().filter(|address| known.abandoned.insert(**address)).count() > 0
+    });
+    if is_news {
+        warn_unless(pins.save_with(|content| content.abandoned.extend(abandoned)));
+    }
+}
+
+fn warn_unless(saved: io::Result<()>) {
     if let Err(error) = saved {
         tracing::warn!(%error, "{RECORD_FILE} cannot be written");
     }
@@ -78,6 +100,7 @@ pub(crate) async fn follow_store(pins: Arc<Pins>) {
         sleep(INTERVAL).await;
         if INTERVAL * intervals == LISTEN_TIME {
             pins.apply(|identity, _| identity.listened());
+            pins.roster.known.send_if_modified(|known| std::mem::take(&mut known.awaits_call));
         }
         let pins = pins.clone();
         // The disk may hang. If it is full, the next interval tries again.

@@ -13,6 +13,7 @@
 //! evidence.
 
 use super::codec::Hello;
+use super::moved::Abandoned;
 use super::pins::id;
 use super::rejection::Rejection;
 use super::roster::Told;
@@ -29,6 +30,8 @@ pub(super) struct Addendum {
     pub(super) is_probe: bool,
     /// In an answer: why the caller is refused.
     pub(super) refusal: Option<Refusal>,
+    /// The addresses that the sender does not call: see `moved.rs`.
+    pub(super) abandoned: Abandoned,
 }
 
 /// What one side says in a handshake.

@@ -8,7 +8,9 @@
 use super::address_book::AddressBook;
 use super::codec::{Hello, PROTOCOL};
 use super::explanation;
+use super::follow::abandon_with_peer;
 use super::handshake::{Addendum, Handshake};
+use super::moved::ABANDONED_MAX;
 use super::pins::{Pins, id};
 use super::refused_stores::Reason;
 use super::rejection::Rejection;
@@ -51,11 +53,17 @@ impl AddressBook {
     pub(super) fn handshake(&self, peer: u64, contact: Contact, pins: &Pins) -> Handshake {
         pins.name(self.me.from, self.me.store);
         let greeting = pins.apply_in(self.me.nodes, |identity, view| identity.greet(id(peer), contact, view));
+        let abandoned = pins.roster.known.borrow().abandoned.iter().take(ABANDONED_MAX).copied().collect();
         Handshake {
             hello: Hello { to: peer, ..self.me.clone() },
             versions: Versions::OWN,
             told: pins.roster.own(greeting.cluster.unwrap_or(0)),
-            addendum: greeting.testimony.map(|testimony| Addendum { testimony, is_probe: false, refusal: None }),
+            addendum: greeting.testimony.map(|testimony| Addendum {
+                testimony,
+                is_probe: false,
+                refusal: None,
+                abandoned,
+            }),
         }
     }
 
@@ -105,6 +113,7 @@ impl AddressBook {
             // An earlier run of the peer may still be connected.
             pins.admission.send_modify(|_| ());
         }
+        peer.addendum.iter().for_each(|addendum| abandon_with_peer(&addendum.abandoned, pins));
         pins.roster.told(hello.from, told, self);
         if *versions != Versions::RELEASED {
             pins.versions.note_snapshot_every_max(hello.from, told.snapshot_every_max);

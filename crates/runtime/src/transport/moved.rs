@@ -3,22 +3,41 @@
 //! A copy's log has the original's addresses. If a node starts with a new address for itself *and*
 //! for each peer in its configuration, the whole cluster has moved or was copied. The node then
 //! *abandons* the old addresses: it calls one only if its configuration or the peer names it.
+//!
+//! Two kinds of node cannot tell by themselves: a new member, and a node that has moved and whose
+//! configuration names no peer. They take the abandoned addresses from the peers that call them,
+//! and the latter waits for such a call before it calls the addresses in its log.
 
 use super::pins::id;
 use paxos_model::replica::settings::Settings;
 use std::collections::{BTreeMap, BTreeSet};
 
 type Addresses = BTreeMap<u64, String>;
+/// Node numbers, each with the [`digest`] of an address.
+pub(super) type Abandoned = BTreeSet<(u64, u32)>;
 
-/// The addresses that node `own` abandons if it starts with those of `file`, after a start with
-/// those of `last`.
-pub(super) fn abandoned(
-    own: u64,
-    file: &Addresses,
-    last: &Addresses,
-    log: Option<&Settings>,
-) -> BTreeSet<(u64, String)> {
-    let is_removed = |node: &u64| log.is_some_and(|log| !log.latest().members.contains_key(&id(*node)));
+/// So many abandoned addresses fit into a handshake.
+pub(super) const ABANDONED_MAX: usize = 128;
+
+pub(super) fn digest(address: &str) -> u32 {
+    crc32fast::hash(address.as_bytes())
+}
+
+/// What has moved since the last start of a node.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Moved {
+    /// Not the node, or not all of its peers.
+    NotAll,
+    /// The node, and its configuration names no peer.
+    Unknown,
+    /// The node and all its peers, away from these addresses.
+    All(Abandoned),
+}
+
+/// Node `own` starts with the addresses of `file`, after a start with those of `last`.
+pub(super) fn since_last_start(own: u64, file: &Addresses, last: &Addresses, log: Option<&Settings>) -> Moved {
+    // A member that was removed may have kept its line in the file.
+    let is_peer = |node: &&u64| **node != own && log.is_none_or(|log| log.latest().members.contains_key(&id(**node)));
     let registered = log.into_iter().flat_map(|settings| &settings.registered);
     let log: Addresses = registered
         .filter(|(_, known)| !known.rpc.is_empty())
@@ -28,13 +47,15 @@ pub(super) fn abandoned(
         let before = last.get(node).or(log.get(node));
         before.is_some() && before != file.get(node) && log.get(node) != file.get(node)
     };
-    // A member that was removed may have kept its line in the file.
-    let peers: Vec<_> = file.keys().filter(|node| **node != own && !is_removed(node)).collect();
-    if !is_new(&own) || peers.is_empty() || !peers.into_iter().all(is_new) {
-        return BTreeSet::new();
+    let mut peers = file.keys().filter(is_peer).peekable();
+    if is_new(&own) && peers.peek().is_none() {
+        return Moved::Unknown;
     }
-    let old = log.iter().chain(last).filter(|(node, address)| **node != own && file.get(node) != Some(address));
-    old.map(|(node, address)| (*node, address.clone())).collect()
+    if !is_new(&own) || !peers.all(is_new) {
+        return Moved::NotAll;
+    }
+    let old = log.iter().chain(last).filter(|(node, address)| file.get(node) != Some(address));
+    Moved::All(old.map(|(node, address)| (*node, digest(address))).collect())
 }
 
 #[cfg(test)]
@@ -43,11 +64,12 @@ mod tests {
 
     #[test]
     fn addresses_are_abandoned_only_if_all_peers_move_with_the_node() {
-        let file = |all: [&str; 3]| (0..).zip(all.map(str::to_owned)).collect::<Addresses>();
-        let after = |new| abandoned(0, &file(new), &file(["a", "b", "c"]), None).into_iter().collect::<Vec<_>>();
-        assert_eq!(after(["x", "b", "c"]), []);
-        assert_eq!(after(["a", "y", "z"]), []);
-        assert_eq!(after(["x", "y", "c"]), []);
-        assert_eq!(after(["x", "y", "z"]), [(1, "b".to_owned()), (2, "c".to_owned())]);
+        let file = |all: &str| (0..).zip(all.chars().map(String::from)).collect::<Addresses>();
+        let moved = |old, new| since_last_start(0, &file(new), &file(old), None);
+        for new in ["abc", "xbc", "ayz", "xyc"] {
+            assert_eq!(moved("abc", new), Moved::NotAll, "{new}");
+        }
+        assert_eq!(moved("ab", "xy"), Moved::All([(0, digest("a")), (1, digest("b"))].into()));
+        assert_eq!([moved("a", "x"), moved("a", "a")], [Moved::Unknown, Moved::NotAll]);
     }
 }

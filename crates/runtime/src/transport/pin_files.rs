@@ -8,13 +8,14 @@
 //! Losing `peers.json` would disable the checks. So each file has a checksum, and a missing
 //! `peers.json` is an error unless the store has never been used.
 
+use super::moved::Abandoned;
 use super::pins::{FILE, RECORD_FILE, id};
 use crate::storage::identity::StoreId;
 use crate::util::private_files::NewFile;
 use crate::util::strict_json::{Object, present};
 use paxos_model::identity::{Holder, Origin, Pin, Record};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -75,14 +76,14 @@ pub(super) struct Content {
     /// The addresses that the configuration had at the last start, this node's included.
     pub(super) addresses: BTreeMap<u64, String>,
     /// See `moved.rs`.
-    pub(super) abandoned: BTreeSet<(u64, String)>,
+    pub(super) abandoned: Abandoned,
 }
 
 impl Default for Content {
     /// No store has the number 0.
     fn default() -> Content {
         let record = Record::new(0, Origin::Existing, false, 0);
-        Content { record, addresses: BTreeMap::new(), abandoned: BTreeSet::new() }
+        Content { record, addresses: BTreeMap::new(), abandoned: Abandoned::new() }
     }
 }
 
