@@ -11,8 +11,8 @@ use std::time::Duration;
 fn a_cluster_moves_to_other_nodes_under_load_and_kills() {
     let node = env!("CARGO_BIN_EXE_node").into();
     let check = Some(programs::check());
-    let report = moving::run(&moving::Settings { seed: 1, times: 2, clients: 4, node, check, tell: false });
-    let report = report.expect("the program runs");
+    let settings = moving::Settings { seed: 1, times: 2, accidents: None, clients: 4, node, check, tell: false };
+    let report = moving::run(&settings).expect("the program runs");
     println!("{report}");
     assert!(report.failures().is_empty(), "{report}");
     assert!(report.gap < Duration::from_secs(2), "{report}");

@@ -240,15 +240,7 @@ impl Cluster {
     /// Stops the process of a node without ending it, and waits until all its threads stand still.
     /// The signal `CONT` lets the node go on.
     pub fn hang(&self, node: usize) {
-        self.signal(node, "STOP");
-        let threads = format!("/proc/{}/task", self.pid(node));
-        let stopped = |thread: std::io::Result<std::fs::DirEntry>| {
-            let stat = std::fs::read_to_string(thread.ok()?.path().join("stat")).ok()?;
-            stat.rsplit_once(')')?.1.trim_start().starts_with('T').then_some(())
-        };
-        until("all threads to stop", || {
-            std::fs::read_dir(&threads).ok()?.all(|thread| stopped(thread).is_some()).then_some(())
-        });
+        crate::programs::suspend(self.nodes[node].as_ref().expect("the node runs"));
     }
 
     /// Asks a node to stop, as an operator does, and waits until its process ends.

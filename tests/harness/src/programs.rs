@@ -84,3 +84,22 @@ pub fn send_signal(child: &Child, signal: &str) {
     let sent = Command::new("kill").arg(format!("-{signal}")).arg(child.id().to_string()).status();
     assert!(sent.expect("there is a kill command").success());
 }
+
+/// Stops a child process without ending it, and waits until all its threads stand still.
+pub fn suspend(child: &Child) {
+    send_signal(child, "STOP");
+    let threads = format!("/proc/{}/task", child.id());
+    let stopped = |thread: std::io::Result<std::fs::DirEntry>| {
+        let stat = std::fs::read_to_string(thread.ok()?.path().join("stat")).ok()?;
+        stat.rsplit_once(')')?.1.trim_start().starts_with('T').then_some(())
+    };
+    until("all threads to stop", || {
+        std::fs::read_dir(&threads).ok()?.all(|thread| stopped(thread).is_some()).then_some(())
+    });
+}
+
+/// Copies the data directory `from` of a node that is stopped or suspended. `to` must not exist.
+pub fn copy_data(from: &Path, to: &Path) {
+    let copied = Command::new("cp").args(["-a", "--sparse=always"]).args([from, to]).status();
+    assert!(copied.expect("there is a cp command").success(), "{} cannot be copied", from.display());
+}

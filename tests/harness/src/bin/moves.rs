@@ -3,6 +3,7 @@
 //!
 //! ```bash
 //! cargo moves --times 100
+//! cargo moves --times 100 --accidents    # disks are wiped, copied and restored instead
 //! ```
 //!
 //! The exit status is 0 if all guarantees held, 1 if one was violated or the run could not be
@@ -20,6 +21,11 @@ struct Cli {
     /// How many times the cluster moves.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=600))]
     times: u64,
+    /// Let the cluster have accidents in place of moves: wiped, unmounted, copied and restored
+    /// disks, removed nodes that return, and silent nodes. With TEXT, only those whose names
+    /// contain it; the report lists the names. No traces are replayed.
+    #[arg(long, value_name = "TEXT", num_args = 0..=1, default_missing_value = "")]
+    accidents: Option<String>,
     /// The seed, which determines who is killed. By default a random one is chosen and printed.
     #[arg(long)]
     seed: Option<u64>,
@@ -36,10 +42,12 @@ struct Cli {
 fn main() -> ExitCode {
     let cli = Cli::parse();
     let seed = cli.seed.unwrap_or_else(|| rand::random::<u32>().into());
-    println!("cargo moves --times {} --seed {seed} --clients {}", cli.times, cli.clients);
+    let Cli { times, clients, accidents, .. } = cli;
+    let flag = accidents.as_ref().map_or_else(String::new, |only| format!(" --accidents {only:?}"));
+    println!("cargo moves --times {times} --seed {seed} --clients {clients}{flag}");
     let [node, check] = ["node", "check"].map(|program| programs::directory().join(program));
-    let check = (!cli.untraced).then_some(check);
-    let settings = Settings { seed, times: cli.times as usize, clients: cli.clients, node, check, tell: !cli.quiet };
+    let check = (!cli.untraced && accidents.is_none()).then_some(check);
+    let settings = Settings { seed, times: times as usize, accidents, clients, node, check, tell: !cli.quiet };
     match programs::build(&["node", "check"]).and_then(|()| moving::run(&settings)) {
         Ok(report) => {
             print!("{report}");

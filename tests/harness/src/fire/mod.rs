@@ -19,6 +19,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "real nodes take real time")]
 
+mod accidents;
 pub(crate) mod clients;
 pub(crate) mod ending;
 pub(crate) mod inflict;

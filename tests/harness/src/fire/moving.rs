@@ -3,7 +3,10 @@
 //!
 //! Half of the moves replace one node after the other, and half replace all at once. Afterwards the
 //! history of the clients is judged, as after any other run under fire.
+//!
+//! With [`Settings::accidents`], each round is an accident of `accidents.rs` in place of a move.
 
+use super::accidents::RECOVERS;
 use super::clients::{self, Load, backup};
 use super::ending::replay_in;
 use super::in_directory;
@@ -21,15 +24,15 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// The number of nodes that serve at a time.
-const COUNT: usize = 3;
+pub(super) const COUNT: usize = 3;
 /// The first ports at which nodes listen for peers and for clients.
 const PORTS: (u16, u16) = (20_000, 22_000);
 /// How long one step of a move may take.
-const PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 /// The time between two kills, in milliseconds.
 const KILLS_MS: std::ops::Range<u64> = 500..1500;
 /// The fewest operations of clients in one move.
-const OPERATIONS_MIN: usize = 200;
+pub(super) const OPERATIONS_MIN: usize = 200;
 
 /// The directory with the traces of all nodes.
 const TRACES: &str = "traces";
@@ -38,8 +41,11 @@ const TRACES: &str = "traces";
 #[derive(Clone, Debug)]
 pub struct Settings {
     pub seed: u64,
-    /// How many times the cluster moves.
+    /// How many times the cluster moves, or has an accident.
     pub times: usize,
+    /// In place of moves, the accidents whose names contain this text. A replay cannot tell the
+    /// stores of one node apart, so `check` must then be `None`.
+    pub accidents: Option<String>,
     pub clients: u64,
     /// The path of the program `node`.
     pub node: PathBuf,
@@ -52,7 +58,8 @@ pub struct Settings {
 
 /// What came of a run.
 pub struct Report {
-    pub moves: usize,
+    /// How many times each kind of move or accident took place.
+    pub rounds: BTreeMap<&'static str, usize>,
     pub kills: u64,
     /// The longest time without an answer during a move.
     pub gap: Duration,
@@ -69,8 +76,9 @@ impl Report {
 
 impl std::fmt::Display for Report {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Report { moves, kills, gap, operations, verdicts } = self;
-        writeln!(f, "{moves} moves to three other nodes, {kills} kills, {operations} operations checked")?;
+        let Report { rounds, kills, gap, operations, verdicts } = self;
+        rounds.iter().try_for_each(|(name, times)| writeln!(f, "{times:>4} times  {name}"))?;
+        writeln!(f, "{kills} kills, {operations} operations checked")?;
         writeln!(f, "worst time without an answer: {:.2} s", gap.as_secs_f64())?;
         for (what, verdict) in verdicts {
             match verdict {
@@ -83,29 +91,32 @@ impl std::fmt::Display for Report {
 }
 
 /// A node, which listens at the ports with its number.
-struct Node {
-    arguments: Vec<String>,
-    child: Child,
+pub(super) struct Node {
+    pub(super) arguments: Vec<String>,
+    pub(super) child: Child,
 }
 
-struct Mover<'a> {
-    settings: &'a Settings,
-    directory: &'a Path,
-    load: &'a Load,
-    sender: Sender,
-    random: Random,
-    nodes: BTreeMap<usize, Node>,
+pub(super) struct Mover<'a> {
+    pub(super) settings: &'a Settings,
+    pub(super) directory: &'a Path,
+    pub(super) load: &'a Load,
+    pub(super) sender: Sender,
+    pub(super) random: Random,
+    pub(super) nodes: BTreeMap<usize, Node>,
+    pub(super) rounds: BTreeMap<&'static str, usize>,
+    /// Whether nodes are killed at random.
+    pub(super) is_killing: bool,
     next_kill: Instant,
     kills: u64,
 }
 
-fn addresses(number: usize, ip: IpAddr) -> (SocketAddr, SocketAddr) {
+pub(super) fn addresses(number: usize, ip: IpAddr) -> (SocketAddr, SocketAddr) {
     let at = |first: u16| SocketAddr::new(ip, first + number as u16);
     (at(PORTS.0), at(PORTS.1))
 }
 
 impl Mover<'_> {
-    fn tell(&self, what: &str) {
+    pub(super) fn tell(&self, what: &str) {
         if self.settings.tell {
             eprintln!("{:7.1} s  {what}", self.load.now() as f64 / 1e6);
         }
@@ -122,35 +133,45 @@ impl Mover<'_> {
         command.spawn().map_err(|error| format!("{}: {error}", self.settings.node.display()))
     }
 
-    fn start(&mut self, number: usize, arguments: Vec<String>) -> Result<(), String> {
+    pub(super) fn start(&mut self, number: usize, arguments: Vec<String>) -> Result<(), String> {
         let child = self.spawn(number, &arguments)?;
         self.nodes.insert(number, Node { arguments, child });
         Ok(())
     }
 
+    /// Kills a node, and returns the arguments that start it again.
+    pub(super) fn kill(&mut self, number: usize) -> Result<Vec<String>, String> {
+        let mut node = self.nodes.remove(&number).ok_or(format!("node {number} does not run"))?;
+        let _ = node.child.kill();
+        let _ = node.child.wait();
+        Ok(node.arguments)
+    }
+
+    pub(super) fn data(&self, number: usize) -> PathBuf {
+        self.directory.join(format!("data/node{number}"))
+    }
+
     /// Kills a node if it is time, and starts it again at once.
-    fn disturb(&mut self) -> Result<(), String> {
+    pub(super) fn disturb(&mut self) -> Result<(), String> {
         for (number, node) in &mut self.nodes {
             if let Ok(Some(status)) = node.child.try_wait() {
                 return Err(format!("node {number} ended by itself with {status}"));
             }
         }
-        if Instant::now() < self.next_kill {
+        if !self.is_killing || Instant::now() < self.next_kill {
             return Ok(());
         }
         self.next_kill = Instant::now() + Duration::from_millis(self.random.within(KILLS_MS));
         let all: Vec<usize> = self.nodes.keys().copied().collect();
         let victim = *self.random.pick(&all);
         self.tell(&format!("node {victim} is killed"));
-        let Some(mut node) = self.nodes.remove(&victim) else { return Ok(()) };
-        let _ = node.child.kill();
-        let _ = node.child.wait();
+        let arguments = self.kill(victim)?;
         self.kills += 1;
-        self.start(victim, node.arguments)
+        self.start(victim, arguments)
     }
 
     /// Asks one node after the other until one gives an answer that `take` wants.
-    fn ask<T>(
+    pub(super) fn ask<T>(
         &mut self,
         what: (&str, &str, &str),
         ms: u64,
@@ -175,7 +196,7 @@ impl Mover<'_> {
     }
 
     /// Adds a node in the place of `old`, and starts it by the command that the cluster gives.
-    fn replace(&mut self, old: usize, new: usize) -> Result<(), String> {
+    pub(super) fn replace(&mut self, old: usize, new: usize) -> Result<(), String> {
         let (rpc, http) = addresses(new, self.load.stores[0].ip());
         self.tell(&format!("node {old} is to be replaced by node {new}"));
         let body = json!({"rpc": rpc, "http": http, "replaces": old}).to_string();
@@ -189,25 +210,27 @@ impl Mover<'_> {
         Ok(())
     }
 
-    /// Waits until the list of members has none of the nodes in `old`, and switches them off.
-    fn leave(&mut self, old: &[usize]) -> Result<(), String> {
+    /// Waits until the list of members has none of the nodes in `old`.
+    pub(super) fn await_removal(&mut self, old: &[usize]) -> Result<(), String> {
         let is_old = |member: &Value| old.iter().any(|number| member["node"] == *number);
         let have_left = |body: Value| body["members"].as_array().filter(|all| !all.iter().any(is_old)).map(drop);
-        self.ask(("GET", "/members", ""), 1000, have_left)?;
+        self.ask(("GET", "/members", ""), 1000, have_left)
+    }
+
+    /// Switches the nodes in `old` off for good, once none of them is a member.
+    pub(super) fn leave(&mut self, old: &[usize]) -> Result<(), String> {
+        self.await_removal(old)?;
         self.tell(&format!("nodes {old:?} are switched off"));
         self.load.serve(|serving| serving.retain(|node| !old.contains(node)));
         for number in old {
-            if let Some(mut node) = self.nodes.remove(number) {
-                let _ = node.child.kill();
-                let _ = node.child.wait();
-            }
-            let _ = fs::remove_dir_all(self.directory.join(format!("data/node{number}")));
+            self.kill(*number)?;
+            let _ = fs::remove_dir_all(self.data(*number));
         }
         Ok(())
     }
 
     /// Goes on killing nodes until the clients have recorded `count` operations.
-    fn await_operations(&mut self, count: usize) -> Result<(), String> {
+    pub(super) fn await_operations(&mut self, count: usize) -> Result<(), String> {
         let end = Instant::now() + PATIENCE;
         while self.load.operations() < count {
             if Instant::now() > end {
@@ -219,21 +242,32 @@ impl Mover<'_> {
         Ok(())
     }
 
+    /// Replaces all nodes, and returns the name of this kind of move.
+    fn move_on(&mut self, round: usize) -> Result<&'static str, String> {
+        let old: Vec<usize> = (round * COUNT..(round + 1) * COUNT).collect();
+        let is_at_once = round % 2 == 1;
+        for node in &old {
+            self.replace(*node, node + COUNT)?;
+            if !is_at_once {
+                self.leave(&[*node])?;
+            }
+        }
+        if is_at_once {
+            self.leave(&old)?;
+        }
+        Ok(if is_at_once { "all nodes are replaced at once" } else { "one node after the other is replaced" })
+    }
+
     fn run(&mut self) -> Result<Duration, String> {
         let mut longest = 0;
         for round in 0..self.settings.times {
-            let old: Vec<usize> = (round * COUNT..(round + 1) * COUNT).collect();
             self.load.gaps.take(self.load.now());
             let operations = self.load.operations();
-            for node in &old {
-                self.replace(*node, node + COUNT)?;
-                if round % 2 == 0 {
-                    self.leave(&[*node])?;
-                }
-            }
-            if round % 2 == 1 {
-                self.leave(&old)?;
-            }
+            let name = match &self.settings.accidents {
+                Some(only) => self.have_accident(round, only)?,
+                None => self.move_on(round)?,
+            };
+            *self.rounds.entry(name).or_default() += 1;
             // A move may be over before slow clients have done enough to be worth judging.
             self.await_operations(operations + OPERATIONS_MIN)?;
             longest = longest.max(self.load.gaps.take(self.load.now()));
@@ -292,6 +326,8 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
         sender: Sender::default(),
         random: Random::new(settings.seed, 997),
         nodes: BTreeMap::new(),
+        rounds: BTreeMap::new(),
+        is_killing: true,
         next_kill: Instant::now() + PATIENCE,
         kills: 0,
     };
@@ -318,17 +354,18 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
     let agreed = mover.agree(&mut history);
     let faults = load.faults.lock().map_or_else(|_| vec!["a client panicked".into()], |faults| faults.clone());
     let sound = if faults.is_empty() { Ok(()) } else { Err(faults.join("\n    ")) };
+    let promise = if settings.accidents.is_some() { RECOVERS } else { "the cluster moves whenever it is asked to" };
     let mut verdicts: Vec<Verdict> = vec![
-        ("the cluster moves whenever it is asked to", moved.map(drop)),
+        (promise, moved.map(drop)),
         ("all nodes have one state at one slot", agreed),
         ("every answer is one that there may be", sound),
     ];
     verdicts.extend(judge::judge(&history, true));
-    let kills = mover.kills;
+    let (kills, rounds) = (mover.kills, std::mem::take(&mut mover.rounds));
     drop(mover);
     if let Some(check) = &settings.check {
         let replayed = replay_in(&directory.join(TRACES), check).map(drop);
         verdicts.push(("all steps, taken again by the checked actor, satisfy its properties", replayed));
     }
-    Ok(Report { moves: settings.times, kills, gap, operations: history.operations(), verdicts })
+    Ok(Report { rounds, kills, gap, operations: history.operations(), verdicts })
 }

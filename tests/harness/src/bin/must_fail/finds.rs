@@ -11,11 +11,19 @@ use std::process::Command;
 /// A mutant with this verdict may be refuted by any verdict.
 const ANY: &str = "any";
 
-/// Moves a cluster with the mutant to other nodes, until a verdict refutes it.
-fn by_moves(cli: &Cli, programs: &Path, mutant: &Mutant) -> Result<String, String> {
+/// Moves a cluster with the mutant to other nodes, or lets it have `accidents`, until a verdict
+/// refutes it.
+fn by_moves(cli: &Cli, programs: &Path, mutant: &Mutant, accidents: Option<&str>) -> Result<String, String> {
     for seed in 1..=cli.runs {
-        let settings =
-            moving::Settings { seed, times: 4, clients: 6, node: programs.join("node"), check: None, tell: false };
+        let settings = moving::Settings {
+            seed,
+            times: 4,
+            accidents: accidents.map(str::to_owned),
+            clients: 6,
+            node: programs.join("node"),
+            check: None,
+            tell: false,
+        };
         let found = match moving::run(&settings) {
             Ok(report) => report.failures(),
             Err(why) => return Err(format!("NOT CHECKED: {why}")),
@@ -24,15 +32,15 @@ fn by_moves(cli: &Cli, programs: &Path, mutant: &Mutant) -> Result<String, Strin
             return Ok(format!("found with seed {seed}: {}", why.chars().take(300).collect::<String>()));
         }
     }
-    Err(format!("SURVIVED {} runs of 4 moves", cli.runs))
+    Err(format!("SURVIVED {} runs of 4 rounds", cli.runs))
 }
 
 /// Runs nodes built from the mutant under load and injected faults, one seed after another, until a
 /// run fails with the message that is expected for this mutant (its `verdict`). If the `Run` header
-/// of the mutant's patch file says `moves`, runs the stress test of membership changes instead.
+/// of the mutant's patch file says `moves` or `accidents`, runs that stress test instead.
 pub(crate) fn by_fire(cli: &Cli, programs: &Path, mutant: &Mutant) -> Result<String, String> {
-    if header(&mutant.patch, "Run").is_ok_and(|run| run == "moves") {
-        return by_moves(cli, programs, mutant);
+    if let Ok(run @ ("moves" | "accidents")) = header(&mutant.patch, "Run").as_deref() {
+        return by_moves(cli, programs, mutant, (run == "accidents").then(|| mutant.faults()));
     }
     for seed in 1..=cli.runs {
         let (node, logcat) = (programs.join("node"), programs.join("logcat"));
