@@ -18,6 +18,7 @@ mod fire;
 mod founding;
 mod hostile;
 mod http;
+mod identity;
 mod kv;
 mod layers;
 mod levels;

@@ -5,14 +5,14 @@ use paxos_harness::{Cluster, kv, text, until};
 use serde_json::{Value, json};
 
 /// Runs `kv member`, and returns what it prints.
-fn member(cluster: &Cluster, arguments: &[&str]) -> Value {
+pub(crate) fn member(cluster: &Cluster, arguments: &[&str]) -> Value {
     let (status, said, why) = kv(&cluster.stores, &[&["member"], arguments].concat());
     assert_eq!(status, 0, "{arguments:?}: {said}{why}");
     serde_json::from_str(&said).unwrap_or(Value::String(said))
 }
 
 /// Adds a node, and starts it as the cluster says.
-fn add(cluster: &mut Cluster, arguments: &[&str]) {
+pub(crate) fn add(cluster: &mut Cluster, arguments: &[&str]) {
     let [rpc, http] = [(); 2].map(|()| cluster.address());
     let added = member(cluster, &[arguments, &[&rpc, "--http", &http]].concat());
     cluster.join(added["command"].as_str().expect("a command"));
@@ -24,7 +24,7 @@ fn roles(cluster: &Cluster) -> Vec<(u64, String)> {
     told.body["members"].as_array().expect("members").iter().map(member).collect()
 }
 
-fn wait(cluster: &Cluster) {
+pub(crate) fn wait(cluster: &Cluster) {
     until("the change to end", || {
         let told = cluster.ask(0, "GET", "/members?settled=true", None)?;
         (told.body["settled"] == true).then_some(())
