@@ -17,17 +17,23 @@ use std::path::Path;
 pub(crate) fn replace(file: &Path, index: usize, peer: usize, accept_lost_writes: bool) -> Result<(), String> {
     let config = Config::read(file).map_err(|error| error.to_string())?;
     let data = &config.node(index).map_err(|error| error.to_string())?.data;
-    config.node(peer).map_err(|error| error.to_string())?;
+    let in_file = config.node(peer).map(drop).map_err(|error| error.to_string());
     if peer == index {
         return Err(format!("node {peer} is told about its peers, not about itself"));
     }
     if !data.is_dir() {
+        in_file?;
         return Err(format!("{}: there is no directory {}", config.field(index, "data"), data.display()));
     }
     // A running node would not notice that it should expect a new store. Opening the node's own
     // store fails if the node is running, and keeps the node from starting during this command.
     let (mut store, pins) = open_store(&config, Seat::InFile(index), true)?;
     let stored = store.load().map_err(|error| format!("{}: {error}", config.field(index, "data")))?;
+    let is_member = |node: &u64| replacement::is_member(&config, index, *node, stored.as_ref());
+    // A peer that joined is in the log only.
+    if in_file.is_err() && !is_member(&(peer as u64)) {
+        return in_file;
+    }
     if !accept_lost_writes && !pins.is_whole(stored.as_ref().map_or(0, |stored| stored.decided)) {
         return Err(format!(
             "node {peer} is not replaced, because answered writes could be lost: node {index} is fenced, or has a new store itself \
@@ -37,7 +43,6 @@ pub(crate) fn replace(file: &Path, index: usize, peer: usize, accept_lost_writes
     if let Some(known) = pins.known(peer as u64)
         && !accept_lost_writes
     {
-        let is_member = |node: &u64| replacement::is_member(&config, index, *node, stored.as_ref());
         let checked = match pins.expected().filter(is_member).find(|other| *other != peer as u64) {
             Some(other) => {
                 Err(format!("node {other} was replaced as well, and is not back yet. Wait until it is ready"))

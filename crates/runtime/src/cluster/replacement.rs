@@ -212,6 +212,9 @@ pub fn check(
         let status = ask(address, "/status", asker).map_err(|why| {
             format!("node {other} does not answer at {address} ({why}), and may be the only one that has some writes. Start it first")
         })?;
+        if let Some(why) = status["fenced"].as_str() {
+            return Err(format!("node {other} is fenced, so no majority can admit a new store: {why}"));
+        }
         let catch_up = format!("start node {index}, wait until /readyz answers 200 at node {other}, and stop it again");
         // Check that `other` is up to date. Its `/readyz` needs a quorum, but node `index` is
         // stopped and `peer` has lost its store. So ask `/readyz` only if the remaining nodes form

@@ -120,7 +120,7 @@ fn advice(this_node: u64, peer: u64, reason: Reason) -> String {
     match reason {
         Reason::Unexpected => format!(
             "node {peer} has another store than before, and this node refuses it. If the disk of node {peer} was replaced, give it a new \
-             number: `kv member replace {peer} HOST:PORT`. Or, if both are in the configuration file, stop this node, run `node replace \
+             number: `kv member replace {peer} HOST:PORT`. Or, if this node has a configuration file, stop it, run `node replace \
              CONFIG {this_node} {peer}`, and start it again. If nothing was replaced, give node {peer} the disk that it had"
         ),
         Reason::NotSafeYet => format!(
