@@ -353,6 +353,22 @@ fn replace_counts_the_members_of_a_cluster_that_grew() {
 }
 
 #[test]
+fn a_node_that_joined_is_replaced_under_its_number() {
+    let mut cluster = grown(2);
+    [0, 1, 2, 0].into_iter().for_each(|node| write(&cluster, node, "answered"));
+    cluster.kill(2);
+    fs::remove_dir_all(cluster.directory.path().join("data/node2")).expect("the disk can be lost");
+    cluster.start(2);
+    until_fenced(&cluster, 2);
+    cluster.kill(0);
+    assert_eq!(run(&cluster, "replace", &["0", "3"]).0, 1, "there is no such node");
+    succeed(&cluster, "replace", &["0", "2"]);
+    cluster.start(0);
+    are_healthy(&cluster, &[0, 1, 2], "answered");
+    until_whole(&cluster, 3);
+}
+
+#[test]
 fn a_power_failure_right_after_an_admission_loses_no_write() {
     for level in [0, 1] {
         let mut cluster = Cluster::started(3, &[("initial_feature_level", json!(level))]);

@@ -64,6 +64,7 @@ impl Mutant {
             "local-read-after-restart" => "kill all",
             "read-without-round" => "deposed leader",
             "checksums-unchecked" => "corrupted",
+            "evidence-ignored" => "without their disks",
             _ => "",
         }
     }
