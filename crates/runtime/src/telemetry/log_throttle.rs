@@ -115,11 +115,17 @@ pub const DROP_REASONS: &[(&str, &str)] = &[
     ("certificate", "a connection did not use TLS as it must, or a certificate was refused"),
     ("cluster", "a node belongs to another cluster"),
     ("members", "a node's configuration has another number of nodes"),
-    ("recipient", "a node took this one for another: the addresses in its configuration are wrong"),
+    (
+        "recipient",
+        "a node took this one for another: the addresses in its configuration are wrong. Or one of the two is fenced",
+    ),
     ("sender", "a node has a number that the configuration does not have"),
     ("level", "a peer runs a version that does not support the feature level of the cluster"),
     ("removed", "a node that was removed from the cluster still sent messages, or connected again"),
-    ("store", "a peer has another store than before: see *A lost disk* in the page about operating"),
+    (
+        "store",
+        "a peer has another store than before, or a copy of its store: see *A lost disk* in the page about operating",
+    ),
 ];
 
 /// Counts a dropped message or connection in the metrics. `reason` becomes a metrics label, so keep

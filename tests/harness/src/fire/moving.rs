@@ -287,6 +287,7 @@ impl Mover<'_> {
                 history.cuts.extend(cuts);
                 return if is_same { Ok(()) } else { Err("the nodes have different states".into()) };
             }
+            std::thread::park_timeout(Duration::from_millis(5));
         }
         Err(format!("the nodes show no common slot for {PATIENCE:?}"))
     }
