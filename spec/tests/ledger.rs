@@ -155,10 +155,6 @@ fn every_property_has_its_row_and_every_row_its_property() {
 /// The scopes that the third column of the table of guarantees speaks of.
 fn scopes_of(judged_in: &str) -> BTreeSet<String> {
     let those = |which: &dyn Fn(&Scope) -> bool| set(catalogue::scopes().iter().filter(|s| which(s)).map(|s| s.name));
-    let of_identity = |words: &str| {
-        let all = paxos_rules::scopes::identity::scopes();
-        set(all.iter().filter(|scope| scope.bounds().contains(words)).map(|scope| scope.name))
-    };
     let first = judged_in.split([',', ':', ';']).next().unwrap_or_default();
     let spoken_of = match first {
         "every scope" => those(&|_| true),
@@ -167,8 +163,7 @@ fn scopes_of(judged_in: &str) -> BTreeSet<String> {
         "scopes with snapshots" => those(&|scope| scope.options.snapshot_every > 0),
         "scopes in which members change" => those(&|scope| scope.judge().names_members),
         "scopes with stores for a new cluster" => those(&|scope| scope.bounds().contains("a new store at")),
-        "scopes of identity" => of_identity(""),
-        "scopes of identity whose bounds say so" => of_identity("recovery checked"),
+        "scopes of identity" => set(paxos_rules::scopes::identity::scopes().iter().map(|scope| scope.name)),
         "scopes with a script" => those(&|scope| !scope.prefix.is_empty()),
         "scopes whose bounds say so" => those(&|scope| scope.bounds().contains("progress checked")),
         name if name.starts_with('`') => BTreeSet::new(),

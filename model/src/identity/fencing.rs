@@ -65,9 +65,15 @@ impl Identity {
 
     /// Takes what `peer` says of this node's number.
     pub(super) fn heed(&mut self, peer: &Greeting, contact: Contact, view: &View) {
-        let is_witness = |told: &&Testimony| told.history != History::Blank && !told.is_excluded;
-        let Some(told) = peer.testimony.as_ref().filter(is_witness) else { return };
+        let Some(told) = peer.testimony.as_ref().filter(|told| !told.is_excluded) else { return };
         match told.of_receiver {
+            // The floor counts even if a crash has taken all that the peer had applied.
+            Known::Pinned { holder, floor } if holder.store() == Some(self.record.store) => {
+                if !self.is_foreign(peer, view) {
+                    self.take_admission((peer, told), holder, floor, view);
+                }
+            }
+            _ if told.history == History::Blank => {}
             Known::Nothing => {}
             Known::Removed if self.is_of_same_cluster(peer) || self.may_be_lost_disk(view) => {
                 self.record.fence = Some(Fence::Removed);
@@ -75,13 +81,11 @@ impl Identity {
             Known::Removed => {
                 // The witness may have forgotten the address. Then this node must have called it.
                 let is_in_its_place = told.is_at_its_address || contact.is_at_its_address;
-                if is_in_its_place && self.yields_to((peer, told), contact) && self.is_foreign(peer, view) {
+                // Addresses are used again, so only a cluster that was there first counts.
+                let was_first = told.created < self.record.created;
+                if is_in_its_place && was_first && self.yields_to((peer, told), contact) && self.is_foreign(peer, view)
+                {
                     self.record.fence = self.record.fence.or(Some(Fence::SecondCluster { witness: peer.node }));
-                }
-            }
-            Known::Pinned { holder, floor } if holder.store() == Some(self.record.store) => {
-                if !self.is_foreign(peer, view) {
-                    self.take_admission((peer, told), holder, floor, view);
                 }
             }
             Known::Pinned { holder, .. } => {

@@ -8,9 +8,10 @@
 //!   the new store is registered, and promoted when it has caught up. The floor is the slot of the
 //!   registration. A candidate that learns of these changes begins a new ballot, and so drops the
 //!   lost store's promise.
-//! - **At level 0** a peer admits the new store once it has *stored* all that was decided when the
-//!   new store appeared, and a promise to the present leader. With more than three nodes, every
-//!   other node must have restarted since the loss: a candidate may hold the lost store's promise.
+//! - **At level 0** a peer admits the new store once it has applied a slot that was proposed after
+//!   the new store appeared. The quorum for that slot has promised the leader's ballot, in the place
+//!   of the lost store. With more than three nodes, every other node must have restarted since the
+//!   loss: a candidate may hold the lost store's promise. And the lost store must stay away.
 //! - **Without a quorum** the operator outranks the log. That is safe in a cluster of two, whose
 //!   other node is part of every quorum. Anywhere else it may lose answered writes.
 
@@ -18,7 +19,7 @@ use super::{Fence, Greeting, History, Holder, Identity, Origin, Pin, Record, Sto
 use crate::machine::{StateMachine, Value};
 use crate::replica::ballot::Slot;
 use crate::replica::configuration::{Configuration, Role};
-use crate::replica::operation::{Act, Operation};
+use crate::replica::operation::Act;
 use crate::replica::registration::{Promotion, Registration};
 use crate::replica::settings::Settings;
 use crate::replica::{Replica, State};
@@ -30,7 +31,7 @@ use stateright::actor::Id;
 pub enum Step<C: Value> {
     /// Nothing, until the replica has applied more.
     Wait,
-    /// It makes any write, so that its vote saves what it has decided.
+    /// It makes any write.
     Save,
     /// It submits this act.
     Submit(Act<C>),
@@ -38,17 +39,14 @@ pub enum Step<C: Value> {
     Done,
 }
 
-/// Whether no value can be chosen without the vote of node `id`, as long as `peer` has lost its
+/// Whether no value can be decided without the vote of node `id`, as long as `peer` has lost its
 /// store. `state` is that of the stopped node, started from its store.
 pub fn is_pair<S: StateMachine>(replica: &Replica<S>, state: &State<S>, id: Id, peer: Id) -> bool {
-    let decided = state.durable.decided;
     let has_just_both = |configuration: &Configuration| configuration.voters().eq([id.min(peer), id.max(peer)]);
-    let changes_members = |operation: &Operation<S::Command>| {
-        matches!(operation, Operation::InSession { act: Act::ChangeMembers { .. }, .. })
-    };
-    let mut votes = state.durable.log.range(decided..).flat_map(|(_, entry)| entry.operations());
-    state.executor.configurations(&replica.configurations).over(decided..Slot::MAX).all(has_just_both)
-        && !votes.any(changes_members)
+    // Other voters decide nothing before this node has voted a horizon beyond their change, and so
+    // has stored it.
+    let undecided = state.durable.decided..Slot::MAX;
+    state.executor.configurations(&replica.configurations).over(undecided).all(has_just_both)
 }
 
 impl Record {
@@ -74,6 +72,16 @@ impl Record {
         }
         pin.holder = holder;
         true
+    }
+}
+
+impl Pin {
+    fn pass_to(&mut self, holder: Holder, floor: Slot) {
+        // A store that was declared lost in error still has copies.
+        if self.lost.and_then(Holder::store) != holder.store() {
+            (self.runs, self.created) = Default::default();
+        }
+        (self.holder, self.floor) = (holder, floor);
     }
 }
 
@@ -136,7 +144,8 @@ impl Identity {
             record.floor = floor.max(holder.registered());
             record.registered = holder.registered();
         }
-        if is_admitted || is_blank && record.fence.is_none() && record.origin != Origin::Awaiting {
+        let follows = is_blank && told.history != History::Blank;
+        if is_admitted || follows && record.fence.is_none() && record.origin != Origin::Awaiting {
             // The store founds nothing: it is part of the witness's cluster.
             record.cluster = record.cluster.or(peer.cluster);
             record.begins_at_level_1 &= told.begins_at_level_1;
@@ -150,15 +159,16 @@ impl Identity {
             return Step::Done;
         };
         let Some(settings) = &view.settings else {
-            if view.stored < barrier || !view.has_promised_leader {
+            if view.applied <= barrier {
                 return Step::Save;
             }
-            *pin = Pin { floor: barrier, lost: pin.lost, ..Pin::new(Holder::Admitted(store)) };
+            pin.pass_to(Holder::Admitted(store), barrier);
             return Step::Done;
         };
         if view.registered_store(peer) == Some(store) {
             // The operator was wrong about the loss, or another node has done the work.
-            *pin = Pin::new(Holder::Registered(store, settings.since));
+            pin.pass_to(Holder::Registered(store, settings.since), 0);
+            pin.lost = None;
             return Step::Done;
         }
         replace_in_log(settings, peer, store, view.is_complete())

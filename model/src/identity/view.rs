@@ -68,8 +68,6 @@ pub struct View {
     pub stored: Slot,
     /// Whether the store holds a vote, which is in slot `stored` or above.
     pub has_stored_vote: bool,
-    /// Whether the node follows a leader, and has stored a promise of its ballot.
-    pub has_promised_leader: bool,
 }
 
 impl View {
@@ -81,15 +79,7 @@ impl View {
             None if applied > 0 => History::AtLevel0,
             None => History::of_stored(&state.durable),
         };
-        View {
-            file,
-            history,
-            settings,
-            applied,
-            stored: stored.decided,
-            has_stored_vote: has_vote(stored),
-            has_promised_leader: state.following.is_some_and(|leader| leader <= stored.promised),
-        }
+        View { file, history, settings, applied, stored: stored.decided, has_stored_vote: has_vote(stored) }
     }
 
     /// The standing of `node`. `knows_cluster` says whether it has the ID of a cluster, and so may

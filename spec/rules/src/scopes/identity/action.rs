@@ -44,6 +44,10 @@ pub enum Action {
     Run(Vec<usize>),
     /// The group runs, and a client writes at the host.
     Write(usize, Vec<usize>),
+    /// The group runs, and a client writes at its first host. The connections break as soon as that
+    /// is answered, so the other hosts do not learn of the decision. Earlier heartbeats are lost,
+    /// too, unless a horizon of one slot needs them.
+    WriteAndBreak(Vec<usize>),
     /// The group runs, and a client reads at the host.
     Read(usize, Vec<usize>),
     /// The group runs, and a client writes at its first host. That host is also connected with all
@@ -87,6 +91,9 @@ impl fmt::Display for Action {
             Action::Meet(group) => write!(f, "{} shake hands", hosts(group)),
             Action::Run(group) => write!(f, "{}", runs(group)),
             Action::Write(host, group) => write!(f, "{}; a client writes at host {host}", runs(group)),
+            Action::WriteAndBreak(group) => {
+                write!(f, "{}; a client writes there; the connections break with the answer", runs(group))
+            }
             Action::Read(host, group) => write!(f, "{}; a client reads at host {host}", runs(group)),
             Action::Hold(group) => write!(f, "{}; a client writes there; messages to others are held", runs(group)),
             Action::Arrive => write!(f, "the held messages arrive"),

@@ -2,7 +2,7 @@
 
 use super::action::Action::{
     self, Add, Arrive, Call, Chore, Chores, Empty, ForceReplace, Hold, Image, Listen, Meet, Raise, Read, Remove,
-    Replace, Restart, Restore, Run, Stop, Upgrade, Write,
+    Replace, Restart, Restore, Run, Stop, Upgrade, Write, WriteAndBreak,
 };
 use super::action::Founding::{self, Implicit, Init, RequireInit};
 use super::judge::{
@@ -19,18 +19,34 @@ pub fn scopes() -> Vec<IdentityScope> {
         two_disks_lost("two-disks-lost", "Two of three founders come back with empty disks.", true),
         two_disks_lost("two-disks-lost-at-level-0", "As two-disks-lost, where clusters have no ID.", false),
         lost_without_witness(),
+        late_node_at_level_0(),
         replaced_at_level_0(),
+        replaced_under_a_leader(),
         replaced_at_level_1(),
         replaced_store_returns(),
+        declared_lost_in_error(),
+        first_node_replaced(),
         replaced_in_a_pair(),
+        both_of_a_pair_lost(),
         replaced_after_growth(),
         replaced_by_force(),
         replaced_among_five(),
         copies(),
         copies_of_all(),
         removed_node_returns(),
+        removed_from_a_pair(),
+        removed_nodes_found(),
         foreign_cluster(),
         beside_a_release(),
+        in_any_group("any-group-at-level-0", "As replaced-at-level-0, with every group.", &founded("012", Implicit)),
+        in_any_group("any-group-at-level-1", "As replaced-at-level-1, with every group.", &raised("012")),
+        longer("lost-without-witness-longer", "As lost-without-witness, with two more steps.", lost_without_witness()),
+        longer(
+            "replaced-store-returns-longer",
+            "As replaced-store-returns, with two more steps.",
+            replaced_store_returns(),
+        ),
+        longer("disk-copied-longer", "As disk-copied, with two more steps.", copies()),
     ]
 }
 
@@ -59,6 +75,12 @@ fn scope(name: &'static str, description: &'static str, seats: Vec<Seat>, script
     IdentityScope { name, description, default: true, seats, script: script.concat(), moves, recovering, witnesses }
 }
 
+/// One more host, at another address, with the command line of host 1.
+fn with_twin(mut seats: Vec<Seat>) -> Vec<Seat> {
+    seats.push(seats[1].clone());
+    seats
+}
+
 /// The hosts start for the first time, and answer a write.
 fn founded(group: &str, founding: Founding) -> Vec<Action> {
     g(group).into_iter().map(|host| Empty(host, founding)).chain([Listen, write(group)]).collect()
@@ -82,7 +104,7 @@ fn lost_after_growth() -> IdentityScope {
     IdentityScope {
         moves: vec![
             (1, vec![Empty(0, Implicit), Empty(0, RequireInit), Empty(1, Implicit)]),
-            (3, vec![Listen, Call(1, 0), write("0"), read("012"), read("210"), Restart(0)]),
+            (3, vec![Listen, Call(1, 0), write("0"), read("210"), Restart(0)]),
         ],
         witnesses: vec![NEW_STORE_FENCED, SECOND_CLUSTER_FENCED],
         ..scope("lost-after-growth", description, Seat::cluster(3, 1, true), &script)
@@ -93,7 +115,7 @@ fn two_disks_lost(name: &'static str, description: &'static str, is_marked: bool
     let lost = [Chores(g("012")), Empty(1, Implicit), Empty(2, Implicit)];
     IdentityScope {
         moves: vec![
-            (4, vec![Listen, Call(0, 1), Call(2, 0), write("12"), read("21"), read("012")]),
+            (4, vec![Listen, Call(0, 1), Call(2, 1), write("12"), read("012")]),
             (1, vec![Restart(1), Restore(1, 1)]),
         ],
         witnesses: vec![NEW_STORE_FENCED, SECOND_CLUSTER_FENCED],
@@ -111,6 +133,60 @@ fn lost_without_witness() -> IdentityScope {
         ],
         witnesses: vec![NEW_STORE_FENCED, UNDETECTABLE],
         ..scope("lost-without-witness", description, Seat::cluster(3, 3, true), &[&founded("01", Init), &script])
+    }
+}
+
+fn late_node_at_level_0() -> IdentityScope {
+    let description = "At level 0, a node that starts late meets an empty store before the one that it stands in for.";
+    let mut seats = Seat::cluster(3, 3, true);
+    seats[0].is_marked = false;
+    let script = [Empty(1, Implicit), Empty(2, Implicit), Listen];
+    IdentityScope {
+        moves: vec![(4, vec![write("02"), write("12"), Meet(g("12")), Restore(1, 1), Call(0, 1)])],
+        witnesses: vec![FOREIGN_MET, NEW_STORE_FENCED],
+        ..scope("late-node-at-level-0", description, seats, &[&founded("01", Implicit), &script])
+    }
+}
+
+fn replaced_under_a_leader() -> IdentityScope {
+    let description = "At level 0, a leader has a high ballot that only a lost disk has promised.";
+    let ballots = [Run(g("2")), Restart(2), Run(g("2")), Restart(2), Run(g("21")), Empty(1, RequireInit)];
+    let script: [&[Action]; 3] = [&founded("012", Implicit), &ballots, &[Replace(0, 1), Run(g("20"))]];
+    IdentityScope {
+        moves: vec![(4, vec![Chore(g("201")), Read(1, g("201")), WriteAndBreak(g("10")), write("20"), Restart(0)])],
+        witnesses: vec![NEW_STORE_VOTES],
+        ..scope("replaced-under-a-leader", description, Seat::cluster(3, 3, false), &script)
+    }
+}
+
+fn declared_lost_in_error() -> IdentityScope {
+    let description = "The operator declares a store lost that still runs, and may lead.";
+    let script = [Stop(1), Image(1), Restart(1), write("102")];
+    IdentityScope {
+        moves: vec![
+            (1, vec![Raise(g("102"))]),
+            (1, vec![Replace(0, 1)]),
+            (2, vec![Chore(g("120")), Chores(g("120")), Chores(g("201"))]),
+            (1, vec![Restore(1, 3)]),
+            (1, vec![Meet(g("03"))]),
+        ],
+        ..scope(
+            "declared-lost-in-error",
+            description,
+            with_twin(Seat::cluster(3, 3, false)),
+            &[&founded("012", Implicit), &script],
+        )
+    }
+}
+
+fn first_node_replaced() -> IdentityScope {
+    let description = "The node from which a cluster has grown is replaced. By its file it is a quorum by itself.";
+    let lost = [Empty(0, Implicit), Replace(1, 0)];
+    let script: [&[Action]; 4] = [&raised("0"), &joined("01"), &joined("012"), &lost];
+    IdentityScope {
+        moves: vec![(3, vec![Chore(g("120"))]), (2, vec![Call(1, 0), Call(2, 0), Restart(0), write("0")])],
+        recovering: g("012"),
+        ..scope("first-node-replaced", description, Seat::cluster(3, 1, false), &script)
     }
 }
 
@@ -134,7 +210,7 @@ fn replaced_at_level_1() -> IdentityScope {
     IdentityScope {
         moves: vec![
             (5, vec![Chore(g("201"))]),
-            (2, vec![Restart(2), Restart(0), Meet(g("12")), read("21"), write("10"), Empty(1, RequireInit)]),
+            (2, vec![Restart(2), Meet(g("12")), read("21"), Empty(1, RequireInit)]),
         ],
         recovering: g("012"),
         witnesses: vec![NEW_STORE_VOTES],
@@ -143,18 +219,18 @@ fn replaced_at_level_1() -> IdentityScope {
 }
 
 fn replaced_store_returns() -> IdentityScope {
-    let description = "A store that was declared lost returns, and a lagging node knows only that one.";
-    let mut seats = Seat::cluster(4, 4, false);
-    seats.push(seats[1].clone());
-    let script = [Remove(3, g("0123")), Empty(1, Implicit), Replace(0, 1)];
+    let description = "A node has missed a write, the growth to five, and a replacement. Both stores meet it.";
+    let seats = with_twin(Seat::cluster(5, 3, false));
+    let lost = [Empty(1, Implicit), Replace(0, 1), Chore(g("0341")), Chore(g("0341"))];
+    let script: [&[Action]; 5] = [&raised("012"), &[write("01")], &joined("013"), &joined("0134"), &lost];
     IdentityScope {
         moves: vec![
-            (2, vec![Chore(g("021")), Chores(g("021"))]),
-            (1, vec![Restore(1, 4), Restore(1, 1)]),
-            (2, vec![Restart(2), Call(2, 1), Meet(g("04")), write("42"), write("10"), Chores(g("024"))]),
+            (1, vec![Chore(g("0341")), Chores(g("0341"))]),
+            (2, vec![Call(0, 1), Call(2, 1), read("21"), write("02"), write("52"), Meet(g("05"))]),
+            (1, vec![Restore(1, 5)]),
         ],
         witnesses: vec![NEW_STORE_VOTES, OLD_STORE_FENCED],
-        ..scope("replaced-store-returns", description, seats, &[&raised("0123"), &script])
+        ..scope("replaced-store-returns", description, seats, &script)
     }
 }
 
@@ -164,11 +240,24 @@ fn replaced_in_a_pair() -> IdentityScope {
     IdentityScope {
         moves: vec![
             (1, vec![Empty(1, Implicit), Empty(1, RequireInit)]),
-            (3, vec![Replace(0, 1), Restart(0), Restart(1), Call(0, 1), write("10"), read("01"), Chore(g("01"))]),
+            (3, vec![Replace(0, 1), Restart(0), Call(0, 1), write("10"), Chore(g("01"))]),
         ],
         recovering: g("01"),
         witnesses: vec![NEW_STORE_VOTES],
         ..scope("replaced-in-a-pair", description, Seat::cluster(2, 2, false), &[&raised("01"), &script])
+    }
+}
+
+fn both_of_a_pair_lost() -> IdentityScope {
+    let description = "One of two nodes is being replaced, and the other loses its disk, too.";
+    let script = [Empty(1, RequireInit), Replace(0, 1)];
+    IdentityScope {
+        moves: vec![
+            (1, vec![Call(0, 1), Chores(g("01"))]),
+            (3, vec![Empty(0, RequireInit), Replace(1, 0), read("01"), read("10")]),
+        ],
+        witnesses: vec![NEW_STORE_VOTES],
+        ..scope("both-of-a-pair-lost", description, Seat::cluster(2, 2, false), &[&raised("01"), &script])
     }
 }
 
@@ -204,21 +293,21 @@ fn replaced_by_force() -> IdentityScope {
 
 fn replaced_among_five() -> IdentityScope {
     let description = "A candidate holds the promise of a lost disk, while three others replace that disk.";
-    let script = [Run(g("41")), Empty(1, Implicit), Replace(0, 1)];
+    let ballots: Vec<Action> = (0..6).flat_map(|_| [Run(g("4")), Restart(4)]).collect();
+    let lost = [Run(g("41")), Empty(1, Implicit), Replace(0, 1)];
     IdentityScope {
         moves: vec![
-            (1, vec![Chores(g("0231")), Chores(g("2031"))]),
-            (3, vec![write("021"), write("43"), write("432"), write("41"), read("143"), Call(4, 1)]),
+            (1, vec![Chores(g("0231"))]),
+            (3, vec![WriteAndBreak(g("021")), write("43"), write("432"), read("143"), Call(4, 1)]),
         ],
         witnesses: vec![NEW_STORE_VOTES],
-        ..scope("replaced-among-five", description, Seat::cluster(5, 5, false), &[&raised("01234"), &script])
+        ..scope("replaced-among-five", description, Seat::cluster(5, 5, false), &[&raised("01234"), &ballots, &lost])
     }
 }
 
 fn copies() -> IdentityScope {
     let description = "A cold or hot copy of a disk starts, in the place of the original or beside it.";
-    let mut seats = Seat::cluster(3, 3, true);
-    seats.push(seats[1].clone());
+    let seats = with_twin(Seat::cluster(3, 3, true));
     let script = [Chores(g("012")), Stop(1), Image(1), Restart(1)];
     IdentityScope {
         moves: vec![
@@ -231,22 +320,16 @@ fn copies() -> IdentityScope {
 }
 
 fn copies_of_all() -> IdentityScope {
-    let description = "Copies of all hosts run at other addresses, and one of them has a live node's address.";
+    let description = "Copies of all hosts run at other addresses, and some have the address of a live node.";
     let mut seats = Seat::cluster(2, 2, true);
-    seats.extend([(0, [2, 1]), (1, [2, 3])].map(|(node, to)| Seat { addresses: to.into(), ..seats[node].clone() }));
-    let script = [Chores(g("01")), Stop(0), Stop(1), Image(0), Image(1), Restart(0), Restart(1), write("01")];
+    let copies = [(0, [2, 1]), (1, [2, 3]), (1, [0, 4])];
+    seats.extend(copies.map(|(node, addresses)| Seat { addresses: addresses.into(), ..seats[node].clone() }));
+    let imaged = [Chores(g("01")), Stop(0), Stop(1), Image(0), Image(1), Restart(0), Restart(1), write("01")];
+    let script: [&[Action]; 3] = [&founded("01", Implicit), &imaged, &[Restore(0, 2), Restore(1, 3), Restore(1, 4)]];
     IdentityScope {
-        moves: vec![(
-            3,
-            vec![write("23"), write("21"), write("10"), read("0123"), Restart(1), Restore(0, 0), Meet(g("01"))],
-        )],
+        moves: vec![(3, vec![write("23"), write("21"), write("10"), read("0123"), Restore(0, 0), Meet(g("04"))])],
         witnesses: vec![COPY_FENCED, WRITE_ANSWERED],
-        ..scope(
-            "all-disks-copied",
-            description,
-            seats,
-            &[&founded("01", Implicit), &script, &[Restore(0, 2), Restore(1, 3)]],
-        )
+        ..scope("all-disks-copied", description, seats, &script)
     }
 }
 
@@ -263,15 +346,37 @@ fn removed_node_returns() -> IdentityScope {
     }
 }
 
-fn foreign_cluster() -> IdentityScope {
-    let description = "Another cluster of the same name has the address of a node of this one.";
-    let mut seats = Seat::cluster(2, 2, true);
-    let foreign = |node| Seat { node, site: 1, addresses: vec![2, 3, 4], ..Seat::cluster(3, 3, true).remove(0) };
-    seats.extend([Seat { addresses: vec![2, 1, 4], ..foreign(0) }, foreign(1), foreign(2)]);
+fn removed_from_a_pair() -> IdentityScope {
+    let description = "One of two nodes is removed. The other needs its vote until the removal is complete.";
     IdentityScope {
-        moves: vec![(3, vec![write("01"), write("214"), write("324"), read("12"), Chores(g("324")), Restart(1)])],
+        moves: vec![(2, vec![write("10"), write("0"), Restart(0), Restart(1), Empty(1, Implicit)])],
+        recovering: g("0"),
+        witnesses: vec![REMOVED_FENCED],
+        ..scope("removed-from-a-pair", description, Seat::cluster(2, 2, false), &[&raised("01"), &[Remove(1, g("01"))]])
+    }
+}
+
+fn removed_nodes_found() -> IdentityScope {
+    let description = "Two of three nodes are removed, and found a second cluster on empty disks.";
+    let removed = [Remove(1, g("012")), Remove(2, g("02")), Empty(1, Implicit), Empty(2, Implicit)];
+    IdentityScope {
+        moves: vec![(4, vec![Listen, write("12"), Call(1, 0), read("012")])],
+        witnesses: vec![REMOVED_FENCED, SECOND_CLUSTER_FENCED],
+        ..scope("removed-nodes-found", description, Seat::cluster(3, 3, true), &[&founded("012", Implicit), &removed])
+    }
+}
+
+fn foreign_cluster() -> IdentityScope {
+    let description = "Two clusters have the same name, and their files have addresses of each other.";
+    let hosts = [(0, 0, [0, 1, 5]), (0, 1, [0, 1, 4]), (1, 0, [2, 3, 4]), (1, 1, [0, 3, 4]), (1, 2, [0, 1, 4])];
+    let of_three = Seat::cluster(3, 3, true);
+    let seats = hosts.map(|(site, node, to)| Seat { site, addresses: to.into(), ..of_three[node].clone() });
+    let first = [Empty(0, Init), Empty(1, Implicit), Listen, write("01"), Empty(3, Implicit)];
+    let actions = vec![write("01"), write("412"), write("234"), Remove(3, g("24")), Meet(g("043")), read("14")];
+    IdentityScope {
+        moves: vec![(3, actions)],
         witnesses: vec![FOREIGN_MET, WRITE_ANSWERED],
-        ..scope("foreign-cluster", description, seats, &[&founded("01", Init), &founded("42", Implicit)])
+        ..scope("foreign-cluster", description, seats.into(), &[&first, &founded("24", Implicit)])
     }
 }
 
@@ -283,9 +388,27 @@ fn beside_a_release() -> IdentityScope {
     IdentityScope {
         moves: vec![
             (1, vec![Empty(1, Implicit), Empty(1, RequireInit)]),
-            (3, vec![Call(1, 0), read("21"), write("10"), Replace(0, 1), Chores(g("021")), Upgrade(0)]),
+            (3, vec![Call(1, 0), read("21"), write("10"), Replace(0, 1), Chores(g("021")), Upgrade(0), Listen]),
         ],
         witnesses: vec![NEW_STORE_FENCED, NEW_STORE_VOTES],
         ..scope("beside-a-release", description, seats, &[&founded("01", Implicit), &script])
     }
+}
+
+fn in_any_group(name: &'static str, description: &'static str, beginning: &[Action]) -> IdentityScope {
+    let lost = [WriteAndBreak(g("01")), Hold(g("1")), Empty(1, RequireInit), Replace(2, 1)];
+    let runs = ["01", "10", "02", "20", "12", "21"].into_iter().flat_map(|pair| [WriteAndBreak(g(pair)), read(pair)]);
+    let others = [Restart(0), Restart(1), Restart(2), Replace(0, 1), Meet(g("012")), Empty(1, RequireInit), Arrive];
+    IdentityScope {
+        default: false,
+        moves: vec![(4, vec![Chore(g("021"))]), (3, runs.chain(others).collect())],
+        witnesses: vec![NEW_STORE_VOTES],
+        ..scope(name, description, Seat::cluster(3, 3, false), &[beginning, &lost])
+    }
+}
+
+/// `scope` with two more steps of its second set of actions.
+fn longer(name: &'static str, description: &'static str, mut scope: IdentityScope) -> IdentityScope {
+    scope.moves[1].0 += 2;
+    IdentityScope { name, description, default: false, ..scope }
 }

@@ -2,6 +2,7 @@
 //! for such a successor, registers its own store, and as the leader promotes a learner.
 
 use super::meeting::Meeting;
+use super::recovery::EVERY_MEMBER_VOTES;
 use super::world::{ActOf, change_of_members};
 use paxos_model::identity::{Step, StoreNumber};
 use paxos_model::replica::Role;
@@ -23,7 +24,7 @@ impl Meeting<'_> {
             }
             self.connect();
         }
-        panic!("the hosts never finish their chores");
+        self.world.findings.require(EVERY_MEMBER_VOTES, false, || "the hosts never finish their chores".into());
     }
 
     /// Returns whether some host has got something done.
@@ -63,7 +64,7 @@ impl Meeting<'_> {
         let (view, identity) = (self.world.view(host), &self.world.hosts[host].process().identity);
         let owes = identity.owes_vote(&view)
             || self.group.iter().any(|peer| identity.owes_save(self.world.node(*peer), &view));
-        owes && self.submit(host, SAVE) && self.world.view(host).stored > view.stored
+        (owes || identity.owes_vote(&view)) && self.submit(host, SAVE) && self.world.view(host).stored > view.stored
     }
 
     fn register(&mut self, host: usize) -> bool {

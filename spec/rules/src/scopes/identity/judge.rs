@@ -13,7 +13,7 @@ use crate::properties::participants::Msg;
 use paxos_model::identity::{Refusal, StoreNumber};
 use paxos_model::kv::{Answer, Kv};
 use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::message::Message;
+use paxos_model::replica::message::{Act, Message, Operation};
 use paxos_model::replica::settings::Settings;
 use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet};
@@ -86,7 +86,7 @@ pub(super) struct Past {
     has_gone_ahead: bool,
     /// Whether it, or a store that promised it a ballot, took part in the place of a lost store.
     is_impostor: bool,
-    /// Whether a second cluster that it knew nothing of has claimed its address for another store.
+    /// Whether another cluster has claimed its address for another store, and it knew no better.
     is_contested: bool,
     /// Whether a node of an earlier release has admitted it, which does not say why.
     is_beside_release: bool,
@@ -221,9 +221,19 @@ impl World {
 
     pub(super) fn note_declared(&mut self, host: usize, lost: Id, accepts_lost_writes: bool, at_once: bool) {
         self.past_mut(host).told.insert(lost, at_once);
+        let (past, decided) = (self.past(host), self.hosts[host].disk().durable.decided);
+        let is_unaware = !past.is_admitted && !past.has_heard && past.founding != Some(Founding::RequireInit);
+        let looks_whole = at_once && past.is_successor && (is_unaware || !past.has_voted && decided > 0);
         let site = self.site_mut(host);
         site.declared_lost.insert(lost);
-        site.is_given_up |= accepts_lost_writes;
+        site.is_given_up |= accepts_lost_writes || looks_whole;
+    }
+
+    /// A store that leads, and has taken part in no log, begins one.
+    fn note_leading(&mut self, host: usize) {
+        let site = Lineage::Site(self.seat(host).site);
+        let past = self.past_mut(host);
+        past.lineage.get_or_insert(if past.is_impostor { Lineage::Second(past.store) } else { site });
     }
 
     fn is_blank(&self, host: usize) -> bool {
@@ -235,7 +245,7 @@ impl World {
         !self.hosts[host].is_release && self.hosts[host].process().identity.record().fence.is_some()
     }
 
-    fn registered(&self, host: usize, node: Id) -> Option<u64> {
+    pub(super) fn registered(&self, host: usize, node: Id) -> Option<u64> {
         let settings = self.hosts[host].state().executor.settings.as_ref()?;
         StoreNumber::from_str_radix(&settings.registration(node)?.store, 16).ok()?.try_into().ok()
     }
@@ -266,10 +276,20 @@ impl World {
         };
         let is_second = matches!(other.lineage, Some(Lineage::Second(_)));
         let hears = is_witness && is_heard && !is_second && own.is_successor && own.founding != Some(Founding::Init);
-        let is_contested = is_witness && is_heard && is_second && !self.knows_other_store(host, peer);
+        let knows_better = self.knows_other_store(host, peer) && own.store < other.store;
+        let is_foreign = is_second || self.seat(peer).site != self.seat(host).site;
+        let settings = self.hosts[peer].state().executor.settings.as_ref();
+        let has_removed = settings.is_some_and(|all| all.has_had(node) && !all.latest().members.contains_key(&node));
+        let is_claimed = if has_removed { other.store < own.store } else { is_witness && is_heard };
+        let is_contested = is_claimed && is_foreign && !knows_better;
+        let is_misled = is_release && other.is_successor && verdict == Some(Ok(()));
         let is_let_in = is_told || self.registered(peer, node) == Some(own.store) && !is_second;
         let is_admitted = is_let_in && own.is_successor && own.founding != Some(Founding::Init);
         let past = self.past_mut(host);
+        if is_misled {
+            // The peer has forgotten that it refused this store.
+            (past.founding, past.has_heard) = (Some(Founding::Init), false);
+        }
         past.is_admitted |= is_admitted;
         past.has_heard |= hears;
         past.is_beside_release |= is_release && verdict == Some(Ok(()));
@@ -285,7 +305,7 @@ impl World {
         let told = self.past_mut(host).told.remove(&node);
         if told.is_some() {
             let past = &mut self.hosts[peer].disk_mut().past;
-            past.is_admitted |= past.is_successor;
+            past.is_admitted = true;
             if told == Some(true) && past.is_old_copy {
                 // The operator has made this copy the store.
                 past.is_old_copy = false;
@@ -299,7 +319,8 @@ impl World {
             store == other.store && run.is_some_and(|run| !other.runs.contains(&run) || peers.iter().any(is_original))
         });
         let is_newer = other.is_admitted && met.is_none_or(|(store, _)| store < other.store);
-        let is_unknown = told.is_none() && !is_newer && self.knows_other_store(host, peer);
+        let is_replaced = !other.is_admitted && self.registered(host, node).is_some_and(|store| store > other.store);
+        let is_unknown = told.is_none() && (is_replaced || !is_newer && self.knows_other_store(host, peer));
         let (is_copy, is_judged) = (other.is_old_copy && !own.is_old_copy, self.is_judged(host));
         let has_runs = !self.hosts[host].is_release && !self.hosts[peer].is_release;
         let meeting = (other.store, other.runs.last().copied().filter(|_| has_runs));
@@ -322,6 +343,9 @@ impl World {
 
     /// `host` sends `message`.
     pub(super) fn judge_sent(&mut self, host: usize, message: &Msg) {
+        if matches!(message, Message::Heartbeat { .. }) {
+            self.note_leading(host);
+        }
         if !takes_part(message) {
             return;
         }
@@ -341,19 +365,13 @@ impl World {
             });
             self.past_mut(host).is_impostor |= is_excused;
         }
-        let site = self.seat(host).site;
-        let past = self.past_mut(host);
         if matches!(message, Message::Accept { .. }) {
-            past.lineage.get_or_insert(if past.is_impostor {
-                Lineage::Second(past.store)
-            } else {
-                Lineage::Site(site)
-            });
+            self.note_leading(host);
         }
-        if past.is_impostor || !self.is_replaced_safely(host) {
+        if self.past(host).is_impostor || !self.is_replaced_safely(host) {
             self.give_up(host);
         }
-        if self.past(host).is_admitted && self.past(host).has_voted {
+        if matches!(self.past(host), Past { is_successor: true, is_admitted: true, has_voted: true, .. }) {
             self.findings.seen.insert(NEW_STORE_VOTES);
         }
     }
@@ -412,7 +430,9 @@ impl World {
     /// although the cluster of `host` began at level 1.
     fn can_tell_apart(&self, host: usize, other: usize) -> bool {
         let (own, other) = (self.hosts[host].state(), &self.hosts[other].state().executor);
-        let is_founded = own.durable.log.get(&0).is_some_and(|entry| entry.operations().len() == 2);
+        let raises =
+            |operation: &Operation<_>| matches!(operation, Operation::InSession { act: Act::RaiseLevel(_), .. });
+        let is_founded = own.durable.log.get(&0).is_some_and(|entry| entry.operations().iter().any(raises));
         let began_at_level_1 = is_founded && self.seat(host).is_marked && self.seat(host).file > 0;
         own.executor.settings.is_some() && (other.settings.is_some() || began_at_level_1 && other.applied > 0)
     }
@@ -535,5 +555,8 @@ fn takes_part(message: &Msg) -> bool {
 
 /// Whether `message` draws its receiver into the sender's log.
 fn carries_log(message: &Msg) -> bool {
-    matches!(message, Message::Promise { .. } | Message::Accept { .. } | Message::Decided { .. })
+    matches!(
+        message,
+        Message::Promise { .. } | Message::Accept { .. } | Message::Heartbeat { .. } | Message::Decided { .. }
+    )
 }

@@ -59,6 +59,8 @@ pub(super) struct Meeting<'a> {
     /// The hosts whose flush timer is set.
     flushes: BTreeSet<usize>,
     answer: Option<OutcomeOf<Audit>>,
+    /// Whether the connections break with the answer.
+    breaks: bool,
 }
 
 impl<'a> Meeting<'a> {
@@ -66,7 +68,7 @@ impl<'a> Meeting<'a> {
     pub(super) fn of(world: &'a mut World, group: &[usize]) -> Meeting<'a> {
         let group = group.iter().copied().filter(|host| world.is_up(*host)).collect();
         let (links, admitted, waiting, network, flushes) = Default::default();
-        Meeting { world, group, links, admitted, waiting, network, flushes, answer: None }
+        Meeting { world, group, links, admitted, waiting, network, flushes, answer: None, breaks: false }
     }
 
     pub(super) fn connected(world: &'a mut World, group: &[usize]) -> Meeting<'a> {
@@ -101,13 +103,23 @@ impl<'a> Meeting<'a> {
     /// admitted. One that joins calls all.
     fn may_call(&self, caller: usize, callee: usize) -> bool {
         let is_open = self.links.iter().any(|[from, to]| (from.host, to.host) == (caller, callee));
-        if is_open || !self.group.contains(&caller) || !self.group.contains(&callee) {
+        if is_open || self.is_broken() || !self.group.contains(&caller) || !self.group.contains(&callee) {
             return false;
         }
         let (node, view) = (self.world.node(callee), self.world.view(caller));
         let is_known = view.standing(node, false) == Standing::Member || view.file == 0 && view.settings.is_none();
         node != self.world.node(caller)
             && (is_known && self.is_at_its_address(caller, callee) || self.admitted.contains(&(caller, callee)))
+    }
+
+    fn is_broken(&self) -> bool {
+        self.breaks && self.answer.is_some()
+    }
+
+    /// Whether `message` announces decisions that `host` need not know in order to vote.
+    fn can_do_without(&self, host: usize, message: &Msg) -> bool {
+        let horizon = self.world.hosts[host].state().executor.horizon(&self.world.seats[host].1.options);
+        matches!(message, Message::Heartbeat { .. }) && horizon > 1
     }
 
     fn is_at_its_address(&self, host: usize, peer: usize) -> bool {
@@ -180,7 +192,7 @@ impl<'a> Meeting<'a> {
     /// Closes the connections that `host` does not admit any more.
     pub(super) fn admit_again(&mut self, host: usize) {
         let view = self.world.view(host);
-        let identity = &mut self.world.hosts[host].process_mut().identity;
+        let mut identity = self.world.hosts[host].process().identity.clone();
         let mut admits = |end: &End| end.host != host || identity.admit(&end.greeting, end.contact, &view).is_ok();
         self.links.retain(|ends| ends.iter().all(&mut admits));
     }
@@ -241,11 +253,17 @@ impl<'a> Meeting<'a> {
     /// Delivers messages in order, and fires flush timers, until none is left.
     fn deliver(&mut self) {
         for _ in 0..MESSAGES_MAX {
+            if self.is_broken() {
+                self.links.clear();
+            }
             let Some((from, to, message)) = self.network.pop_front() else {
                 let Some(host) = self.flushes.pop_first() else { return };
                 self.fire(host, &Timer::Flush);
                 continue;
             };
+            if self.breaks && self.can_do_without(to, &message) {
+                continue;
+            }
             if !self.group.contains(&to) {
                 self.hold_message(from, to, message);
             } else if from == to || self.peers(to).any(|peer| peer == from) {
@@ -352,6 +370,14 @@ impl<'a> Meeting<'a> {
         is_answered
     }
 
+    /// See [`super::Action::WriteAndBreak`].
+    pub(super) fn write_and_break(&mut self) {
+        self.breaks = true;
+        if let Some(&host) = self.group.first() {
+            self.write(host);
+        }
+    }
+
     /// Reads all keys. Returns the slot that the answer shows.
     pub(super) fn read(&mut self, host: usize) -> Option<Slot> {
         let query = Query::Keys { prefix: "".into(), start: "".into(), limit: 1 << 8 };
@@ -390,7 +416,7 @@ impl<'a> Meeting<'a> {
                 continue;
             }
             let (view, contact) = (self.world.view(to), Contact::new(is_at_its_address, false));
-            if self.world.hosts[to].process_mut().identity.admit(&greeting, contact, &view).is_ok() {
+            if self.world.hosts[to].process().identity.clone().admit(&greeting, contact, &view).is_ok() {
                 self.world.judge_late_delivery(greeting.node, to);
                 self.group = vec![to];
                 self.receive(to, greeting.node, message);

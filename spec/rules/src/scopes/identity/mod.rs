@@ -13,7 +13,7 @@
 //! | `meeting.rs` | handshakes and messages: the part of the runtime's transport |
 //! | `chores.rs` | what a node does by itself: the part of the runtime's tasks |
 //! | `judge.rs` | the safety properties, with their assumptions |
-//! | `recovery.rs` | the property that a replacement completes |
+//! | `recovery.rs` | the property that every member comes to vote |
 //! | `search.rs` | a scope, and its search |
 //! | `catalogue.rs` | the scopes |
 

@@ -2,7 +2,7 @@
 
 use super::action::Action;
 use super::judge::{Findings, SAFETY};
-use super::recovery::REPLACEMENT_COMPLETES;
+use super::recovery::EVERY_MEMBER_VOTES;
 use super::world::{Seat, World};
 use crate::engine::{NO_PANIC, resident_bytes};
 use crate::scopes::run::RunOptions;
@@ -77,8 +77,7 @@ impl Search {
 impl IdentityScope {
     /// The properties that can be violated.
     pub fn properties(&self) -> Vec<&'static str> {
-        let recovery = (!self.recovering.is_empty()).then_some(REPLACEMENT_COMPLETES);
-        SAFETY.into_iter().chain(recovery).chain([NO_PANIC]).collect()
+        SAFETY.into_iter().chain([EVERY_MEMBER_VOTES, NO_PANIC]).collect()
     }
 
     /// Its bounds, in words.

@@ -130,7 +130,7 @@ pub struct World {
 impl World {
     /// A world in which no host has a disk yet.
     pub fn new(seats: &[Seat]) -> World {
-        let options = Options { pre_vote: false, window: 1, horizon: 1, snapshot_every: 0, ..Options::default() };
+        let options = Options { pre_vote: false, window: 1, snapshot_every: 0, ..Options::default() };
         let replica = |seat: &Seat| Replica::new(Configuration::of_voters(seat.file), options.clone());
         World {
             seats: seats.iter().map(|seat| (seat.clone(), replica(seat))).collect(),
@@ -156,16 +156,13 @@ impl World {
             Action::Restart(host) => self.start(*host),
             Action::Image(host) => self.take_image(*host),
             Action::Restore(from, host) => self.restore(*from, *host),
-            Action::Upgrade(host) if self.hosts[*host].is_release => {
-                self.hosts[*host].is_release = false;
-                self.start(*host);
-            }
-            Action::Upgrade(_) => {}
+            Action::Upgrade(host) => self.upgrade(*host),
             Action::Listen => self.listen(),
             Action::Call(caller, callee) => Meeting::of(self, &[*caller, *callee]).call(*caller, *callee),
             Action::Meet(group) => Meeting::of(self, group).connect(),
             Action::Run(group) => Meeting::connected(self, group).run(),
             Action::Write(host, group) => _ = Meeting::connected(self, group).write(*host),
+            Action::WriteAndBreak(group) => Meeting::connected(self, group).write_and_break(),
             Action::Read(host, group) => _ = Meeting::connected(self, group).read(*host),
             Action::Hold(group) => Meeting::hold(self, group),
             Action::Arrive => Meeting::of(self, &[]).let_arrive(),
@@ -266,6 +263,17 @@ impl World {
         self.start(host);
     }
 
+    fn upgrade(&mut self, host: usize) {
+        if std::mem::take(&mut self.hosts[host].is_release) {
+            self.hosts[host].stop();
+            if let Some(Disk { durable, record, .. }) = &mut self.hosts[host].disk {
+                // An earlier release does not note whether its store has replaced another one.
+                record.is_admitted_by_release = History::of_stored(durable) != History::Blank;
+            }
+            self.start(host);
+        }
+    }
+
     fn listen(&mut self) {
         for host in 0..self.hosts.len() {
             if self.is_up(host) {
@@ -281,9 +289,11 @@ impl World {
         }
         self.hosts[host].stop();
         let state = self.replica_from_disk(host);
-        let at_once = accepts_lost_writes || is_pair(&self.seats[host].1, &state, self.node(host), lost);
-        self.hosts[host].disk_mut().record.declare_lost(lost, at_once);
-        self.note_declared(host, lost, accepts_lost_writes, at_once);
+        if accepts_lost_writes || self.hosts[host].disk().record.is_whole(state.durable.decided) {
+            let at_once = accepts_lost_writes || is_pair(&self.seats[host].1, &state, self.node(host), lost);
+            self.hosts[host].disk_mut().record.declare_lost(lost, at_once);
+            self.note_declared(host, lost, accepts_lost_writes, at_once);
+        }
         self.start(host);
     }
 
