@@ -206,7 +206,8 @@ impl Identity {
         }
         let is_later = match (pin.holder, pin.lost) {
             (Holder::Met(_) | Holder::Registered(..), _) => slot > pin.holder.registered(),
-            // The operator outranks the log, which has the lost store until its successor registers.
+            // The operator outranks the log, which has the lost store until its successor
+            // registers.
             (_, Some(lost)) => lost.store() != Some(store) && slot > lost.registered(),
             (_, None) => {
                 pin.lost = Some(registered);

@@ -126,8 +126,8 @@ impl Identity {
         if self.is_foreign(peer, view) {
             return Some(Fence::SecondCluster { witness });
         }
-        // The witness may belong to this cluster. Its log counts, and so does an older store: at level
-        // 0 nothing else tells two clusters apart.
+        // The witness may belong to this cluster. Its log counts, and so does an older store: at
+        // level 0 nothing else tells two clusters apart.
         let is_younger = holder.store().is_some() && told.pinned_created < record.created;
         (holder.registered() > 0 || is_younger && !record.is_admitted_by_release).then_some(other_store)
     }

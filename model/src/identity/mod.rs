@@ -31,6 +31,8 @@
 //! - An empty store that may found by itself looks like a first start until it hears a witness.
 //! - An old copy looks like the original to a node that has met no later run. So does a copy that
 //!   was taken while the node ran, unless the original answers.
+//!
+//! `spec/README.md` states the guarantees and their assumptions exactly.
 
 mod admission;
 mod fencing;

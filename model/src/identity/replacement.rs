@@ -9,9 +9,10 @@
 //!   registration. A candidate that learns of these changes begins a new ballot, and so drops the
 //!   lost store's promise.
 //! - **At level 0** a peer admits the new store once it has applied a slot that was proposed after
-//!   the new store appeared. The quorum for that slot has promised the leader's ballot, in the place
-//!   of the lost store. With more than three nodes, every other node must have restarted since the
-//!   loss: a candidate may hold the lost store's promise. And the lost store must stay away.
+//!   the new store appeared. The quorum for that slot has promised the leader's ballot, in the
+//!   place of the lost store. With more than three nodes, every other node must have restarted
+//!   since the loss: a candidate may hold the lost store's promise. And the lost store must stay
+//!   away.
 //! - **Without a quorum** the operator outranks the log. That is safe in a cluster of two, whose
 //!   other node is part of every quorum. Anywhere else it may lose answered writes.
 

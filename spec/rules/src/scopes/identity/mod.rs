@@ -12,6 +12,7 @@
 //! | `world.rs` | hosts and disks; what the operator and the hardware do to them |
 //! | `meeting.rs` | handshakes and messages: the part of the runtime's transport |
 //! | `chores.rs` | what a node does by itself: the part of the runtime's tasks |
+//! | `past.rs` | the judge's own account of each disk and cluster |
 //! | `judge.rs` | the safety properties, with their assumptions |
 //! | `recovery.rs` | the property that every member comes to vote |
 //! | `search.rs` | a scope, and its search |
@@ -22,6 +23,7 @@ mod catalogue;
 mod chores;
 mod judge;
 mod meeting;
+mod past;
 mod recovery;
 mod search;
 mod world;

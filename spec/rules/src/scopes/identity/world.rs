@@ -1,8 +1,9 @@
 //! The hosts with their disks and processes, and what the operator and the hardware do to them.
 
 use super::action::{Action, Founding};
-use super::judge::{Findings, Judge, Past};
+use super::judge::Findings;
 use super::meeting::{Held, Meeting};
+use super::past::{Judge, Past};
 use crate::properties::audit::{Audit, Tagged};
 use crate::properties::effect::digest;
 use paxos_model::identity::{History, Identity, Origin, Record, StoreNumber, View, is_pair};

@@ -1,0 +1,254 @@
+//! The judge's own account of each disk and each cluster.
+//!
+//! It comes from the operator's actions, the verdicts of handshakes, the messages and the replicas'
+//! logs. Of an identity the judge asks only whether it is fenced.
+
+use super::action::Founding;
+use super::judge::{FOREIGN_MET, ONE_CLUSTER_SERVES, UNDETECTABLE};
+use super::world::World;
+use crate::properties::audit::EntryOf;
+use paxos_model::identity::{Refusal, StoreNumber};
+use paxos_model::kv::Kv;
+use paxos_model::replica::ballot::{Ballot, Slot};
+use paxos_model::replica::settings::Settings;
+use stateright::actor::Id;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The log that a store takes part in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Lineage {
+    /// The cluster that the operator has meant for this site.
+    Site(usize),
+    /// A cluster that this store founded with a store which had lost its memory.
+    Second(u64),
+}
+
+/// What the judge knows of a disk. It is copied with the disk.
+#[derive(Clone, Debug, Hash)]
+pub(super) struct Past {
+    /// The number of the store. Stores are numbered in the order of their creation.
+    pub(super) store: u64,
+    /// How it was made; `None` by a node that joins.
+    pub(super) founding: Option<Founding>,
+    /// Whether an earlier store had its node number.
+    pub(super) is_successor: bool,
+    /// Whether it has shaken hands with a node that the operator had told of the loss, or whose log
+    /// has it.
+    pub(super) is_admitted: bool,
+    /// Whether it has heard a witness of another store under its number.
+    pub(super) has_heard: bool,
+    /// Whether it has stopped listening, or followed a node, before it heard a witness.
+    pub(super) has_gone_ahead: bool,
+    /// Whether it, or a store that promised it a ballot, took part in the place of a lost store.
+    pub(super) is_impostor: bool,
+    /// Whether another cluster has claimed its address for another store, and it knew no better.
+    pub(super) is_contested: bool,
+    /// Whether a node of an earlier release has admitted it, which does not say why.
+    pub(super) is_beside_release: bool,
+    pub(super) has_voted: bool,
+    /// Whether it was copied while its node ran, or its store has started elsewhere since.
+    pub(super) is_old_copy: bool,
+    pub(super) lineage: Option<Lineage>,
+    pub(super) runs: Vec<u64>,
+    /// The store and the run that it last admitted for each member.
+    pub(super) met: BTreeMap<Id, (u64, Option<u64>)>,
+    /// The numbers whose successor the operator has told it to await, and whether at once.
+    pub(super) told: BTreeMap<Id, bool>,
+}
+
+/// What the judge knows of the cluster of a site.
+#[derive(Clone, Debug, Default, Hash)]
+pub(super) struct Site {
+    pub(super) log: Arc<Vec<EntryOf<Kv>>>,
+    pub(super) settings: Option<Arc<Settings>>,
+    /// The tags of the answered writes.
+    pub(super) answered: BTreeSet<u8>,
+    /// For each removed number, the slot at which its removal is complete.
+    pub(super) removed: BTreeMap<Id, Slot>,
+    /// The latest store of each number.
+    pub(super) stores: BTreeMap<Id, u64>,
+    /// For each number that has had several stores, the runs that have gone on since the latest was
+    /// made.
+    pub(super) running_at_loss: BTreeMap<Id, BTreeSet<u64>>,
+    pub(super) declared_lost: BTreeSet<Id>,
+    pub(super) is_given_up: bool,
+}
+
+/// What the judge remembers beside the disks.
+#[derive(Clone, Debug, Default, Hash)]
+pub(super) struct Judge {
+    pub(super) sites: BTreeMap<usize, Site>,
+    /// For each store, its latest run on a disk that is no old copy.
+    pub(super) latest_runs: Vec<Option<u64>>,
+}
+
+impl Judge {
+    /// The latest settings that the cluster of `site` has decided.
+    pub(super) fn settings(&self, site: usize) -> Option<&Settings> {
+        self.sites.get(&site)?.settings.as_deref()
+    }
+}
+
+impl World {
+    pub(super) fn past(&self, host: usize) -> &Past {
+        &self.hosts[host].disk().past
+    }
+
+    pub(super) fn past_mut(&mut self, host: usize) -> &mut Past {
+        &mut self.hosts[host].disk_mut().past
+    }
+
+    pub(super) fn site(&self, host: usize) -> &Site {
+        &self.judge.sites[&self.seat(host).site]
+    }
+
+    pub(super) fn site_mut(&mut self, host: usize) -> &mut Site {
+        self.judge.sites.entry(self.seat(host).site).or_default()
+    }
+
+    /// An assumption is broken in the cluster of `host`.
+    pub(super) fn give_up(&mut self, host: usize) {
+        if let Some(Lineage::Site(site)) = self.past(host).lineage.filter(|_| !self.past(host).is_old_copy) {
+            self.judge.sites.entry(site).or_default().is_given_up = true;
+        }
+        self.findings.seen.insert(UNDETECTABLE);
+    }
+
+    /// Whether `host` is part of the cluster of its site, and the assumptions hold there.
+    pub(super) fn is_judged(&self, host: usize) -> bool {
+        let past = self.past(host);
+        past.lineage == Some(Lineage::Site(self.seat(host).site)) && !past.is_old_copy && !self.site(host).is_given_up
+    }
+
+    pub(super) fn note_new_store(&mut self, host: usize, founding: Founding) -> Past {
+        self.judge.latest_runs.push(None);
+        let (node, store) = (self.node(host), self.judge.latest_runs.len() as u64);
+        let running = self.runs_beside(host).collect();
+        let site = self.site_mut(host);
+        let is_successor = site.stores.insert(node, store).is_some();
+        if is_successor {
+            site.running_at_loss.insert(node, running);
+        }
+        // A node of an earlier release neither listens nor heeds a witness.
+        let founding = if self.hosts[host].is_release { Founding::Init } else { founding };
+        Past {
+            store,
+            founding: (self.seat(host).file > 0).then_some(founding),
+            is_successor,
+            is_admitted: false,
+            has_heard: false,
+            has_gone_ahead: false,
+            is_impostor: false,
+            is_contested: false,
+            is_beside_release: false,
+            has_voted: false,
+            is_old_copy: false,
+            lineage: None,
+            runs: Vec::new(),
+            met: BTreeMap::new(),
+            told: BTreeMap::new(),
+        }
+    }
+
+    /// The runs of the other nodes of the site of `host`.
+    pub(super) fn runs_beside(&self, host: usize) -> impl Iterator<Item = u64> + '_ {
+        let is_beside = move |other: &usize| {
+            self.is_up(*other) && self.seat(*other).site == self.seat(host).site && self.node(*other) != self.node(host)
+        };
+        (0..self.hosts.len()).filter(is_beside).filter_map(|other| self.past(other).runs.last().copied())
+    }
+
+    pub(super) fn note_start(&mut self, host: usize, run: u64) {
+        let past = &mut self.hosts[host].disk_mut().past;
+        let latest = &mut self.judge.latest_runs[past.store as usize - 1];
+        past.is_old_copy |= past.runs.last() != latest.as_ref();
+        past.runs.push(run);
+        if !past.is_old_copy {
+            *latest = Some(run);
+        }
+    }
+
+    pub(super) fn note_listened(&mut self, host: usize) {
+        let past = self.past_mut(host);
+        past.has_gone_ahead |= past.is_successor && !past.has_heard;
+    }
+
+    pub(super) fn note_declared(&mut self, host: usize, lost: Id, accepts_lost_writes: bool, at_once: bool) {
+        self.past_mut(host).told.insert(lost, at_once);
+        let (past, decided) = (self.past(host), self.hosts[host].disk().durable.decided);
+        let is_unaware = !past.is_admitted && !past.has_heard && past.founding != Some(Founding::RequireInit);
+        let looks_whole = at_once && past.is_successor && (is_unaware || !past.has_voted && decided > 0);
+        let site = self.site_mut(host);
+        site.declared_lost.insert(lost);
+        site.is_given_up |= accepts_lost_writes || looks_whole;
+    }
+
+    /// A store that leads, and has taken part in no log, begins one.
+    pub(super) fn note_leading(&mut self, host: usize) {
+        let site = Lineage::Site(self.seat(host).site);
+        let past = self.past_mut(host);
+        past.lineage.get_or_insert(if past.is_impostor { Lineage::Second(past.store) } else { site });
+    }
+
+    pub(super) fn is_blank(&self, host: usize) -> bool {
+        let durable = &self.hosts[host].state().durable;
+        durable.decided == 0 && durable.accepted.values().all(|ballot| *ballot == Ballot::default())
+    }
+
+    pub(super) fn is_fenced(&self, host: usize) -> bool {
+        !self.hosts[host].is_release && self.hosts[host].process().identity.record().fence.is_some()
+    }
+
+    pub(super) fn registered(&self, host: usize, node: Id) -> Option<u64> {
+        let settings = self.hosts[host].state().executor.settings.as_ref()?;
+        StoreNumber::from_str_radix(&settings.registration(node)?.store, 16).ok()?.try_into().ok()
+    }
+
+    /// Whether `host` has met or applied another store under the number of `peer`, and not this
+    /// one.
+    pub(super) fn knows_other_store(&self, host: usize, peer: usize) -> bool {
+        let node = self.node(peer);
+        let known = [self.past(host).met.get(&node).map(|(store, _)| *store), self.registered(host, node)];
+        known != [None, None] && !known.contains(&Some(self.past(peer).store))
+    }
+
+    /// `host` is about to take the greeting of `peer`, and its verdict if `peer` was called.
+    pub(super) fn note_greeting(&mut self, host: usize, peer: usize, verdict: Option<Result<(), Refusal>>) {
+        if self.past(host).lineage.zip(self.past(peer).lineage).is_some_and(|(own, other)| own != other) {
+            self.findings.seen.extend([FOREIGN_MET, ONE_CLUSTER_SERVES]);
+        }
+        let (node, own, other) = (self.node(host), self.past(host), self.past(peer));
+        let is_release = self.hosts[peer].is_release;
+        let is_told = other.told.contains_key(&node);
+        let is_witness =
+            self.knows_other_store(peer, host) && !is_told && !self.is_blank(peer) && !self.is_fenced(peer);
+        // A store that has voted heeds only evidence about its address. A node of an earlier
+        // release gives evidence only by its verdict, and only to a blank store.
+        let is_heard = match (is_release, self.is_blank(host)) {
+            (true, is_blank) => is_blank && verdict.is_some(),
+            (false, true) => true,
+            (false, false) => self.seat(peer).addresses.get(usize::from(node)) == Some(&host) && !own.is_beside_release,
+        };
+        let is_second = matches!(other.lineage, Some(Lineage::Second(_)));
+        let hears = is_witness && is_heard && !is_second && own.is_successor && own.founding != Some(Founding::Init);
+        let knows_better = self.knows_other_store(host, peer) && own.store < other.store;
+        let is_foreign = is_second || self.seat(peer).site != self.seat(host).site;
+        let settings = self.hosts[peer].state().executor.settings.as_ref();
+        let has_removed = settings.is_some_and(|all| all.has_had(node) && !all.latest().members.contains_key(&node));
+        let is_claimed = if has_removed { other.store < own.store } else { is_witness && is_heard };
+        let is_contested = is_claimed && is_foreign && !knows_better;
+        let is_misled = is_release && other.is_successor && verdict == Some(Ok(()));
+        let is_let_in = is_told || self.registered(peer, node) == Some(own.store) && !is_second;
+        let is_admitted = is_let_in && own.is_successor && own.founding != Some(Founding::Init);
+        let past = self.past_mut(host);
+        if is_misled {
+            // The peer has forgotten that it refused this store.
+            (past.founding, past.has_heard) = (Some(Founding::Init), false);
+        }
+        past.is_admitted |= is_admitted;
+        past.has_heard |= hears;
+        past.is_beside_release |= is_release && verdict == Some(Ok(()));
+        past.is_contested |= is_contested && past.founding == Some(Founding::Implicit);
+    }
+}
