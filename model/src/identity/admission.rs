@@ -153,7 +153,8 @@ impl Identity {
     fn has_other_log(&self, peer: &Greeting) -> bool {
         let is_awaited =
             |pin: &Pin| pin.holder.store().is_none() && pin.lost.and_then(Holder::store) != Some(peer.store);
-        let has_log = |told: &Testimony| told.history != History::Blank && !told.is_replacement;
+        let has_log =
+            |told: &Testimony| told.history != History::Blank && !told.is_replacement && !told.is_admitted_by_release;
         self.record.pins.get(&peer.node).is_some_and(is_awaited)
             && peer.testimony.as_ref().is_some_and(has_log)
             && !self.is_of_same_cluster(peer)

@@ -39,6 +39,7 @@ pub struct Testimony {
     pub stored: Slot,
     pub registered: Slot,
     pub is_replacement: bool,
+    pub is_admitted_by_release: bool,
     pub floor: Slot,
     pub runs: Runs,
     /// Whether the sender is fenced, or awaits admission.
@@ -102,6 +103,7 @@ impl Identity {
             stored: view.stored,
             registered: record.registered,
             is_replacement: record.is_replacement,
+            is_admitted_by_release: record.is_admitted_by_release,
             floor: record.floor,
             runs: record.runs.clone(),
             is_excluded: self.is_excluded(),

@@ -38,6 +38,7 @@ pub fn scopes() -> Vec<IdentityScope> {
         removed_nodes_found(),
         foreign_cluster(),
         beside_a_release(),
+        replaced_before_an_upgrade(),
         in_any_group("any-group-at-level-0", "As replaced-at-level-0, with every group.", &founded("012", Implicit)),
         in_any_group("any-group-at-level-1", "As replaced-at-level-1, with every group.", &raised("012")),
         longer("lost-without-witness-longer", "As lost-without-witness, with two more steps.", lost_without_witness()),
@@ -116,7 +117,7 @@ fn two_disks_lost(name: &'static str, description: &'static str, is_marked: bool
     IdentityScope {
         moves: vec![
             (4, vec![Listen, Call(0, 1), Call(2, 1), write("12"), read("012")]),
-            (1, vec![Restart(1), Restore(1, 1)]),
+            (1, vec![Restart(1), Restore(1, 1), ForceReplace(0, 1)]),
         ],
         witnesses: vec![NEW_STORE_FENCED, SECOND_CLUSTER_FENCED],
         ..scope(name, description, Seat::cluster(3, 3, is_marked), &[&founded("012", Implicit), &lost])
@@ -392,6 +393,17 @@ fn beside_a_release() -> IdentityScope {
         ],
         witnesses: vec![NEW_STORE_FENCED, NEW_STORE_VOTES],
         ..scope("beside-a-release", description, seats, &[&founded("01", Implicit), &script])
+    }
+}
+
+fn replaced_before_an_upgrade() -> IdentityScope {
+    let description = "An earlier release has replaced a disk at one peer, and the other is told after an upgrade.";
+    let seats = Seat::cluster(3, 3, false).into_iter().map(|seat| Seat { is_release: true, ..seat }).collect();
+    let script = [Empty(1, Implicit), Replace(0, 1), Chores(g("021")), write("01")];
+    IdentityScope {
+        moves: vec![(4, vec![Upgrade(0), Upgrade(1), Upgrade(2), Replace(2, 1), Meet(g("012"))])],
+        recovering: g("012"),
+        ..scope("replaced-before-an-upgrade", description, seats, &[&founded("012", Implicit), &script])
     }
 }
 

@@ -54,7 +54,8 @@ impl Meeting<'_> {
                 true
             }
             _ => {
-                self.run();
+                // The node reads again when the store calls again. It may hear no leader otherwise.
+                self.read(host);
                 self.world.view(host).applied > view.applied
             }
         }

@@ -61,6 +61,13 @@ impl World {
         let node = self.node(peer);
         let told = self.past_mut(host).told.remove(&node);
         if told.is_some() {
+            let (own, other) = (self.past(host), self.past(peer));
+            let is_release = self.hosts[host].is_release || self.hosts[peer].is_release || other.is_beside_release;
+            let brings_log = matches!((own.lineage, other.lineage), (Some(Lineage::Site(_)), Some(Lineage::Second(_))));
+            let holds = !brings_log || is_release || other.founding == Some(Founding::Init) || self.is_blank(peer);
+            self.findings.require(ONE_CLUSTER_SERVES, holds, || {
+                format!("host {host} admits host {peer} in the place of a lost store, with a second cluster's log")
+            });
             let past = &mut self.hosts[peer].disk_mut().past;
             past.is_admitted = true;
             if told == Some(true) && past.is_old_copy {
@@ -111,7 +118,7 @@ impl World {
             self.past_mut(host).has_voted = true;
         }
         let past = self.past(host);
-        if past.is_successor && !past.is_admitted {
+        if past.is_successor && !past.is_admitted && !past.is_old_copy {
             let is_excused = match past.founding {
                 Some(Founding::Implicit) => past.has_gone_ahead,
                 Some(Founding::Init) => true,

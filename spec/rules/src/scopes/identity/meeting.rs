@@ -286,6 +286,10 @@ impl<'a> Meeting<'a> {
             if !is_outbid && !matches!(role, Role::Following) {
                 break;
             }
+            if leads {
+                // A leader steps down if it hears nobody between two timeouts.
+                self.fire(candidate, &Timer::Election);
+            }
             self.fire(candidate, &Timer::Election);
             self.tick(candidate);
             if !leads && self.ballot(candidate) == before {
@@ -297,7 +301,9 @@ impl<'a> Meeting<'a> {
             let before = self.decided();
             self.connect();
             for host in self.group.clone() {
-                if host == candidate || matches!(self.world.hosts[host].state().role, Role::Following) {
+                // Rivals of the candidate keep quiet as long as it tries to lead.
+                let follows = |host: usize| matches!(self.world.hosts[host].state().role, Role::Following);
+                if host == candidate || follows(host) || follows(candidate) {
                     self.tick(host);
                 }
             }

@@ -55,6 +55,8 @@ pub(super) struct Past {
     pub(super) met: BTreeMap<Id, (u64, Option<u64>)>,
     /// The numbers whose successor the operator has told it to await, and whether at once.
     pub(super) told: BTreeMap<Id, bool>,
+    /// The latest store of each number when the operator last told it of a loss.
+    pub(super) told_after: BTreeMap<Id, Option<u64>>,
 }
 
 /// What the judge knows of the cluster of a site.
@@ -148,6 +150,7 @@ impl World {
             runs: Vec::new(),
             met: BTreeMap::new(),
             told: BTreeMap::new(),
+            told_after: BTreeMap::new(),
         }
     }
 
@@ -175,7 +178,9 @@ impl World {
     }
 
     pub(super) fn note_declared(&mut self, host: usize, lost: Id, accepts_lost_writes: bool, at_once: bool) {
+        let latest = self.site(host).stores.get(&lost).copied();
         self.past_mut(host).told.insert(lost, at_once);
+        self.past_mut(host).told_after.insert(lost, latest);
         let (past, decided) = (self.past(host), self.hosts[host].disk().durable.decided);
         let is_unaware = !past.is_admitted && !past.has_heard && past.founding != Some(Founding::RequireInit);
         let looks_whole = at_once && past.is_successor && (is_unaware || !past.has_voted && decided > 0);

@@ -5,11 +5,14 @@ use super::judge::Findings;
 use super::world::World;
 
 pub(super) const EVERY_MEMBER_VOTES: &str = "every-member-votes";
+/// How often the operator looks at the cluster. A node that is being replaced refuses the command.
+const ROUNDS: usize = 3;
 
 impl World {
-    /// Ends the faults in a copy of this world, and judges whether all of `hosts` then vote for one
-    /// write. They all start, and the operator runs `node replace` at each host that has neither
-    /// met a peer's store nor been told of its loss. Then they do their chores.
+    /// Ends the faults in a copy of this world, and judges whether all of `hosts` then admit each
+    /// other, and vote for one write. They all start, and the operator runs `node replace` at each
+    /// host that has neither met a peer's store nor been told of its loss. Then they do their
+    /// chores.
     ///
     /// This can only hold if `hosts` are the members of a cluster, with the latest store of each
     /// number, and if a quorum has kept its stores or the operator has admitted some at once.
@@ -29,34 +32,43 @@ impl World {
             }
         }
         let begun = world.clone();
-        // Each host may have to lead once: the others may lack a quorum, or have been demoted.
+        // One host stays the leader: an election would make the others save, and so hide a wedge.
         let mut group = hosts.to_vec();
-        let completes = hosts.iter().any(|_| {
+        let is_awaited = |peer| hosts.iter().any(|host| world.past(*host).told.contains_key(&world.node(peer)));
+        group.sort_by_key(|host| world.past(*host).is_successor || is_awaited(*host));
+        let completes = (0..ROUNDS).any(|_| {
             for (host, peer) in hosts.iter().flat_map(|host| hosts.iter().map(move |peer| (*host, *peer))) {
                 if host != peer && world.must_be_told(host, peer, &begun) {
                     take(&mut world, Action::Replace(host, peer));
                 }
             }
-            take(&mut world, Action::Chores(group.clone()));
-            take(&mut world, Action::Run(group.clone()));
+            for action in [Action::Run, Action::Chores, Action::Run] {
+                take(&mut world, action(group.clone()));
+            }
             // The chores must get there without the help of a client's write.
-            let voters = take(&mut world.clone(), Action::Write(group[0], group.clone()));
-            group.rotate_left(1);
-            hosts.iter().all(|host| voters.contains(host))
+            let mut after = world.clone();
+            let voters = take(&mut after, Action::Write(group[0], group.clone()));
+            let talks = |host: usize| hosts.iter().all(|peer| host == *peer || after.has_met(host, *peer));
+            hosts.iter().all(|host| voters.contains(host) && talks(*host))
         });
         found.require(EVERY_MEMBER_VOTES, completes, || {
-            "once the faults have ended and the loss is declared at each node, some node never votes".into()
+            "once the faults have ended and the loss is declared at each node, some node stays out".into()
         });
         found
+    }
+
+    fn has_met(&self, host: usize, peer: usize) -> bool {
+        self.past(host).met.get(&self.node(peer)).is_some_and(|(store, _)| *store == self.past(peer).store)
     }
 
     /// Whether the operator has yet to tell `host` that `peer` has a new store. A declaration is
     /// spent if the log has since registered a store that was lost, too.
     fn must_be_told(&self, host: usize, peer: usize, begun: &World) -> bool {
         let (past, node, store) = (self.past(host), self.node(peer), self.past(peer).store);
-        let has_met = past.met.get(&node).is_some_and(|(met, _)| *met == store);
         let registered = self.registered(host, node);
         let is_spent = registered != begun.registered(host, node) && registered != Some(store);
-        self.past(peer).is_successor && !has_met && (is_spent || !past.told.contains_key(&node))
+        self.past(peer).is_successor
+            && !self.has_met(host, peer)
+            && (is_spent || past.told_after.get(&node) != Some(&Some(store)))
     }
 }
