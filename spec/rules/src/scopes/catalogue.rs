@@ -21,6 +21,7 @@ mod partitions;
 mod reads;
 mod repeated_reads;
 mod sessions;
+mod short;
 mod snapshots;
 
 use super::prefix::Play;
@@ -144,8 +145,8 @@ fn elect() -> Play {
 }
 
 /// The scopes that take the longest. The default run must end within a minute on two cores, so
-/// these are visited with `--full` only.
-const LONG: [&str; 27] = [
+/// these are visited with `--full` only. So are those for which `short.rs` has a smaller version.
+const LONG: [&str; 30] = [
     "batches",
     "deposed-read",
     "five-replicas",
@@ -154,6 +155,7 @@ const LONG: [&str; 27] = [
     "handed-on-in-part",
     "inherited-read",
     "invariant-three-ballots",
+    "leader-further-behind",
     "level-raised",
     "new-leader-read",
     "new-value-beyond-horizon",
@@ -161,6 +163,7 @@ const LONG: [&str; 27] = [
     "overtaken-beside-a-stranger",
     "partitions-behind",
     "partitions-of-three-twice",
+    "pre-vote-three-ballots",
     "read-over-lost-session",
     "retry",
     "sessions",
@@ -173,6 +176,7 @@ const LONG: [&str; 27] = [
     "two-clients-all-at-once",
     "two-clients-new-leader",
     "two-slots-three-ballots",
+    "two-slots-two-ballots",
 ];
 
 /// Every scope, in the order in which `check` visits them.
@@ -199,7 +203,7 @@ pub fn scopes() -> Vec<Scope> {
     for scope in all.iter_mut().filter(|scope| LONG.contains(&scope.name)) {
         scope.default = false;
     }
-    all
+    short::beside(all)
 }
 
 /// The scope called `name`.

@@ -49,7 +49,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             restarts: Some(1),
             ..plain(
                 "one-slot-two-ballots",
-                "Two of three nodes compete for one slot, any node restarts once, and any message may be lost or late.",
+                "Two of three nodes compete for one slot, and any message may be lost or late.",
             )
         },
         Scope {

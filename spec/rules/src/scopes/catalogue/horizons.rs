@@ -1,8 +1,8 @@
 //! Scopes in which the members change with a horizon that is wider than the window, as on real
 //! nodes. They add restarts, registrations and changes of settings while a change is pending.
 //!
-//! They begin like those in `members.rs`. With a horizon of 2 slots, a change in slot 3 takes effect
-//! at slot 6, and is complete once 8 slots are decided.
+//! They begin like those in `members.rs`. With a horizon of 2 slots, a change in slot 3 takes
+//! effect at slot 6, and is complete once 8 slots are decided.
 
 use super::levels::acts;
 use super::members::{RAISED, begun, name, named};
@@ -11,10 +11,10 @@ use crate::properties::participants::Want;
 use crate::scopes::prefix::Play;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, Timers};
-use paxos_model::replica::Options;
 use paxos_model::replica::message::Act;
 use paxos_model::replica::registration::{Promotion, Registration};
 use paxos_model::replica::settings::Change;
+use paxos_model::replica::{Options, Timer};
 
 fn wide() -> Options {
     Options { horizon: 2, ..options() }
@@ -27,7 +27,10 @@ pub(super) fn scopes() -> Vec<Scope> {
         let registration = Registration { rpc: "a:1".into(), promotion: Promotion::Votes, ..Registration::default() };
         Act::Register { based_on, node: node.into(), registration: registration.into() }
     };
-    // All three voters have voted to leave node 0 as the only one. Nobody knows that this is chosen.
+    let missed = |tag, then: Option<Play>| {
+        (Want::Command(write(tag)), [Play::AdmitWithout(2, vec![1])].into_iter().chain(then).collect::<Vec<_>>())
+    };
+    // All three voters have voted to leave node 0 as the only one. Nobody knows that it is chosen.
     let shrinking = |name, description, options, sources| {
         let removal = (Want::Members(RAISED, named(&[0], &[])), vec![Play::AdmitUnheard(3, vec![0])]);
         begun(name, description, options, (&[0, 1, 2], &[], &[]), vec![removal], sources)
@@ -90,7 +93,8 @@ pub(super) fn scopes() -> Vec<Scope> {
                 )],
             )
         },
-        // Node 1 has missed three slots, which is one more than the horizon.
+        // Node 1 has missed three slots, which is one more than the horizon. The leader's timer
+        // ends the report that node 1 gave when the level was raised.
         Scope {
             elections: vec![1, 0],
             restarts: Some(1),
@@ -103,7 +107,7 @@ pub(super) fn scopes() -> Vec<Scope> {
                 "A learner that is too far behind is to vote, catches up, and restarts.",
                 wide(),
                 (&[0], &[1], &[]),
-                (1..=3).map(|tag| (Want::Command(write(tag)), vec![Play::AdmitWithout(2, vec![1])])).collect(),
+                vec![missed(1, None), missed(2, None), missed(3, Some(Play::Fire(0, Timer::Election)))],
                 vec![acts(0, 5, vec![name(RAISED, &[0, 1], &[])])],
             )
         },

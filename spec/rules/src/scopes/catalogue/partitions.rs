@@ -109,7 +109,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             witnesses: vec![Witness::SteppedDown],
             ..three(
                 "two-leaders-of-five",
-                "Two of five nodes lead, and one leader must emerge over every star, chain and majority.",
+                "Two of five nodes lead, and one leader must emerge over stars, chains and majorities.",
             )
         },
     ]
