@@ -54,7 +54,6 @@ CHEAP_SCOPES = (
     "level-raised",
     "new-leader-read",
     "new-value-beyond-horizon",
-    "node-joins",
     "overtaken-beside-a-stranger",
     "partitions-behind",
     "partitions-of-three-twice",

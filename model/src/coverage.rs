@@ -274,7 +274,7 @@ marks! {
     RegistrationRefused,
     /// A leader proposes a no-op, so that the new members come to rule.
     FilledUp,
-    /// A voter tells its promise to a candidate that it does not know to be a voter.
+    /// A replica tells its promise to a candidate that it would not ask for a pre-vote.
     PromiseTold,
     /// A leader that will be no member hands over.
     LeaderLeaves,

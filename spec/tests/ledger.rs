@@ -166,6 +166,7 @@ fn scopes_of(judged_in: &str) -> BTreeSet<String> {
         "scopes of identity" => set(paxos_rules::scopes::identity::scopes().iter().map(|scope| scope.name)),
         "scopes with a script" => those(&|scope| !scope.prefix.is_empty()),
         "scopes whose bounds say so" => those(&|scope| scope.bounds().contains("progress checked")),
+        "scopes whose bounds name recovery" => those(&|scope| scope.bounds().contains("recovery checked")),
         name if name.starts_with('`') => BTreeSet::new(),
         other => panic!("which scopes are: {other}"),
     };

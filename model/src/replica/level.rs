@@ -19,7 +19,7 @@ use crate::machine::{StateMachine, Value};
 use stateright::actor::Id;
 
 /// Whether an entry raises the level above `supported`.
-fn raises_above<C: Value>(supported: u32, entry: &Entry<C>) -> bool {
+pub(super) fn raises_above<C: Value>(supported: u32, entry: &Entry<C>) -> bool {
     let raises = |operation: &Operation<C>| match operation {
         Operation::InSession { act: Act::RaiseLevel(settings), .. } => settings.level > supported,
         Operation::InSession { .. } | Operation::Open { .. } => false,

@@ -16,6 +16,8 @@
 //! - A leader that learns of a membership change begins a new ballot, and a candidate needs a
 //!   quorum of both the old and the new members. So a leader has promises from the members of every
 //!   slot in which it may propose.
+//! - A candidate that learns of a membership change begins a new ballot, too. A voter may have been
+//!   demoted, given a new disk and promoted again, and the new disk knows no promise of the old one.
 //! - A removed node may be switched off once the change is *complete*: the new members have decided
 //!   their first `horizon` slots. To vote in the last of these slots, an acceptor must have decided
 //!   every slot of the old configuration. So by then a quorum of the new members has stored all the
@@ -29,7 +31,7 @@
 //!   later entries from them. Either side may have missed a membership change, and this exchange
 //!   lets the side that is behind catch up.
 
-use super::ballot::Slot;
+use super::ballot::{Ballot, Slot};
 use super::configuration::{Configuration, Role as MemberRole};
 use super::message::Message;
 use super::operation::Entry;
@@ -105,8 +107,20 @@ impl<S: StateMachine> State<S> {
 impl<S: StateMachine> Handler<'_, '_, S> {
     /// Whether this replica may lead: it is a voter, at present or in a coming slot.
     pub(super) fn is_voter(&self) -> bool {
+        self.knows_as_voter(self.id)
+    }
+
+    /// Whether `node` is a voter of some undecided slot, by the entries that this replica has.
+    pub(super) fn knows_as_voter(&self, node: Id) -> bool {
         let slots = self.open_slots();
-        self.all_configurations().over(slots).any(|configuration| configuration.is_voter(self.id))
+        self.all_configurations().over(slots).any(|configuration| configuration.is_voter(node))
+    }
+
+    /// Whether this replica, if it is no voter, may have been demoted: it has given a promise, the
+    /// members have changed, and it is still one of them.
+    pub(super) fn may_be_demoted(&self) -> bool {
+        let (ruling, latest) = self.all_configurations().latest();
+        self.state.durable.promised > Ballot::default() && ruling > 0 && latest.members.contains_key(&self.id)
     }
 
     /// Whether to accept messages from `node` as coming from a member.
@@ -165,6 +179,26 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             self.prepare();
         } else if self.awaits_members() {
             self.arm_flush_if_waiting();
+        }
+    }
+
+    /// If this replica is a candidate: its ballot, and the slot from which the latest members rule.
+    /// Every change raises that slot, even if a later one restores the same members.
+    pub(super) fn candidacy(&self) -> Option<(Ballot, Slot)> {
+        let Role::Preparing(proposer) = &self.state.role else { return None };
+        Some((proposer.ballot, self.all_configurations().latest().0))
+    }
+
+    /// After entries or a snapshot were applied: if the members have changed since the candidacy
+    /// was as `before`, its promises are void. A replica that is still a voter begins a new ballot.
+    pub(super) fn renew_candidacy(&mut self, before: Option<(Ballot, Slot)>) {
+        if before.is_none() || before == self.candidacy() {
+            return;
+        }
+        if self.is_voter() {
+            self.prepare();
+        } else {
+            self.follow_nobody();
         }
     }
 

@@ -33,6 +33,8 @@ pub(crate) struct Outputs {
 
 pub(crate) struct Cluster {
     pub(crate) replica: Replica<Kv>,
+    /// The replica of the nodes that the file of `replica` does not list.
+    pub(crate) joining: Replica<Kv>,
     pub(crate) nodes: Vec<State<Kv>>,
     pub(crate) disks: Vec<Option<Arc<Durable<Kv>>>>,
     pub(crate) timers: Vec<BTreeSet<Timer>>,
@@ -49,26 +51,37 @@ impl Cluster {
 
     pub(crate) fn of(configuration: Configuration, options: Options) -> Self {
         let count = configuration.members.len();
-        let replica = Replica::new(configuration, options);
         let mut this = Cluster {
+            joining: Replica::new(Configuration::of_voters(0), options.clone()),
+            replica: Replica::new(configuration, options),
             nodes: Vec::new(),
-            disks: vec![None; count],
-            timers: vec![BTreeSet::new(); count],
+            disks: Vec::new(),
+            timers: Vec::new(),
             pool: Vec::new(),
             replies: Vec::new(),
             cut: BTreeSet::new(),
-            replica,
         };
-        for node in 0..count {
-            let started = step(&this.replica, node.into(), None, &None, &Input::Start);
-            this.nodes.push(started.state.expect("a start gives a state"));
-            this.take_outputs(node, started.outputs);
-        }
+        this.start_up_to(count);
         this
     }
 
+    /// Starts nodes with empty disks until there are `count`.
+    pub(crate) fn start_up_to(&mut self, count: usize) {
+        for node in self.nodes.len()..count {
+            let started = step(self.replica_of(node), node.into(), None, &None, &Input::Start);
+            self.nodes.push(started.state.expect("a start gives a state"));
+            self.disks.push(None);
+            self.timers.push(BTreeSet::new());
+            self.take_outputs(node, started.outputs);
+        }
+    }
+
+    fn replica_of(&self, node: usize) -> &Replica<Kv> {
+        if node < self.replica.configurations.at(0).members.len() { &self.replica } else { &self.joining }
+    }
+
     pub(crate) fn run(&mut self, node: usize, input: Input<Msg, Timer>) -> Outputs {
-        let done = step(&self.replica, node.into(), Some(&self.nodes[node]), &self.disks[node], &input);
+        let done = step(self.replica_of(node), node.into(), Some(&self.nodes[node]), &self.disks[node], &input);
         if let Some(state) = done.state {
             self.nodes[node] = state;
         }
@@ -120,7 +133,7 @@ impl Cluster {
     /// Lets a node crash and start again from what it has saved.
     pub(crate) fn restart(&mut self, node: usize) {
         self.timers[node].clear();
-        let started = step(&self.replica, node.into(), None, &self.disks[node], &Input::Start);
+        let started = step(self.replica_of(node), node.into(), None, &self.disks[node], &Input::Start);
         self.nodes[node] = started.state.expect("a start gives a state");
         self.take_outputs(node, started.outputs);
     }
@@ -152,6 +165,11 @@ impl Cluster {
     /// Delivers all messages in order and fires the zero-delay timers, until nothing is left to do.
     /// Drops the messages from and to nodes that are cut off. Returns the delivered messages.
     pub(crate) fn settle(&mut self) -> Vec<Envelope> {
+        self.settle_losing(|_| false)
+    }
+
+    /// Like [`Cluster::settle`], and the messages that `is_lost` names are lost, too.
+    pub(crate) fn settle_losing(&mut self, is_lost: impl Fn(&Envelope) -> bool) -> Vec<Envelope> {
         let mut delivered = Vec::new();
         loop {
             assert!(delivered.len() < 10_000, "the cluster does not settle");
@@ -159,7 +177,7 @@ impl Cluster {
                 let envelope = self.pool.remove(0);
                 let lost = envelope.src != envelope.dst
                     && (self.cut.contains(&envelope.src) || self.cut.contains(&envelope.dst));
-                if !lost {
+                if !lost && !is_lost(&envelope) {
                     self.deliver(envelope.src, envelope.dst, envelope.msg.clone());
                     delivered.push(envelope);
                 }

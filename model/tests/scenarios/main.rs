@@ -5,9 +5,11 @@
 mod cluster;
 mod founding;
 mod leading;
+mod members;
 mod network;
 mod phrases;
 mod reads;
+mod recovery;
 mod requests;
 mod sessions;
 mod snapshots;

@@ -48,8 +48,23 @@ fn a_ballot_is_taken_from_its_owner_only() {
     for message in of_a_leader {
         assert!(!ignores(1, message(ours)), "{:?}", message(ours));
         assert!(ignores(2, message(ours)), "{:?} of another", message(ours));
-        assert!(ignores(9, message(ballot(1, 9))), "{:?} of a stranger", message(ours));
+        assert!(only_fetches(&mut Cluster::new(3, options()), 9, message(ballot(1, 9))), "{:?}", message(ours));
     }
+}
+
+/// Whether node 0 stays as it is, and at most asks the sender of a message for the log.
+fn only_fetches(cluster: &mut Cluster, src: usize, message: Msg) -> bool {
+    let before = cluster.nodes[0].clone();
+    let outputs = cluster.deliver(src, 0, message);
+    let fetches = cluster.take(|_| true).iter().all(|sent| sent.dst == src && sent.msg == fetch(0));
+    cluster.nodes[0] == before && outputs.saves == 0 && fetches
+}
+
+#[test]
+fn a_stranger_cannot_bring_entries_or_a_snapshot_of_level_0() {
+    assert!(ignores(9, Message::Decided { from: 0, entries: vec![Entry::Noop] }));
+    assert!(ignores(9, Message::Part { slot: 5, after: None, pieces: vec![], last: true }));
+    assert!(ignores(9, Message::Part { slot: NUMBER_MAX, after: None, pieces: vec![], last: false }));
 }
 
 #[test]
@@ -120,14 +135,12 @@ fn a_learner_is_heard_and_does_not_count() {
     let mut configuration = Configuration::of_voters(3);
     configuration.members.insert(Id::from(2), Role::Learner);
     let mut cluster = Cluster::of(configuration, options());
-    let before = cluster.nodes[0].clone();
     for message in [
         Message::PreVote { ballot: ballot(1, 2), promised: Ballot::default() },
         Message::Prepare { ballot: ballot(1, 2) },
         accept(ballot(1, 2), 0, "a"),
     ] {
-        assert!(cluster.deliver(2, 0, message).sent.is_empty());
-        assert!(cluster.nodes[0] == before);
+        assert!(only_fetches(&mut cluster, 2, message));
     }
     cluster.timeout(2, Timer::Election);
     assert!(cluster.pool.is_empty(), "a learner does not want to lead");

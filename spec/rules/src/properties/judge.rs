@@ -36,7 +36,7 @@ use std::collections::BTreeMap;
 pub struct Judge<M: Specified = Kv> {
     /// The replica, exactly as it is deployed.
     pub replica: Replica<AuditOf<M>>,
-    /// The replicas whose options differ from those of `replica`.
+    /// The replicas whose options or files differ from those of `replica`.
     pub differing: BTreeMap<Id, Replica<AuditOf<M>>>,
     /// The members at the beginning, and the limits on sessions.
     pub configuration: Configuration,
@@ -99,7 +99,10 @@ impl<M: Specified> Judge<M> {
         }
         // The settings in the log are those of all nodes, whatever their files say.
         let is_common = self.differing.is_empty() || seen.after.executor.settings.is_some();
+        // A node that joins may be sent the applied state of any slot, and may pass it on.
+        let joins = self.everybody.members.len() > self.configuration.members.len();
         if is_common
+            && !joins
             && !broken.iter().any(|(rule, _)| *rule == Rule::Snapshots)
             && let Some(why) =
                 snapshots::not_the_common_one(&settings::options_of(&replica.options, seen.after), seen.after)

@@ -6,11 +6,12 @@
 //! need the history of the run.
 //!
 //! More rules are checked on states instead of steps: [`progress`], `timers-set` ([`timers`]),
-//! `inductive-invariant` ([`invariant`]) and `founded-if-new` ([`founding`]).
+//! `inductive-invariant` ([`invariant`]), `founded-if-new` ([`founding`]) and `recovery`.
 
 pub mod again;
 pub mod answers;
 pub mod audit;
+pub(crate) mod ballots;
 pub mod bounds;
 pub mod effect;
 pub mod founding;
@@ -21,6 +22,7 @@ pub mod logged_settings;
 pub mod participants;
 pub mod progress;
 pub mod record;
+pub(crate) mod recovery;
 pub mod refines;
 pub mod rule;
 pub mod seen;

@@ -104,7 +104,8 @@ pub enum Rule {
     /// level, unless the cluster is new. See [`settings`](super::settings).
     LevelIsSupported,
     /// `members`: a node that proposes in a slot uses the membership that the log defines for that
-    /// slot, and a learner becomes a voter only once it has caught up. See
+    /// slot, a learner becomes a voter only once it has caught up, and no candidate or leader keeps
+    /// its ballot when it learns of a membership change. See
     /// [`logged_settings`](super::logged_settings) and [`settings`](super::settings).
     Members,
 }

@@ -78,8 +78,8 @@ fn since<S: Judged>(state: &State<S>) -> Slot {
 /// has reached, and describes any mismatch. If the settings have changed since that slot, the
 /// snapshot only has to be older than the change.
 ///
-/// The caller must rule out that the snapshot came from a node with a different snapshot interval.
-/// Such a snapshot may rightly be at another slot.
+/// The caller must rule out that the snapshot came from a node with a different snapshot interval,
+/// or was made for a node that joins. Such a snapshot may rightly be at another slot.
 pub fn not_the_common_one<S: Judged>(options: &Options, state: &State<S>) -> Option<String> {
     let (decided, has) = (state.durable.decided, state.durable.snapshot.applied);
     let Some(slot) = due(options, state) else {
@@ -91,8 +91,9 @@ pub fn not_the_common_one<S: Judged>(options: &Options, state: &State<S>) -> Opt
 
 /// Reports a snapshot that is at the wrong slot. A replica's snapshot must be at the last multiple
 /// of `snapshot_every` that the replica has reached. A snapshot received from another node may be
-/// at a later slot, because that node may use another interval. A snapshot that is still arriving
-/// must cover more slots than the replica has decided.
+/// at a later slot, because that node may use another interval, or may have sent its applied state
+/// to a node that joins. A snapshot that is still arriving must cover more slots than the replica
+/// has decided.
 fn elsewhere<S: Judged>(options: &Options, seen: &Seen<'_, S>, before: &State<S>, state: &State<S>) -> Option<String> {
     let decided = state.durable.decided;
     let has = state.durable.snapshot.applied;
@@ -111,7 +112,7 @@ fn elsewhere<S: Judged>(options: &Options, seen: &Seen<'_, S>, before: &State<S>
         before.durable.snapshot.applied
     };
     let is_sent = matches!(seen.delivered(), Some((_, Message::Part { slot, .. })) if *slot == has);
-    let may_be_later = due(options, state).is_some_and(|slot| has > slot) && (is_sent || had == has);
+    let may_be_later = due(options, state).is_none_or(|slot| has > slot) && (is_sent || had == has);
     if may_be_later { None } else { not_the_common_one(options, state) }
 }
 
@@ -197,12 +198,14 @@ fn miscounted<S: Judged>(before: &State<S>, after: &State<S>, extent: Extent) ->
     })
 }
 
-/// The log still has the slot that a member which is being helped will ask for next.
+/// The log still has the slot that a member which is being helped will ask for next. A node that
+/// joins asks for slot 0, and needs no entry before its snapshot.
 fn gone_too_soon<S: Judged>(seen: &Seen<'_, S>, state: &State<S>) -> Option<String> {
     let first = state.durable.first();
     if let Some((src, Message::Fetch { from, .. })) = seen.delivered()
         && let Some(served) = state.serving.get(&src)
         && (first..served.needs()).contains(from)
+        && !(*from == 0 && state.executor.level() > 0 && matches!(served.sent, Sent::Parts(..)))
     {
         let (other, needs) = (usize::from(src), served.needs());
         return Some(format!("keeps only the slots from {needs} on for node {other}, which asks for slot {from}"));
@@ -279,7 +282,7 @@ fn forgotten<S: Judged>(options: &Options, seen: &Seen<'_, S>, before: &State<S>
                 format!("remembers the wrong sender of its snapshot after a part from node {}", usize::from(src))
             })
         }
-        (src, Message::Heartbeat { .. }) => {
+        (src, Message::Heartbeat { ballot, .. }) if after.following == Some(*ballot) => {
             let fetch = |(dst, message): &(Id, MessageOf<S>)| matches!(message, Message::Fetch { .. }).then_some(*dst);
             let asked = seen.sends.iter().find_map(fetch)?;
             let in_turn = before.stalled % 2 == 1 && before.stalled < options.source_patience;
@@ -307,6 +310,10 @@ fn asks_no_more<S: Judged>(seen: &Seen<'_, S>, after: &State<S>) -> Option<Strin
 ///   receiving the latest.
 /// - A chunk that may still be in flight is sent again only after a pause.
 /// - The snapshot must cover more slots than the requester has decided.
+///
+/// From feature level 1 on, the requester may be a node that joins. It is sent a snapshot in place
+/// of slot 0: the applied state, unless the latest snapshot has the settings. Which nodes must be
+/// treated so is left to `prefix`.
 fn not_continued<S: Judged>(seen: &Seen<'_, S>, before: &State<S>) -> Option<String> {
     let passed = match seen.delivered() {
         Some((_, Message::Fetch { from, .. } | Message::Heartbeat { decided: from, .. })) => *from,
@@ -317,31 +324,32 @@ fn not_continued<S: Judged>(seen: &Seen<'_, S>, before: &State<S>) -> Option<Str
         return Some(format!("sends a snapshot to a node that has decided {passed} slots, which is further"));
     }
     let Some((src, Message::Fetch { from, arriving })) = seen.delivered() else { return None };
-    let latest = &before.durable.snapshot;
     let has = |executor: &Executor<S>| arriving.as_ref().is_some_and(|arrived| arrived.slot == executor.applied);
-    let kept = before.serving.get(&src).and_then(|served| match &served.sent {
-        Sent::Parts(snapshot, after) if has(snapshot) || !has(latest) => Some((snapshot, after, served)),
-        _ => None,
-    });
-    let snapshot = kept.map_or(latest, |(snapshot, ..)| snapshot);
-    let after = arriving.as_ref().filter(|_| has(snapshot)).and_then(|arrived| arrived.after.clone());
-    let on_its_way = kept.is_some_and(|(_, sent, served)| after <= *sent && served.silent < served.again);
-    let expected = *from < before.durable.first() && *from < snapshot.applied && !on_its_way;
+    let due = |latest: &Executor<S>, first: Slot| {
+        let kept = before.serving.get(&src).and_then(|served| match &served.sent {
+            Sent::Parts(snapshot, after) if has(snapshot) || !has(latest) => Some((snapshot, after, served)),
+            _ => None,
+        });
+        let snapshot = kept.map_or(latest, |(snapshot, ..)| snapshot);
+        let after = arriving.as_ref().filter(|_| has(snapshot)).and_then(|arrived| arrived.after.clone());
+        let on_its_way = kept.is_some_and(|(_, sent, served)| after <= *sent && served.silent < served.again);
+        (*from < first && *from < snapshot.applied && !on_its_way).then_some((snapshot.applied, after))
+    };
+    let (latest, first) = (&before.durable.snapshot, before.durable.first());
+    let expected = due(latest, first);
+    let for_joining = if latest.applied > 0 && latest.level() > 0 { latest } else { &before.executor };
     let sent = seen.sends.iter().find_map(|(_, message)| match message {
         Message::Part { slot, after, .. } => Some((*slot, after.clone())),
         _ => None,
     });
-    let right = sent == expected.then_some((snapshot.applied, after));
+    let right = sent == expected || before.executor.level() > 0 && sent == due(for_joining, first.max(1));
     (!right).then(|| {
         let (src, sent) = (
             usize::from(src),
             sent.map_or("no part".into(), |(slot, _)| format!("a part of the snapshot of slot {slot}")),
         );
-        let due = if expected {
-            format!("the next part of that of slot {} is due", snapshot.applied)
-        } else {
-            "none is due".into()
-        };
+        let due =
+            expected.map_or("none is due".into(), |(slot, _)| format!("the next part of that of slot {slot} is due"));
         format!("answers the fetch of node {src} with {sent}, but {due}")
     })
 }

@@ -10,7 +10,7 @@ pub use crate::released_names::step::Looks;
 
 use super::rule::Rule;
 use super::transition::{self, ReplicaStep, stored_or_empty};
-use super::{again, answers, bounds, refines, sent_once, settings, snapshots, timers};
+use super::{again, answers, ballots, bounds, refines, sent_once, settings, snapshots, timers};
 use paxos_model::replica::Replica;
 use paxos_model::replica::configuration::Configuration;
 
@@ -54,6 +54,7 @@ pub fn broken_anyway<S: Judged>(
         (Rule::SentOnce, sent_once::sent_twice(replica, seen)),
         (Rule::LevelIsSupported, settings::beyond_level(replica.level, seen)),
         (Rule::Members, settings::unready_voter(seen)),
+        (Rule::Members, ballots::outlives_change(seen)),
         (Rule::Snapshots, snapshots::broken(options, seen, before, after, extent)),
         // Skip the last two rules if the step changed nothing and sent nothing. Such a step
         // corresponds to no action of the abstract protocol, and repeating it would do nothing

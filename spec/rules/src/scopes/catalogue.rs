@@ -1,6 +1,7 @@
 //! The catalogue: every scope of replicas, by name. The scopes are defined in the files below, by
 //! topic, and most of them start from the same base scope.
 
+mod absences;
 pub(super) mod any_machine;
 mod attempts;
 mod ballots;
@@ -19,6 +20,7 @@ mod members;
 mod own;
 mod partitions;
 mod reads;
+pub(super) mod recovery;
 mod repeated_reads;
 mod sessions;
 mod short;
@@ -199,6 +201,8 @@ pub fn scopes() -> Vec<Scope> {
     all.extend(founding::scopes());
     all.extend(members::scopes());
     all.extend(horizons::scopes());
+    all.extend(absences::scopes());
+    all.extend(recovery::scopes());
     all.extend(invariant::scopes());
     for scope in all.iter_mut().filter(|scope| LONG.contains(&scope.name)) {
         scope.default = false;

@@ -11,6 +11,7 @@ use crate::properties::founding::FOUNDED_IF_NEW;
 use crate::properties::judge::Rule;
 use crate::properties::participants::{ClientOf, ItemOf, ParticipantOf, WantOf};
 use crate::properties::record::ProgressOf;
+use crate::properties::recovery::RECOVERY;
 use crate::properties::specified::Specified;
 use crate::scopes::SystemOf;
 use paxos_model::replica::message::{Message, Outcome};
@@ -65,6 +66,7 @@ fn why_in_state<M: Specified>(system: &SystemOf<M>, state: &State, property: &st
         "timers-set" => Referee::timer_amiss(&view),
         SUCCESSORS => Referee::complete_too_early(&view),
         FOUNDED_IF_NEW => referee.founded_wrongly(&view),
+        RECOVERY => view.locals().find_map(|local| referee.not_recovered(local)),
         INDUCTIVE_INVARIANT => {
             let mut told = view.facts_by_topic().into_iter();
             let clause = told.find_map(|(topic, facts)| referee.clause_broken(topic, facts.into_iter()))?;

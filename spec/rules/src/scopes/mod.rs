@@ -36,16 +36,16 @@ use crate::messages::row;
 use crate::properties::audit::{AuditOf, Tagged};
 use crate::properties::founding;
 use crate::properties::judge::Judge;
-use crate::properties::participants::{ClientOf, ItemOf, ParticipantOf, WantOf};
+use crate::properties::participants::{ClientOf, ItemOf, MsgOf, ParticipantOf, WantOf};
 use crate::properties::progress::Links;
 use crate::properties::specified::Specified;
 use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::{Configuration, Configurations, Role};
-use paxos_model::replica::message::{Act, Operation};
+use paxos_model::replica::message::{Act, Message, Operation};
 use paxos_model::replica::{Options, Replica, Timer};
 use prefix::{Beginning, Broken, Play};
 use referee::Referee;
-use stateright::actor::Id;
+use stateright::actor::{Actor, Id, Out};
 use std::collections::BTreeSet;
 use witness::Witness;
 
@@ -84,7 +84,8 @@ pub struct ScopeOf<M: Specified> {
     pub replicas: usize,
     /// The replicas that are learners. The others are voters.
     pub learners: Vec<usize>,
-    /// The replicas that are no members at the beginning, and know none.
+    /// The replicas that are no members at the beginning. They know neither the members nor the
+    /// limits on sessions.
     pub joining: Vec<usize>,
     /// The options of all replicas that `differing` does not name.
     pub options: Options,
@@ -97,7 +98,8 @@ pub struct ScopeOf<M: Specified> {
     pub downgraded: Vec<usize>,
     /// The number of sessions that may be open, and of replies that each session keeps.
     pub sessions: (usize, u64),
-    /// For each node, the number of ballots that it may begin.
+    /// For each node, the number of ballots that it may begin. The ballot with which a candidate
+    /// goes on after it has learned of a membership change does not count.
     pub elections: Vec<u8>,
     /// The number of restarts in a run; `None` for any number.
     pub restarts: Option<u8>,
@@ -156,8 +158,7 @@ impl<M: Specified> ScopeOf<M> {
         }
         self.old.iter().for_each(|node| nodes[*node].level = 0);
         for node in &self.joining {
-            let nobody = Configuration { members: Default::default(), ..self.configuration() };
-            nodes[*node].configurations = Configurations::new(nobody);
+            nodes[*node].configurations = Configurations::new(Configuration::of_voters(0));
         }
         nodes
     }
@@ -193,6 +194,11 @@ impl<M: Specified> ScopeOf<M> {
         self.prefix.iter().filter_map(Play::founder::<AuditOf<M>>).map(|(node, _)| node.into()).collect()
     }
 
+    /// Whether a new cluster is recovered from each state that a node stores.
+    fn recovers(&self) -> bool {
+        catalogue::recovery::RECOVERED.contains(&self.name)
+    }
+
     /// The items of all scripts.
     fn items(&self) -> impl Iterator<Item = &ItemOf<M>> {
         self.clients.iter().flat_map(|client| match client {
@@ -205,12 +211,13 @@ impl<M: Specified> ScopeOf<M> {
     pub fn judge(&self) -> Judge<M> {
         let reads_locally = |item: &ItemOf<M>| matches!(item.want, WantOf::LocalRead(_));
         let nodes = self.nodes();
+        let differing = self.differing.iter().map(|(node, _)| node).chain(&self.joining);
         let mut judge = Judge {
             replica: Replica::new(self.configuration(), self.options.clone()),
             configuration: self.configuration(),
             everybody: self.everybody(),
             names_members: false,
-            differing: self.differing.iter().map(|(node, _)| (Id::from(*node), nodes[*node].clone())).collect(),
+            differing: differing.map(|node| (Id::from(*node), nodes[*node].clone())).collect(),
             options: self.options.clone(),
             levels: (0..).map(Id::from).zip(nodes.iter().map(|node| node.level)).collect(),
             reads_locally: self.items().any(reads_locally),
@@ -269,18 +276,38 @@ impl<M: Specified> ScopeOf<M> {
         for node in &self.restarting {
             restarts[*node] = true;
         }
+        let falls_behind = self.options.horizon < self.slots;
+        let meets_unlisted = self.meets_unlisted(&judge, &beginning);
         let settings = Settings {
             salt: variation.salt,
             reduce: variation.reduce,
             restarts,
             restarts_max: self.restarts,
             caps: self.elections.clone(),
-            reducible: network::reducible::<M>(self.timers.step_down, self.options.horizon < self.slots),
+            reducible: network::reducible::<M>(self.timers.step_down, falls_behind, meets_unlisted),
             once: |_, message| arrives_once(message),
             lost: self.losses.lost::<M>(),
             timers: |_, _| true,
         };
         Ok(System::new(parties, Referee::new(self.clone(), judge), settings).beginning(beginning.into_engine()))
+    }
+
+    /// Whether a replica at feature level 0 may get a `Prepare` from a node that is no voter in its
+    /// file: from a client, or from a node that was promoted.
+    fn meets_unlisted(&self, judge: &Judge<M>, beginning: &Beginning<M>) -> bool {
+        let is_at_level_0 = |node: &usize| {
+            let seat = &beginning.seats[*node];
+            let restarted = || judge.replica.on_start((*node).into(), &seat.stored, &mut Out::new());
+            seat.state.replica().is_some_and(|state| state.executor.level() == 0)
+                || self.restarting.contains(node) && restarted().executor.level() == 0
+        };
+        let unlisted = || self.learners.iter().chain(&self.joining).filter(|node| self.elections[**node] > 0);
+        let listed = (0..self.replicas).filter(|node| !self.joining.contains(node));
+        let meets = listed.filter(is_at_level_0).any(|node| unlisted().any(|other| *other != node));
+        let prepares = |(src, _, message): &(Id, Id, MsgOf<M>)| {
+            usize::from(*src) >= self.replicas && matches!(message, Message::Prepare { .. })
+        };
+        judge.names_members && meets || beginning.network.iter().any(prepares)
     }
 
     /// The number of different operations that leaders are given without a client's script.
@@ -381,6 +408,7 @@ impl<M: Specified> ScopeOf<M> {
         if !self.progress.is_empty() {
             bounds.push(format!("progress checked over {} of links", plural(self.progress.len(), "set")));
         }
+        bounds.extend(self.recovers().then(|| "recovery checked".into()));
         bounds.join(", ")
     }
 }

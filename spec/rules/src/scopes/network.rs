@@ -18,13 +18,30 @@ pub fn arrives_once<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value>(
 
 /// Tells the messages that the search may remove once they are dead. `steps_down` says whether a
 /// leader may step down in the scope, and `falls_behind` whether a replica may be too far behind to
-/// vote.
-pub(super) fn reducible<M: Specified>(steps_down: bool, falls_behind: bool) -> fn(&MsgOf<M>) -> bool {
-    match (steps_down, falls_behind) {
-        (true, true) => |message| row(message).fate == Fate::Dies,
-        (true, false) => |message| matches!(row(message).fate, Fate::Dies | Fate::Horizon),
-        (false, true) => |message| matches!(row(message).fate, Fate::Dies | Fate::Contact),
-        (false, false) => |message| matches!(row(message).fate, Fate::Dies | Fate::Contact | Fate::Horizon),
+/// vote. `meets_unlisted` says whether a replica at feature level 0 may hear a candidate that is no
+/// voter in its file: it only fetches from that one, and promises once it has caught up.
+pub(super) fn reducible<M: Specified>(
+    steps_down: bool,
+    falls_behind: bool,
+    meets_unlisted: bool,
+) -> fn(&MsgOf<M>) -> bool {
+    fn dies<M: Specified, const DOWN: bool, const BEHIND: bool, const UNLISTED: bool>(message: &MsgOf<M>) -> bool {
+        match row(message).fate {
+            Fate::Dies => !(UNLISTED && matches!(message, Message::Prepare { .. })),
+            Fate::Contact => !DOWN,
+            Fate::Horizon => !BEHIND,
+            Fate::Once | Fate::Stays => false,
+        }
+    }
+    match (steps_down, falls_behind, meets_unlisted) {
+        (true, true, true) => dies::<M, true, true, true>,
+        (true, true, false) => dies::<M, true, true, false>,
+        (true, false, true) => dies::<M, true, false, true>,
+        (true, false, false) => dies::<M, true, false, false>,
+        (false, true, true) => dies::<M, false, true, true>,
+        (false, true, false) => dies::<M, false, true, false>,
+        (false, false, true) => dies::<M, false, false, true>,
+        (false, false, false) => dies::<M, false, false, false>,
     }
 }
 

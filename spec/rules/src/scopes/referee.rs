@@ -8,13 +8,15 @@ use crate::engine::{
     self, Cost, Depends, Ghost, Local, Observed, Part, Predicate, StepRecord, StepView, TopicFacts, View,
 };
 use crate::properties::audit::AuditOf;
-use crate::properties::effect::Effect;
+use crate::properties::ballots;
+use crate::properties::effect::{Effect, digest};
 use crate::properties::founding::{self, FOUNDED_IF_NEW};
 use crate::properties::invariant::{self, ClauseFacts, Facts, Topic};
 use crate::properties::judge::{Judge, Rule};
 use crate::properties::participants::{MsgOf, ParticipantOf, ParticipantStateOf, Stored};
 use crate::properties::progress::{self, Frozen, Memo};
 use crate::properties::record::RecordOf;
+use crate::properties::recovery::{self, RECOVERY};
 use crate::properties::specified::Specified;
 use crate::properties::step::Seen;
 use crate::properties::timers;
@@ -50,6 +52,7 @@ enum Demand {
     Progress,
     Successors,
     Founding,
+    Recovery,
     Invariant,
 }
 
@@ -61,6 +64,7 @@ impl Demand {
             Demand::Progress => ("progress", Depends::Locals),
             Demand::Successors => (SUCCESSORS, Depends::Locals),
             Demand::Founding => (FOUNDED_IF_NEW, Depends::Both),
+            Demand::Recovery => (RECOVERY, Depends::Each),
             Demand::Invariant => (INDUCTIVE_INVARIANT, Depends::Facts),
         }
     }
@@ -73,6 +77,8 @@ pub struct Referee<M: Specified = Kv> {
     demands: Vec<Demand>,
     schedules: Memo<M>,
     progress: DashMap<(usize, SmallVec<[u32; 5]>), bool, FxBuildHasher>,
+    /// Whether `recovery` holds, by the node and the digest of what it has stored.
+    recovered: DashMap<(usize, u64), bool, FxBuildHasher>,
     /// The bits of the rules that had something to judge so far.
     asked: AtomicU32,
 }
@@ -86,9 +92,18 @@ impl<M: Specified> Referee<M> {
         let progress = (!scope.progress.is_empty()).then_some(Demand::Progress);
         let successors = judge.names_members.then_some(Demand::Successors);
         let founding = (!scope.founders().is_empty()).then_some(Demand::Founding);
-        let asked = [Some(Demand::TimersSet), progress, successors, founding, Some(Demand::Invariant)];
+        let recovery = scope.recovers().then_some(Demand::Recovery);
+        let asked = [Some(Demand::TimersSet), progress, successors, founding, recovery, Some(Demand::Invariant)];
         let demands = asked.into_iter().flatten().collect();
-        Referee { scope, judge, demands, schedules, progress: DashMap::default(), asked: AtomicU32::new(0) }
+        Referee {
+            scope,
+            judge,
+            demands,
+            schedules,
+            progress: DashMap::default(),
+            recovered: DashMap::default(),
+            asked: AtomicU32::new(0),
+        }
     }
 
     /// Whether the rule `name` has applied to any step so far. Always true for properties that are
@@ -217,6 +232,11 @@ impl<M: Specified> Referee<M> {
         founding::broken(&self.judge, &self.scope.founders(), view.record(), &replicas)
     }
 
+    /// Says how a cluster that is recovered from the storage of this node fails, if it does.
+    pub(super) fn not_recovered(&self, local: &Local<ParticipantOf<M>>) -> Option<String> {
+        recovery::broken(self.schedules.replicas().get(local.node)?, local.node.into(), local.stored.as_ref()?)
+    }
+
     fn timer_amiss_at(local: &Local<ParticipantOf<M>>) -> Option<String> {
         timers::amiss(local.state.replica()?, &local.timers)
     }
@@ -310,7 +330,10 @@ impl<M: Specified> Ghost<ParticipantOf<M>> for Referee<M> {
             return Cost::Forbidden;
         }
         let begun = after.durable.promised;
-        if begun != before.durable.promised && usize::from(begun.node) == step.node {
+        // A candidate that learns of a membership change goes on in a new ballot. That is still one
+        // candidacy, and the scope's changes bound how often it happens.
+        let goes_on = matches!(before.role, Role::Preparing(_)) && ballots::learns_of_change(before, after);
+        if begun != before.durable.promised && usize::from(begun.node) == step.node && !goes_on {
             return Cost::Counter(step.node);
         }
         Cost::Free
@@ -341,7 +364,9 @@ impl<M: Specified> Ghost<ParticipantOf<M>> for Referee<M> {
             Demand::Progress => self.makes_progress(view),
             Demand::Successors => Self::complete_too_early(view).is_none(),
             Demand::Founding => self.founded_wrongly(view).is_none(),
-            Demand::TimersSet | Demand::Invariant => unreachable!("it is asked of each node, or of facts"),
+            Demand::TimersSet | Demand::Recovery | Demand::Invariant => {
+                unreachable!("it is asked of each node, or of facts")
+            }
         }
     }
 
@@ -381,7 +406,11 @@ impl<M: Specified> Ghost<ParticipantOf<M>> for Referee<M> {
         self.clause_broken(topic, facts).is_none()
     }
 
-    fn evaluate_at(&self, _: usize, local: &Local<ParticipantOf<M>>) -> bool {
+    fn evaluate_at(&self, index: usize, local: &Local<ParticipantOf<M>>) -> bool {
+        if matches!(self.demands[index - self.scope.witnesses.len()], Demand::Recovery) {
+            let key = (local.node, digest(&local.stored));
+            return *self.recovered.entry(key).or_insert_with(|| self.not_recovered(local).is_none());
+        }
         Self::timer_amiss_at(local).is_none()
     }
 

@@ -40,12 +40,14 @@ pub struct Memo<M: Specified = Kv> {
 /// The state of the cluster between two rounds of a fair schedule. It determines the rest of the
 /// run, so a later run that reaches the same situation can reuse a cached success. A run records
 /// situations only until a leader has answered every request.
-#[derive(PartialEq, Eq, Hash)]
+#[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Situation {
     pub(super) links: Links,
     pub(super) timeouts: Timeouts,
     /// Whether the nodes have been given the probes: see [`PROBES`](super::schedule::PROBES).
     pub(super) probed: bool,
+    /// Whether a single probe was given, which only has to be answered.
+    pub(super) lone: bool,
     /// The number of each node's state.
     pub(super) nodes: SmallVec<[(Id, u32); 5]>,
     /// For each timer, in how many rounds it is due.

@@ -12,6 +12,10 @@
 //! stuck one moving and so hide a bug. Then each node is given a write and a read. A refused
 //! request is sent again, as a client would do.
 //!
+//! A node with a request fetches entries and contacts all members, and a write wakes waiting reads.
+//! So one request can free another. Further runs therefore give a single write or a single read to
+//! a single member, which must answer it.
+//!
 //! *What it assumes.* One node times out well before the others: its election timeout is four
 //! resend intervals, and theirs is seven. Deployed nodes draw their timeouts at random, so a gap
 //! like this occurs sooner or later. When node 0 has the shortest timeout and there are at least
@@ -76,13 +80,19 @@ fn tell_with<M: Specified>(
     timeouts: Timeouts,
 ) -> Option<String> {
     let mut run = Schedule::new(memo, frozen, links, timeouts);
-    let mut told = Vec::new();
+    let mut told: Vec<(u64, String)> = Vec::new();
     let mut known: BTreeMap<Id, String> = BTreeMap::new();
+    let mut last = 0;
     let why = run.guarded(|run| {
+        // A run with a single probe goes back to the round before the probes.
+        if std::mem::replace(&mut last, run.round) > run.round {
+            told.retain(|(round, _)| *round < run.round);
+            known.clear();
+        }
         for (id, node) in run.nodes() {
             let doing = doing(node);
             if known.get(&id) != Some(&doing) {
-                told.push(format!("  round {}: node {} {doing}", run.round, usize::from(id)));
+                told.push((run.round, format!("  round {}: node {} {doing}", run.round, usize::from(id))));
                 known.insert(id, doing);
             }
         }
@@ -92,7 +102,7 @@ fn tell_with<M: Specified>(
     let first = timeouts.first;
     let mut text = format!("{why}, if the links {links:?} are up, and node {first} times out first, then {others}\n");
     text += "All messages are lost, and then:\n";
-    text += &told.join("\n");
+    text += &told.into_iter().map(|(_, line)| line).collect::<Vec<_>>().join("\n");
     text += &format!("\nAt the end, after round {}:\n", run.round);
     for (id, node) in run.nodes() {
         text += &format!("  node {} {}{}\n", usize::from(id), doing(node), run.waiting(id));

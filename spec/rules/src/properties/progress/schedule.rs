@@ -54,6 +54,7 @@ impl Frozen {
 /// A step of the schedule: the round, the node, and the input.
 pub type Taken<M> = (u64, Id, Input<MsgOf<M>, Timer>);
 
+#[derive(Clone)]
 pub struct Schedule<'a, M: Specified> {
     pub(super) memo: &'a Memo<M>,
     pub(super) links: &'a Links,
@@ -71,6 +72,8 @@ pub struct Schedule<'a, M: Specified> {
     pub(super) unsent: BTreeSet<(Id, u64)>,
     /// Whether the nodes have been given the probes.
     pub(super) probed: bool,
+    /// Whether a single probe was given, which only has to be answered.
+    pub(super) lone: bool,
     pub taken: Option<Vec<Taken<M>>>,
     /// The situations that this schedule went through before any leader had answered every request,
     /// each with the number of rounds left. If the schedule succeeds, they are cached in the
@@ -148,6 +151,7 @@ impl<'a, M: Specified> Schedule<'a, M> {
             unanswered: BTreeSet::new(),
             unsent: BTreeSet::new(),
             probed: false,
+            lone: false,
             taken: None,
             trail: Vec::new(),
         };
@@ -173,6 +177,7 @@ impl<'a, M: Specified> Schedule<'a, M> {
             links: *self.links,
             timeouts: self.timeouts,
             probed: self.probed,
+            lone: self.lone,
             nodes: self.nodes.iter().map(|(id, state)| (*id, *state)).collect(),
             due: self.timers_left(),
             earlier: self.earlier.iter().copied().collect(),

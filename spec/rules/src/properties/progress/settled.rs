@@ -57,11 +57,31 @@ impl<M: Specified> Schedule<'_, M> {
             return Ok(());
         }
         self.probed = true;
-        for id in self.nodes.keys() {
-            self.unsent.extend(PROBES.map(|number| (*id, number)));
-            self.unanswered.extend(PROBES.map(|number| (*id, number)));
+        let trail = std::mem::take(&mut self.trail);
+        let unprobed = self.clone();
+        self.trail = trail;
+        self.unsent.extend(self.nodes.keys().flat_map(|id| PROBES.map(|number| (*id, number))));
+        self.unanswered.clone_from(&self.unsent);
+        self.settle(watch)?;
+        for probe in unprobed.lone_probes() {
+            let mut run =
+                Schedule { lone: true, unsent: [probe].into(), unanswered: [probe].into(), ..unprobed.clone() };
+            watch(&run);
+            if let Err(why) = run.settle(watch) {
+                *self = run;
+                let (node, kind) = (usize::from(probe.0), if probe.1 == PROBES[0] { "write" } else { "read" });
+                return Err(format!("{why}, with a {kind} at node {node} as the only new request"));
+            }
+            self.trail.append(&mut run.trail);
         }
-        self.settle(watch).map(|_| ())
+        Ok(())
+    }
+
+    /// The probes that are also tried alone, each with its node. Every node has the shortest
+    /// timeout in some schedule, so every node gets a write alone and a read alone.
+    fn lone_probes(&self) -> Vec<(Id, u64)> {
+        let in_turn = self.nodes.range(Id::from(self.timeouts.first)..).chain(&self.nodes).map(|(id, _)| *id);
+        in_turn.zip(PROBES).filter(|(id, _)| self.timeouts.others_are_equal && !self.is_out(*id)).collect()
     }
 
     /// Runs rounds until a leader has answered every request and then stayed the leader for
@@ -81,6 +101,9 @@ impl<M: Specified> Schedule<'_, M> {
             }
             self.round()?;
             watch(self);
+            if self.lone && self.unanswered.is_empty() && self.round <= answered_by {
+                return Ok(Settled::Anew);
+            }
             if let Some(leader) = self.leader().filter(|leader| self.unserved(*leader).is_none()) {
                 let now = (leader, self.ballot(leader));
                 match first_to_serve {
@@ -241,8 +264,15 @@ impl<M: Specified> Schedule<'_, M> {
 
     /// Whether some follower has promised a higher ballot than the leader's. That follower will
     /// depose this leader, so the `progress` rule does not require this leader to stay in office.
+    /// After a membership change the same holds of a node that polls: it may have learned only in
+    /// this round that the leader is a voter.
     fn promised_above(&self, leader: Id) -> bool {
-        let waits = |node: &State<AuditOf<M>>| matches!(node.role, Role::Following);
+        let has_changed = self.configurations().1.latest().0 > 0;
+        let waits = |node: &State<AuditOf<M>>| match node.role {
+            Role::Following => true,
+            Role::Polling { .. } => has_changed,
+            Role::Preparing(_) | Role::Leading(_) => false,
+        };
         self.nodes().any(|(_, node)| waits(node) && node.durable.promised > self.ballot(leader))
     }
 

@@ -12,7 +12,7 @@ use crate::refinement::protocol::Domain;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
-use paxos_model::replica::message::{Message, MessageOf};
+use paxos_model::replica::message::{Act, Entry, Message, MessageOf, Operation};
 use paxos_model::replica::{Role, State};
 use stateright::actor::Id;
 
@@ -55,11 +55,23 @@ fn rests_on<S: Judged>(
         }
     }
     if let Some((src, message)) = seen.delivered()
-        && is_member(configuration, seen.before, src)
+        && (is_member(configuration, seen.before, src) || is_past_level_0(message, seen))
     {
         tells(domain, &mut known, before, src, message);
     }
     known
+}
+
+/// Whether a message brings decisions that take a replica beyond feature level 0. Its sender is a
+/// member then, even if the replica's file does not list it.
+fn is_past_level_0<S: Judged>(message: &MessageOf<S>, seen: &Seen<'_, S>) -> bool {
+    let raises = |operation: &Operation<_>| matches!(operation, Operation::InSession { act: Act::RaiseLevel(_), .. });
+    let shows_level = match message {
+        Message::Decided { entries, .. } => entries.iter().flat_map(Entry::operations).any(raises),
+        Message::Part { .. } => seen.after.executor.level() > 0,
+        _ => false,
+    };
+    shows_level && seen.before.executor.level() == 0
 }
 
 /// Whether a node would still report the same votes as when it promised: since then it has stored

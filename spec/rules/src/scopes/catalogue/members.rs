@@ -23,7 +23,7 @@ const CLIENT: usize = 3;
 /// The settings since this slot are those with which the level is raised.
 pub(super) const RAISED: u64 = 3;
 
-fn narrow() -> Options {
+pub(super) fn narrow() -> Options {
     Options { horizon: 1, ..options() }
 }
 
@@ -44,7 +44,7 @@ pub(super) fn name(based_on: u64, voters: &[usize], learners: &[usize]) -> Act<c
 }
 
 /// The nodes of a scope: voters, learners, and nodes that are no members yet.
-type Nodes<'a> = (&'a [usize], &'a [usize], &'a [usize]);
+pub(super) type Nodes<'a> = (&'a [usize], &'a [usize], &'a [usize]);
 
 /// Builds a scope whose search begins with node 0 leading, at feature level 1, and with a session
 /// open for the first client. `earlier` lists further requests that this client has made before the

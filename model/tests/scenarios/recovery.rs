@@ -1,0 +1,108 @@
+//! A new cluster from the store of one node: who its members are, and which answers of the old
+//! cluster it contradicts.
+
+use crate::cluster::Cluster;
+use crate::members::short;
+use crate::phrases::applied;
+use paxos_model::kv::{Command, Put, Reply, Written};
+use paxos_model::replica::configuration::Configuration;
+use paxos_model::replica::durable::Durable;
+use paxos_model::replica::message::{Act, Done, Message, Outcome, Refusal, Request};
+use paxos_model::replica::{Options, Timer};
+
+/// Recovers a cluster from what `survivor` has saved. The other voters are lost.
+fn recover(cluster: &mut Cluster, survivor: usize) {
+    let stored = Durable::clone(cluster.disks[survivor].as_ref().expect("it has saved"));
+    cluster.disks[survivor] = Some(cluster.replica.recover(survivor.into(), stored).into());
+    cluster.pool.clear();
+    cluster.cut = (0..3).filter(|node| *node != survivor).collect();
+    cluster.restart(survivor);
+}
+
+#[test]
+fn a_node_that_joins_after_a_recovery_from_slot_0_gets_the_settings() {
+    let mut cluster = Cluster::led(Configuration::of_voters(3), 4, short());
+    recover(&mut cluster, 1);
+    cluster.name(1, &[1], &[3]);
+    assert_eq!(cluster.nodes[3].executor, cluster.nodes[1].executor);
+}
+
+#[test]
+fn a_recovery_amid_a_change_leaves_one_member() {
+    let mut cluster = Cluster::raised(3);
+    let slot = cluster.nodes[0].durable.decided;
+    cluster.ask(0, cluster.naming(0, &[0, 1], &[]));
+    cluster.settle_losing(|sent| matches!(sent.msg, Message::Accept { slot: at, .. } if at > slot));
+    recover(&mut cluster, 0);
+    assert!(cluster.writes_at(0));
+}
+
+/// Three nodes with a session each. Node 0 leads, and puts each write into a slot of its own.
+fn with_sessions(sessions_max: usize) -> Cluster {
+    let options = Options { pipeline: 2, batch_max: 1, pre_vote: false, ..short() };
+    let mut cluster = Cluster::led(Configuration { sessions_max, ..Configuration::of_voters(3) }, 3, options);
+    assert!((0..3).all(|node| cluster.writes_at(node)));
+    cluster
+}
+
+/// Request `number` at `node`: to take the lock, if nobody has it.
+fn take_lock(cluster: &mut Cluster, node: usize, number: u64, holder: &str) {
+    let puts = vec![Put { key: "lock".into(), val: holder.into(), ver: Some(1) }];
+    let act = Act::Apply(Command::Write { puts, atomic: false });
+    cluster.request(node, number, Request::Write { session: None, act });
+}
+
+fn conflicts(cluster: &Cluster, number: u64) -> bool {
+    let Some(Outcome::Done(Done::Applied(Reply::Written(written)))) = cluster.reply(number) else { return false };
+    matches!(written[..], [Written::Conflict(_)])
+}
+
+#[test]
+fn a_write_that_conflicted_is_applied_if_the_survivor_lacks_the_write_before_it() {
+    let mut cluster = with_sessions(8);
+    let slot = cluster.nodes[0].durable.decided;
+    take_lock(&mut cluster, 0, 1, "winner");
+    take_lock(&mut cluster, 0, 2, "loser");
+    cluster.settle_losing(|sent| sent.dst == 2 && !matches!(sent.msg, Message::Accept { slot: at, .. } if at > slot));
+    assert!(applied(cluster.reply(1)) && conflicts(&cluster, 2));
+    recover(&mut cluster, 2);
+    cluster.elect(2);
+    assert_eq!(cluster.value(2, "lock"), "loser");
+}
+
+/// Only node 0 votes for request 1 of node 2. Then node 1 leads without node 0.
+fn overrule_a_vote(cluster: &mut Cluster) {
+    take_lock(cluster, 2, 1, "loser");
+    cluster.settle_losing(|sent| sent.dst != 0);
+    cluster.cut.insert(0);
+    cluster.elect(1);
+}
+
+#[test]
+fn a_write_that_conflicted_is_applied_if_the_survivor_has_an_overruled_vote_for_it() {
+    let mut cluster = with_sessions(8);
+    overrule_a_vote(&mut cluster);
+    take_lock(&mut cluster, 1, 2, "winner");
+    cluster.settle();
+    cluster.timeout(2, Timer::Resend);
+    cluster.settle();
+    assert!(applied(cluster.reply(2)) && conflicts(&cluster, 1));
+    recover(&mut cluster, 0);
+    cluster.elect(0);
+    assert_eq!(cluster.value(0, "lock"), "loser");
+}
+
+#[test]
+fn a_write_that_was_refused_is_applied_if_the_survivor_lacks_the_end_of_its_session() {
+    let mut cluster = with_sessions(3);
+    overrule_a_vote(&mut cluster);
+    for _ in 0..2 {
+        cluster.perform(1, Act::OpenSession);
+    }
+    cluster.timeout(2, Timer::Resend);
+    cluster.settle();
+    assert_eq!(cluster.reply(1), Some(&Outcome::Refused(Refusal::SessionExpired)));
+    recover(&mut cluster, 0);
+    cluster.elect(0);
+    assert_eq!(cluster.value(0, "lock"), "loser");
+}

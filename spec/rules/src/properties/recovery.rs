@@ -1,0 +1,211 @@
+//! `recovery`: whatever a node has stored, [`Replica::recover`] makes a working cluster of it.
+//!
+//! The property is judged on each stored state of each node, in the scopes whose bounds say so:
+//!
+//! 1. The node starts as the only member, with the applied state and the settings that it had. No
+//!    number of an old member is free.
+//! 2. It leads, proposes every entry that it had voted for in the same slot, and does a write.
+//! 3. A new node is added. It has the survivor's state at every slot, and answers a read.
+//! 4. If the horizon is short, the new node becomes a voter, and a write at it is done.
+//!
+//! Both nodes run without a configuration file, as `node join` starts them. The new cluster has no
+//! faults, and one order of its messages is tried.
+
+use super::audit::{AuditOf, EntryOf, Tagged};
+use super::founding;
+use super::participants::{MsgOf, Stored};
+use super::specified::Specified;
+use crate::engine::panic_text;
+use paxos_model::coverage;
+use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::configuration::{Configuration, Role as MemberRole};
+use paxos_model::replica::durable::Durable;
+use paxos_model::replica::executor::Executor;
+use paxos_model::replica::message::{Act, Done, Message, Outcome, OutcomeOf, Request};
+use paxos_model::replica::settings::Settings;
+use paxos_model::replica::{Replica, Role, State, Timer};
+use paxos_model::trace::{Input, step};
+use stateright::actor::{Actor, Command, Id, Out};
+use std::collections::{BTreeMap, VecDeque};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+/// The name of the property.
+pub(crate) const RECOVERY: &str = "recovery";
+
+/// The client of the new cluster. No node has its number.
+const CLIENT: usize = 1000;
+/// The steps within which each request must be done.
+const STEPS_MAX: usize = 20_000;
+/// A change is complete after twice the horizon. With a longer horizon, waiting for that would take
+/// most of the time of a search.
+const HORIZON_MAX: u64 = 4;
+
+/// Says how the cluster that is recovered from what `node` has `stored` fails, if it does.
+pub(crate) fn broken<M: Specified>(
+    replica: &Replica<AuditOf<M>>,
+    node: Id,
+    stored: &Stored<AuditOf<M>>,
+) -> Option<String> {
+    let ran = coverage::unseen(|| catch_unwind(AssertUnwindSafe(|| recover(replica, node, stored))));
+    let why = ran.unwrap_or_else(|said| Err(format!("a handler panics: {}", panic_text(&*said)))).err()?;
+    Some(format!("A cluster is recovered from what node {} has stored, and {why}.", usize::from(node)))
+}
+
+fn recover<M: Specified>(replica: &Replica<AuditOf<M>>, node: Id, stored: &Stored<AuditOf<M>>) -> Result<(), String> {
+    let old = replica.on_start(node, &Some(stored.clone()), &mut Out::new());
+    let recovered = Arc::new(replica.recover(node, Durable::clone(stored)));
+    let mut cluster = Cluster::<M>::new(replica, node, recovered);
+    keeps(replica, node, &old, &cluster.nodes[&node])?;
+
+    let (command, query) = M::probe();
+    let write = Request::Write { session: None, act: Act::Apply(Tagged { tag: 0, command }) };
+    cluster.serve(node, write.clone(), "a write")?;
+    if let Some((slot, _)) = founding::votes(stored).find(|(at, _)| cluster.proposed.get(*at) != stored.log.get(*at)) {
+        return Err(format!("it does not propose the entry of its vote in slot {slot}"));
+    }
+
+    let joiner = Id::from(cluster.settings().next_number);
+    cluster.start(joiner, None);
+    cluster.name(joiner, MemberRole::Learner)?;
+    cluster.serve(joiner, Request::Read(query), "a read at a new node")?;
+    if cluster.settings().horizon <= HORIZON_MAX {
+        cluster.name(joiner, MemberRole::Voter)?;
+        cluster.serve(joiner, write, "a write at a new voter")?;
+    }
+    Ok(())
+}
+
+/// Compares the state in which the survivor starts with the one in which it would have restarted.
+fn keeps<M: Specified>(
+    replica: &Replica<AuditOf<M>>,
+    node: Id,
+    old: &State<AuditOf<M>>,
+    new: &State<AuditOf<M>>,
+) -> Result<(), String> {
+    let settings = new.executor.settings.as_deref().ok_or("it has no settings")?;
+    let file = Settings::of_file(replica.configurations.at(0), &replica.options);
+    let had = old.executor.settings.as_deref().unwrap_or(&file);
+    let is_alone = |(_, of): (Slot, &Configuration)| of.members.len() == 1 && of.is_voter(node);
+    let applied = |state: &State<AuditOf<M>>| Executor { settings: None, ..state.executor.clone() };
+    let limits = |of: &Settings| (of.level, of.horizon, of.values());
+    let own = had.registered.iter().filter(|(of, _)| *of == node);
+    let (was, is) = (&old.durable, &new.durable);
+    let demands = [
+        (settings.configurations.iter().all(is_alone), "it is not the only member"),
+        (settings.complete_at() == 0, "it waits for a membership change"),
+        (applied(new) == applied(old), "it has another applied state"),
+        (limits(settings) == limits(had), "it has other settings"),
+        (settings.since == new.executor.applied, "its settings do not date from the recovery"),
+        (settings.next_number >= had.next_number.max(usize::from(node) + 1), "a number that was used is free"),
+        (settings.registered.iter().eq(own), "it has other registrations than its own"),
+        (is.promised >= was.promised && is.incarnation >= was.incarnation, "it may use a number again"),
+        (is.arriving.is_none(), "it keeps a part of a snapshot of the old cluster"),
+        (is.first() == is.decided, "it keeps entries that others would apply with the old members"),
+    ];
+    demands.into_iter().find(|(holds, _)| !holds).map_or(Ok(()), |(_, why)| Err(why.into()))
+}
+
+/// The new cluster. Messages to other nodes are lost.
+struct Cluster<M: Specified> {
+    replica: Replica<AuditOf<M>>,
+    survivor: Id,
+    nodes: BTreeMap<Id, State<AuditOf<M>>>,
+    inputs: VecDeque<(Id, Input<MsgOf<M>, Timer>)>,
+    /// The answers to the client's requests, in order.
+    answers: Vec<OutcomeOf<AuditOf<M>>>,
+    /// The first proposal in each slot.
+    proposed: BTreeMap<Slot, EntryOf<M>>,
+    /// The first state that a node had with each number of applied slots.
+    applied: BTreeMap<Slot, Executor<AuditOf<M>>>,
+}
+
+impl<M: Specified> Cluster<M> {
+    fn new(old: &Replica<AuditOf<M>>, survivor: Id, recovered: Stored<AuditOf<M>>) -> Self {
+        let mut cluster = Cluster {
+            replica: Replica::new(Configuration::of_voters(0), old.options.clone()),
+            survivor,
+            nodes: BTreeMap::new(),
+            inputs: VecDeque::new(),
+            answers: Vec::new(),
+            proposed: BTreeMap::new(),
+            applied: BTreeMap::new(),
+        };
+        cluster.start(survivor, Some(recovered));
+        cluster
+    }
+
+    fn start(&mut self, node: Id, stored: Option<Stored<AuditOf<M>>>) {
+        self.nodes.insert(node, self.replica.on_start(node, &stored, &mut Out::new()));
+    }
+
+    fn settings(&self) -> Arc<Settings> {
+        self.nodes[&self.survivor].executor.settings.clone().expect("a level is never lowered")
+    }
+
+    /// Waits until the members may change, and gives `joiner` this role beside the survivor.
+    fn name(&mut self, joiner: Id, role: MemberRole) -> Result<(), String> {
+        let is_complete = |this: &Self| this.nodes[&this.survivor].durable.decided >= this.settings().complete_at();
+        self.run_until("a membership change", is_complete)?;
+        let members = vec![(self.survivor, MemberRole::Voter), (joiner, role)];
+        let act = Act::ChangeMembers { based_on: self.settings().since, members };
+        self.serve(self.survivor, Request::Write { session: None, act }, "a membership change")
+    }
+
+    fn serve(&mut self, node: Id, request: Request<Tagged<M::Command>, M::Query>, what: &str) -> Result<(), String> {
+        let number = self.answers.len();
+        let msg = Message::Request { number: number as u64, timeout_ms: 1000, request };
+        self.inputs.push_back((node, Input::Deliver { src: CLIENT.into(), msg }));
+        self.run_until(what, |this| this.answers.len() > number)?;
+        match self.answers[number] {
+            Outcome::Done(Done::Set { allowed: false, .. }) | Outcome::Refused(_) | Outcome::Unknown(_) => {
+                Err(format!("{what} fails"))
+            }
+            Outcome::Done(_) | Outcome::Answer { .. } => Ok(()),
+        }
+    }
+
+    /// Handles the inputs in order. Timers other than the flush timer fire when none is left.
+    fn run_until(&mut self, what: &str, is_done: impl Fn(&Self) -> bool) -> Result<(), String> {
+        for _ in 0..STEPS_MAX {
+            if is_done(self) {
+                return Ok(());
+            }
+            if let Some((node, input)) = self.inputs.pop_front() {
+                self.step(node, &input)?;
+            } else if matches!(self.nodes[&self.survivor].role, Role::Following) {
+                self.inputs.push_back((self.survivor, Input::Timeout(Timer::Election)));
+            } else {
+                self.inputs.extend(self.nodes.keys().map(|node| (*node, Input::Timeout(Timer::Resend))));
+            }
+        }
+        Err(format!("{what} is not done after {STEPS_MAX} steps"))
+    }
+
+    fn step(&mut self, node: Id, input: &Input<MsgOf<M>, Timer>) -> Result<(), String> {
+        let Some(state) = self.nodes.get_mut(&node) else { return Ok(()) };
+        let done = step(&self.replica, node, Some(state), &None, input);
+        if let Some(next) = done.state {
+            *state = next;
+        }
+        let executor = &state.executor;
+        if executor.applied > 0 && self.applied.entry(executor.applied).or_insert_with(|| executor.clone()) != executor
+        {
+            return Err(format!("two nodes have different states after {} slots", executor.applied));
+        }
+        for output in done.outputs {
+            match output {
+                Command::Send(_, Message::Reply { outcome, .. }) => self.answers.push(outcome),
+                Command::Send(dst, msg) => {
+                    if let Message::Accept { slot, entry, .. } = &msg {
+                        self.proposed.entry(*slot).or_insert_with(|| entry.clone());
+                    }
+                    self.inputs.push_back((dst, Input::Deliver { src: node, msg }));
+                }
+                Command::SetTimer(Timer::Flush, _) => self.inputs.push_back((node, Input::Timeout(Timer::Flush))),
+                Command::SetTimer(..) | Command::CancelTimer(_) | Command::Save(_) | Command::ChooseRandom(..) => {}
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,51 @@
+//! Scopes in which a new cluster is recovered from each state that a node stores.
+
+use super::levels::acts;
+use super::members::{RAISED, begun, name, narrow};
+use super::{base, one_operation_each};
+use crate::scopes::witness::Witness;
+use crate::scopes::{Losses, Scope};
+
+/// The scopes that judge `recovery`. Those of other files add holes between votes, founders' marks,
+/// snapshots that have arrived in part, registrations and changed settings.
+pub(in crate::scopes) const RECOVERED: [&str; 7] = [
+    "founded-by-two",
+    "hole",
+    "members-in-a-snapshot",
+    "recovered-amid-a-change",
+    "recovered-from-slot-0",
+    "settings-changed",
+    "snapshot-resent",
+];
+
+/// The scopes of this file.
+pub(super) fn scopes() -> Vec<Scope> {
+    vec![
+        Scope {
+            elections: vec![1, 0, 0],
+            restarts: Some(0),
+            restarting: vec![],
+            slots: 2,
+            overfull: false,
+            losses: Losses::Third,
+            clients: vec![one_operation_each(&[0])],
+            witnesses: vec![Witness::Chosen],
+            ..base(
+                "recovered-from-slot-0",
+                "A cluster is recovered from a node that has stored no decision, and a new node joins it.",
+            )
+        },
+        Scope {
+            elections: vec![1, 0, 0],
+            witnesses: vec![Witness::Left],
+            ..begun(
+                "recovered-amid-a-change",
+                "A cluster is recovered from a node that stays, leaves or is promoted, at each point of that change.",
+                narrow(),
+                (&[0, 1], &[2], &[]),
+                vec![],
+                vec![acts(0, 2, vec![name(RAISED, &[0, 2], &[])])],
+            )
+        },
+    ]
+}
