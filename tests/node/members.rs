@@ -224,6 +224,7 @@ fn one_node_of_three_begins_a_new_cluster() {
     };
     let asked = recover(&[]);
     assert!(!asked.status.success() && text(&asked.stdout).contains("decided"), "{}", text(&asked.stderr));
+    assert!(text(&asked.stdout).contains("answered with a conflict"), "{}", text(&asked.stdout));
     assert!(!cluster.directory.path().join("new").exists());
     let made = recover(&["--accept-lost-writes"]);
     let said = text(&made.stdout);

@@ -17,7 +17,7 @@
 //!   quorum of both the old and the new members. So a leader has promises from the members of every
 //!   slot in which it may propose.
 //! - A candidate that learns of a membership change begins a new ballot, too. A voter may have been
-//!   demoted, given a new disk and promoted again, and the new disk knows no promise of the old one.
+//!   demoted, given a new disk and promoted again, and the new disk keeps no earlier promise.
 //! - A removed node may be switched off once the change is *complete*: the new members have decided
 //!   their first `horizon` slots. To vote in the last of these slots, an acceptor must have decided
 //!   every slot of the old configuration. So by then a quorum of the new members has stored all the

@@ -2,12 +2,19 @@
 //! cluster is permanently lost.
 //!
 //! The node becomes the only member. It keeps its decided entries and its votes. As a quorum by
-//! itself, it leads and proposes the undecided entries that it voted for. The old cluster may or
-//! may not have chosen these entries. Applying them contradicts no answer: their clients were told
-//! either that the write is done or that its outcome is unknown.
+//! itself, it leads, proposes the undecided entries that it voted for, and fills the holes between
+//! them with no-ops.
 //!
-//! Data that only the lost nodes held is gone. The old cluster's nodes and messages must never
-//! reach the new cluster.
+//! From the node's first undecided slot on, the new log may differ from the old one, so it may
+//! contradict any answer that depended on those slots:
+//!
+//! - A write that only the lost nodes held is gone, even if it was answered as done.
+//! - A write that the node voted for is applied to the state that the node has. The old cluster may
+//!   have applied it after entries that the node lacks, in the same slot or, if the vote was
+//!   overruled, in a later one. So it may succeed although it was answered with a conflict, or was
+//!   refused because its session had ended. It may also conflict although it was answered as done.
+//!
+//! The old cluster's nodes and messages must never reach the new cluster.
 
 use super::configuration::{Configuration, Configurations, Role};
 use super::durable::Durable;

@@ -197,7 +197,8 @@ enum Task {
         /// The data directory of the new cluster's first node.
         #[arg(long, value_name = "DIR")]
         into: PathBuf,
-        /// Makes the new cluster even though writes that were answered may be lost for good.
+        /// Makes the new cluster even though writes that were answered may be lost for good, and
+        /// writes that were answered with a conflict or refused may take effect.
         #[arg(long)]
         accept_lost_writes: bool,
     },

@@ -64,7 +64,12 @@ impl Recovery {
             stored.accepted.len()
         ));
         print_line(format_args!(
-            "Lost are all later writes, even those that were answered. If another node is left that has more, recover from that one"
+            "All other writes are lost, even those that were answered. If another node is left that has more, \
+             recover from that one"
+        ));
+        print_line(format_args!(
+            "The entries that it voted for are applied without the lost ones. So a write in them may take effect \
+             even if it was answered with a conflict or was refused"
         ));
         let configuration = Configuration::of_voters(config.nodes.len());
         let (id, replica) = (Id::from(node as usize), Replica::<Machine>::new(configuration, config.options()));
