@@ -19,7 +19,7 @@ from inputs import RECORD
 FORMAT = "cargo fmt --all --check"
 CLIPPY = "cargo clippy {} --workspace --all-targets --features long-names --locked -- -D warnings"
 LINT_SCRIPTS = (".ci/lint-scripts", "python3 -B -m unittest discover --start-directory .ci --buffer")
-LINT_RUST = (CLIPPY.format(""), "RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --locked")
+LINT_RUST = (CLIPPY.format(""),)
 # The two commands of the README. The variable makes the check verify the record, or renew it if the
 # sources have changed, so that one search serves both.
 CHECK_AND_RENEW = "CHECK_RECORD=renew cargo run --bin check"
@@ -232,6 +232,12 @@ def catalogue() -> list[Job]:
             "spec/tests/browser.py",
             builds=(BUILD_CHECK,),
             installs=apt("command -v chromedriver", "chromium chromium-driver"),
+        ),
+        rust(
+            "rustdoc",
+            (*OF_HARNESS, "examples/work_queue"),
+            "RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --locked",
+            comments=True,
         ),
         rust("packages", (".",), "packaging/test", comments=True, builds=("cargo build --bins",)),
         # The benchmark is a workspace of its own, which nothing else compiles.

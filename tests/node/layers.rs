@@ -1,5 +1,5 @@
-//! Imports point one way: `api` → `service` → `paxos-runtime` → `paxos-model`. Cargo enforces that
-//! between crates; these tests do it within the crate `paxos`.
+//! Imports point one way: `api` → `service` → `paxos-runtime` → `paxos-model`. Cargo enforces
+//! that between crates; these tests do it within the crate `paxos`.
 
 use paxos_harness::programs::workspace;
 use std::fs;

@@ -186,7 +186,16 @@ struct Part<'a> {
     way: &'a Way,
 }
 
+/// A bug tends to show in many states of a few parts, so a sample of all parts comes first.
 fn explore(all: &[Bounds], ways: &[Way]) -> Found {
+    /// A prime, so that the sample does not follow the pattern in which the states are listed.
+    const SAMPLE: usize = 53;
+    let sampled = explore_every(SAMPLE, all, ways);
+    if sampled.broken.is_some() { sampled } else { explore_every(1, all, ways) }
+}
+
+/// Takes every step from one state in `stride`.
+fn explore_every(stride: usize, all: &[Bounds], ways: &[Way]) -> Found {
     let mut parts = Vec::new();
     for (bounds, node) in all.iter().flat_map(|bounds| (0..NODES).map(move |node| (bounds, node.into()))) {
         parts.extend(ways.iter().map(|way| Part { bounds, node, way }));
@@ -197,7 +206,7 @@ fn explore(all: &[Bounds], ways: &[Way]) -> Found {
         loop {
             let number = next.fetch_add(1, Ordering::Relaxed);
             let Some(part) = parts.get(number) else { break };
-            let (found, states) = part.explore(|| first_broken.load(Ordering::Relaxed) < number);
+            let (found, states) = part.explore(stride, || first_broken.load(Ordering::Relaxed) < number);
             if found.broken.is_some() {
                 next.store(parts.len(), Ordering::Relaxed);
                 first_broken.fetch_min(number, Ordering::Relaxed);
@@ -225,9 +234,9 @@ fn explore(all: &[Bounds], ways: &[Way]) -> Found {
 }
 
 impl Part<'_> {
-    /// Takes every step from every state. Also returns the fingerprints of the states. Stops
-    /// once an earlier part has a violation (`is_moot`), since the result is dropped then.
-    fn explore(&self, is_moot: impl Fn() -> bool) -> (Found, BTreeSet<u64>) {
+    /// Takes every step from one state in `stride`. Also returns the fingerprints of the states.
+    /// Stops once an earlier part has a violation (`is_moot`), since the result is dropped then.
+    fn explore(&self, stride: usize, is_moot: impl Fn() -> bool) -> (Found, BTreeSet<u64>) {
         let Part { bounds, node, way: (options, is_at_work) } = self;
         let configuration = Configuration::of_voters(NODES);
         let (mut found, mut states) = (Found::default(), BTreeSet::new());
@@ -241,7 +250,7 @@ impl Part<'_> {
         let locals = locals(&replica, bounds, *node);
         let closed = Closed::new(bounds, &replica, *node, &locals);
         let all = if *is_at_work { at_work(&replica, bounds, *node, &locals) } else { locals };
-        for (state, stored) in all.into_iter().take_while(|_| !is_moot()) {
+        for (state, stored) in all.into_iter().step_by(stride).take_while(|_| !is_moot()) {
             let stored = Some(Arc::new(stored));
             if !is_allowed(&configuration, &resting(*node, (&state, &stored), &AT_REST)) {
                 continue;
