@@ -284,6 +284,63 @@ fn copies_of_all_hosts_at_new_addresses_leave_the_original_alone() {
 }
 
 #[test]
+fn a_member_that_is_added_to_copies_does_not_call_the_original() {
+    let (mut live, mut copies) = (three(&[]), Cluster::new(3, &[]));
+    write(&live, 0, "real");
+    for node in 0..2 {
+        live.kill(node);
+        copy_data(&live.data(node), &copies.data(node));
+    }
+    (0..2).for_each(|node| live.start(node));
+    (0..2).for_each(|node| copies.start(node));
+    write(&copies, 0, "of a test");
+    // The log of the copies has the address of the original node 2, which is told of its removal.
+    add(&mut copies, &["replace", "2"]);
+    wait(&copies);
+    are_healthy(&copies, &[0, 1, 3], "of a test");
+    are_healthy(&live, &[0, 1, 2], "real");
+    let original = file(&live)["nodes"][2]["rpc"].as_str().expect("text").to_owned();
+    assert!(!fs::read_to_string(copies.log(3)).expect("a log").contains(&original));
+}
+
+#[test]
+fn a_store_with_the_log_of_a_second_cluster_is_not_admitted_in_place_of_a_lost_one() {
+    let mut cluster = Cluster::started(3, &[("initial_feature_level", json!(0))]);
+    [0, 1, 2, 0].into_iter().for_each(|node| write(&cluster, node, "held"));
+    cluster.kill(0);
+    (1..3).for_each(|node| wipe(&mut cluster, node));
+    (1..3).for_each(|node| cluster.start(node));
+    [1, 2, 1].into_iter().for_each(|node| write(&cluster, node, "of a second cluster"));
+    ["1", "2"].into_iter().for_each(|peer| succeed(&cluster, "replace", &["0", peer, "--accept-lost-writes"]));
+    cluster.start(0);
+    until("node 0 to refuse them", || {
+        metric(&cluster, 0, "paxos_dropped_total{reason=\"cluster\"}").filter(|calls| *calls >= 4.0)
+    });
+    (1..3).for_each(|node| drop(until_fenced(&cluster, node)));
+    (1..3).for_each(|node| wipe(&mut cluster, node));
+    (1..3).for_each(|node| cluster.start(node));
+    are_healthy(&cluster, &[0, 1, 2], "held");
+}
+
+#[test]
+fn the_disks_of_two_nodes_are_replaced_in_turn_without_a_write_in_between() {
+    let mut cluster = Cluster::started(2, &[("initial_feature_level", json!(0))]);
+    [0, 1, 0].into_iter().for_each(|node| write(&cluster, node, "kept"));
+    for (survivor, lost) in [(0, 1), (1, 0)] {
+        until("the survivor to have voted above its floor", || {
+            let saved: Value =
+                serde_json::from_slice(&fs::read(cluster.data(survivor).join("identity.json")).ok()?).ok()?;
+            (saved["content"]["record"]["floor"] == 0).then_some(())
+        });
+        wipe(&mut cluster, lost);
+        cluster.kill(survivor);
+        succeed(&cluster, "replace", &[&survivor.to_string(), &lost.to_string()]);
+        (0..2).for_each(|node| cluster.start(node));
+        are_healthy(&cluster, &[0, 1], "kept");
+    }
+}
+
+#[test]
 fn a_copy_of_one_node_is_fenced_beside_the_original() {
     for is_running in [false, true] {
         let (mut live, mut copy) = (three(&[]), Cluster::new(3, &[]));
