@@ -61,7 +61,7 @@ pub(crate) enum Unavailable {
     StoreFull,
     /// A read got no answer in time.
     NoAnswer,
-    /// The node reaches no quorum, or has not caught up.
+    /// The node reaches no quorum, has not caught up, or is fenced.
     NotReady,
     /// The node is up to date, but a peer refuses its store.
     StoreRefused,
@@ -73,8 +73,6 @@ pub(crate) enum Unavailable {
     WrongAddress,
     /// The node was removed from the cluster.
     Removed,
-    /// The node is fenced, or awaits admission.
-    Fenced,
     /// The node stops.
     Stopping,
 }

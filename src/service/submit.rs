@@ -43,7 +43,7 @@ impl Service {
             return Err(Unavailable::Removed.because(self.why_removed()));
         }
         if let Some(why) = self.node.fenced() {
-            return Err(Unavailable::Fenced.because(format!("this node is fenced: {why}")));
+            return Err(Unavailable::NotReady.because(format!("this node is fenced: {why}")));
         }
         let no_outcome = match &operation {
             Request::Write { .. } => Error::write_unknown,

@@ -104,7 +104,7 @@ fn serves_nobody(cluster: &Cluster, node: usize, timeout_ms: u64) -> [Value; 4] 
 /// looks. Returns the cause and the remedy that it gives.
 fn until_fenced(cluster: &Cluster, node: usize) -> String {
     let why = until("a node to be fenced", || cluster.status(node)?["fenced"].as_str().map(str::to_owned));
-    assert_eq!(serves_nobody(cluster, node, 1000), ["fenced"; 4].map(Value::from), "{why}");
+    assert_eq!(serves_nobody(cluster, node, 1000), ["not_ready"; 4].map(Value::from), "{why}");
     let [alive, ready] = ["/healthz", "/readyz"].map(|path| cluster.ask(node, "GET", path, None).expect("an answer"));
     assert_eq!((alive.status, ready.status, &ready.body["code"]), (200, 503, &json!("not_ready")));
     until("the gauge", || metric(cluster, node, "paxos_fenced").filter(|fenced| *fenced == 1.0));

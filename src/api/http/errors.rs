@@ -108,8 +108,6 @@ error_codes! {
     WrongAddress = 503 "wrong_address";
     /// The node was removed from the cluster.
     Removed = 503 "removed";
-    /// The node is fenced, or awaits admission.
-    Fenced = 503 "fenced";
     /// The node stops.
     Stopping = 503 "stopping";
     /// A write got no answer in time, or the node was interrupted.
@@ -209,7 +207,6 @@ impl From<Error> for HttpError {
                 Unavailable::TooFewVoters => ErrorCode::TooFewVoters,
                 Unavailable::WrongAddress => ErrorCode::WrongAddress,
                 Unavailable::Removed => ErrorCode::Removed,
-                Unavailable::Fenced => ErrorCode::Fenced,
                 Unavailable::Stopping => ErrorCode::Stopping,
             },
             Error::Unknown(why, _) => match why {
