@@ -120,11 +120,17 @@ fn are_healthy(cluster: &Cluster, nodes: &[usize], value: &str) {
     }
 }
 
-/// Waits until `node` and `peer`, two of three voters, have shaken hands: only then may the third
-/// be removed.
+/// What `node` has saved of its identity.
+fn record(cluster: &Cluster, node: usize) -> Option<Value> {
+    let saved: Value = serde_json::from_slice(&fs::read(cluster.data(node).join("identity.json")).ok()?).ok()?;
+    Some(saved["content"]["record"].clone())
+}
+
+/// Waits until `node` has met the latest run of `peer`.
 fn until_met(cluster: &Cluster, node: usize, peer: usize) {
-    let path = format!("/members/{}?dry_run=true", 3 - node - peer);
-    until("a handshake", || cluster.ask(node, "DELETE", &path, None).filter(|answer| answer.status == 200));
+    until("a handshake", || {
+        (record(cluster, node)?["pins"][peer.to_string()]["runs"] == record(cluster, peer)?["runs"]).then_some(())
+    });
 }
 
 #[test]
@@ -328,9 +334,7 @@ fn the_disks_of_two_nodes_are_replaced_in_turn_without_a_write_in_between() {
     [0, 1, 0].into_iter().for_each(|node| write(&cluster, node, "kept"));
     for (survivor, lost) in [(0, 1), (1, 0)] {
         until("the survivor to have voted above its floor", || {
-            let saved: Value =
-                serde_json::from_slice(&fs::read(cluster.data(survivor).join("identity.json")).ok()?).ok()?;
-            (saved["content"]["record"]["floor"] == 0).then_some(())
+            (record(&cluster, survivor)?["floor"] == 0).then_some(())
         });
         wipe(&mut cluster, lost);
         cluster.kill(survivor);

@@ -128,7 +128,8 @@ impl Identity {
         }
         // The witness may belong to this cluster. Its log counts, and so does an older store: at
         // level 0 nothing else tells two clusters apart.
-        let is_younger = holder.store().is_some() && told.pinned_created < record.created;
+        let knows_a_store = holder.store().is_some() || told.pinned_created > 0;
+        let is_younger = knows_a_store && told.pinned_created < record.created;
         (holder.registered() > 0 || is_younger && !record.is_admitted_by_release).then_some(other_store)
     }
 

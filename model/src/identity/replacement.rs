@@ -20,7 +20,7 @@ use super::{Fence, Greeting, History, Holder, Identity, Origin, Pin, Record, Sto
 use crate::machine::{StateMachine, Value};
 use crate::replica::ballot::Slot;
 use crate::replica::configuration::{Configuration, Role};
-use crate::replica::operation::Act;
+use crate::replica::operation::{Act, Operation};
 use crate::replica::registration::{Promotion, Registration};
 use crate::replica::settings::Settings;
 use crate::replica::{Replica, State};
@@ -40,14 +40,18 @@ pub enum Step<C: Value> {
     Done,
 }
 
-/// Whether no value can be decided without the vote of node `id`, as long as `peer` has lost its
+/// Whether no value can be chosen without the vote of node `id`, as long as `peer` has lost its
 /// store. `state` is that of the stopped node, started from its store.
 pub fn is_pair<S: StateMachine>(replica: &Replica<S>, state: &State<S>, id: Id, peer: Id) -> bool {
     let has_just_both = |configuration: &Configuration| configuration.voters().eq([id.min(peer), id.max(peer)]);
-    // Other voters decide nothing before this node has voted a horizon beyond their change, and so
-    // has stored it.
+    // A change that this node has only voted for may let others choose a value with the lost store.
+    let changes_members = |operation: &Operation<S::Command>| {
+        matches!(operation, Operation::InSession { act: Act::ChangeMembers { .. }, .. })
+    };
     let undecided = state.durable.decided..Slot::MAX;
+    let mut votes = state.durable.log.range(undecided.clone()).flat_map(|(_, entry)| entry.operations());
     state.executor.configurations(&replica.configurations).over(undecided).all(has_just_both)
+        && !votes.any(changes_members)
 }
 
 impl Record {

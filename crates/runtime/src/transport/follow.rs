@@ -5,13 +5,14 @@ use super::moved::{self, ABANDONED_MAX, Abandoned, Moved};
 use super::peer_queue::PeerQueues;
 use super::pins::{Pins, RECORD_FILE};
 use crate::node::Common;
+use crate::telemetry::log_throttle;
 use paxos_model::identity::History;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
+use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 /// How long a store that would found implicitly listens first. Members call a lost node's address
 /// once a second.
@@ -96,20 +97,30 @@ fn warn_unless(saved: io::Result<()>) {
 pub(crate) async fn follow_store(pins: Arc<Pins>) {
     pins.roster.started().await;
     // Intervals are counted, so that the time in which a process is stopped does not count.
-    for intervals in 1u32.. {
-        sleep(INTERVAL).await;
-        if INTERVAL * intervals == LISTEN_TIME {
-            pins.apply(|identity, _| identity.listened());
-            pins.roster.known.send_if_modified(|known| std::mem::take(&mut known.awaits_call));
+    let (mut intervals, mut listened) = (interval_at(Instant::now() + INTERVAL, INTERVAL), Duration::ZERO);
+    intervals.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            () = pins.unsaved.notified() => {}
+            _ = intervals.tick() => {
+                listened = listened.saturating_add(INTERVAL);
+                if listened == LISTEN_TIME {
+                    pins.apply(|identity, _| identity.listened());
+                    pins.roster.known.send_if_modified(|known| std::mem::take(&mut known.awaits_call));
+                }
+            }
         }
-        let pins = pins.clone();
+        let of_disk = pins.clone();
         // The disk may hang. If it is full, the next interval tries again.
         let saved = spawn_blocking(move || {
-            if pins.apply(|identity, view| identity.owes_vote(view)) {
-                pins.awaited.notify_one();
+            if of_disk.apply(|identity, view| identity.owes_vote(view)) {
+                of_disk.awaited.notify_one();
             }
-            if pins.is_unsaved() { pins.save() } else { Ok(()) }
+            of_disk.save()
         });
-        let _ = saved.await;
+        if let Ok(Err(error)) = saved.await {
+            log_throttle::warn("cannot pin", "pin", format_args!("{RECORD_FILE} cannot be written: {error}"));
+        }
+        pins.save_tried.send_replace(());
     }
 }

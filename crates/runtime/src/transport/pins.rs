@@ -19,13 +19,16 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 use tokio::sync::{Notify, watch};
+use tokio::time::timeout;
 
 /// The name of the file in a node's data directory.
 pub const FILE: &str = "peers.json";
 /// The name of the file beside it that has the whole record. Earlier releases ignore it.
 pub const RECORD_FILE: &str = "identity.json";
+/// How long a handshake waits for the disk. The caller waits longer for its answer.
+const SAVE_TIME: Duration = Duration::from_millis(250);
 
 pub(super) fn id(node: u64) -> Id {
     Id::from(node as usize)
@@ -81,6 +84,10 @@ pub struct Pins {
     pub(super) newcomers: watch::Sender<BTreeMap<u64, StoreId>>,
     /// Notified whenever such a store calls, or one waits for a write of this node.
     pub(crate) awaited: Notify,
+    /// Asks the background task to save now.
+    pub(super) unsaved: Notify,
+    /// Told whenever that task has tried to.
+    pub(super) save_tried: watch::Sender<()>,
     /// The stores that are refused at present, which the operator is told.
     #[doc(hidden)]
     pub refused: Arc<RefusedStores>,
@@ -128,6 +135,8 @@ impl Pins {
             admission: watch::Sender::default(),
             newcomers: watch::Sender::default(),
             awaited: Notify::new(),
+            unsaved: Notify::new(),
+            save_tried: watch::Sender::default(),
             refused: Arc::default(),
             versions: Arc::default(),
             arrivals: Arrivals::default(),
@@ -303,6 +312,16 @@ impl Pins {
     pub(crate) fn is_unsaved(&self) -> bool {
         let state = self.lock();
         *state.identity.record() != state.saved.record
+    }
+
+    /// Waits until the run of a peer that was just admitted is saved. A disk that is full or hangs
+    /// must not keep this node from its peers, so the wait is bounded.
+    pub(super) async fn until_saved(&self) {
+        let mut tried = self.save_tried.subscribe();
+        if self.follows() && self.is_unsaved() {
+            self.unsaved.notify_one();
+            let _ = timeout(SAVE_TIME, tried.changed()).await;
+        }
     }
 
     /// Makes the store one of a new cluster, as `node init` does. Returns false, and changes

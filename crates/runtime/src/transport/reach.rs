@@ -140,6 +140,7 @@ async fn introduce(
     };
     if !is_probe {
         note_verdict(node, &verdict, peer.is_some(), pins);
+        pins.until_saved().await;
     }
     verdict.map_err(|rejection| {
         let why = refusal.and_then(|refusal| explanation::of_refusal(refusal, (node, book.me.from)));

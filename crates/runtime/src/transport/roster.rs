@@ -171,7 +171,7 @@ impl Roster {
         self.known.send_if_modified(|known| {
             let is_named = known.peers().any(|peer| peer == node);
             // Until a log names the members, the file does.
-            let is_in_file = known.log.settings.is_none() && told.cluster_id == 0 && book.addresses.contains_key(&node);
+            let is_in_file = !self.own.joins && known.log.settings.is_none() && told.cluster_id == 0;
             let has_room =
                 !is_in_file && (is_named || known.told.len() < UNNAMED_MAX || known.told.contains_key(&node));
             let before = known.addresses(book).remove(&node);

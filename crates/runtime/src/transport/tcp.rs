@@ -413,7 +413,9 @@ async fn welcome(stream: TcpStream, book: &AddressBook, pins: &Pins) -> Result<(
         Ok(()) if peer.is_probe() => book.would_admit(&peer.greeting(), pins),
         Ok(()) => {
             contact.rival_answers = rival_answers(&peer, book, pins).await;
-            book.check_all(&peer, None, contact, pins)
+            let checked = book.check_all(&peer, None, contact, pins);
+            pins.until_saved().await;
+            checked
         }
     };
     let verdict = checked.as_ref().map(drop).map_err(|refused| match refused.rejection(hello) {
