@@ -208,6 +208,14 @@ def catalogue() -> list[Job]:
         rust("original", OF_CHECK, f"{CHECK} original", builds=(BUILD_CHECK,)),
         # The default scopes again, by stateright's own checker and with another salt.
         rust("stateright", OF_SEARCH, f"{CHECK} --verify --salt 1 --breadth-first", builds=(BUILD_CHECK, RENEW_RECORD)),
+        # Both have the same seed: a violation with the mutant counts only if there is none without it.
+        rust(
+            "combinations",
+            (*OF_CHECK, "spec/mutants/no-promises-after-removal.patch"),
+            f"{CHECK} simulate --seconds 300",
+            f'CARGO_BUILD_BUILD_DIR="$PWD/{MUTANTS_CACHE}" {CHECK} mutants --simulate no-promises-after-removal',
+            builds=(BUILD_CHECK, SEED_MUTANTS_CACHE),
+        ),
         rust("fire:soak", OF_HARNESS, f"{BUILT}/soak --seconds 20 --nodes 5 --seed 1 --quiet", builds=harness),
         rust("fire:moves", OF_HARNESS, f"{BUILT}/moves --times 10 --seed 1 --quiet", builds=harness),
         rust("fire:accidents", OF_HARNESS, f"{BUILT}/moves --accidents --times 24 --seed 1 --quiet", builds=harness),

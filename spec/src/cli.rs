@@ -17,6 +17,7 @@ mod arguments;
 mod bounds;
 pub(crate) mod catalogue;
 mod check;
+mod combinations;
 pub(crate) mod console;
 mod explore;
 pub(crate) mod nearest;
@@ -77,8 +78,10 @@ pub(crate) fn run(
             return 2;
         }
     };
-    let is_of_sources = matches!(parsed.command, Some(Command::Original | Command::Mutants { .. }))
-        || parsed.check.record
+    let is_of_sources = matches!(
+        parsed.command,
+        Some(Command::Original | Command::Mutants { .. } | Command::Simulate { scope: None, .. })
+    ) || parsed.check.record
         || parsed.check.verify;
     if is_of_sources && !catalogue.is_recorded() {
         let _ = writeln!(
@@ -90,16 +93,23 @@ pub(crate) fn run(
     let outcome = match parsed.command {
         None => check::run(catalogue, &parsed.check, console),
         Some(Command::Explore { scope, address }) => explore::explore(catalogue, &scope, &address, console),
-        Some(Command::Simulate { scope, seconds, seed, threads }) => {
+        Some(Command::Simulate { scope, seconds, seed, run, threads }) => {
             let threads = threads.unwrap_or_else(|| RunOptions::default().threads);
-            explore::simulate(catalogue, &scope, &SimulateOptions { seconds, seed, threads }, console)
+            let options = SimulateOptions { seconds, seed, threads };
+            match scope {
+                Some(scope) => explore::simulate(catalogue, &scope, &options, console),
+                None => combinations::run(&options, run, console),
+            }
         }
         Some(Command::Replay { files, explore, address }) => {
             replay::run(&files, explore.then_some(address.as_str()), console)
         }
         Some(Command::Run(arguments)) => own::run(catalogue, *arguments, console),
         Some(Command::Original) => original::run(catalogue, console),
-        Some(Command::Mutants { names, write }) => crate::mutants::run(catalogue, &names, write, console),
+        Some(Command::Mutants { names, simulate: true, .. }) => {
+            crate::mutants::simulated::run(catalogue, &names, console)
+        }
+        Some(Command::Mutants { names, write, .. }) => crate::mutants::run(catalogue, &names, write, console),
     };
     outcome.unwrap_or_else(|error| {
         let _ = writeln!(console.err, "check: {error}");

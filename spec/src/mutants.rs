@@ -21,6 +21,7 @@ mod joined;
 mod matrix;
 mod patch;
 mod programs;
+pub(crate) mod simulated;
 mod workshop;
 
 pub use matrix::{BEGIN, END, Row, Seconds};

@@ -41,8 +41,8 @@ pub struct Options {
     ///
     /// A single operation, entry or snapshot item that exceeds the limit is sent on its own.
     pub bytes_max: usize,
-    /// A leader proposes nothing new while its undecided proposals take more than this many bytes;
-    /// at least 1.
+    /// A leader proposes no new operations while its undecided proposals take more than this many
+    /// bytes; at least 1.
     pub window_bytes_max: usize,
     /// The most client requests that may wait at one node; at least 1. A further request is refused
     /// as busy. This also limits each of a leader's two queues: the operations that wait to be

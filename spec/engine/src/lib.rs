@@ -52,7 +52,7 @@ pub use properties::{DEAD_STAYS_DEAD, NO_PANIC, PREDICATES_MAX, RULES_MAX};
 pub use released_names::{Seat, Telling, TellingOf};
 pub use run::{Limits, Outcome, Progress, RunOptions, Stop, Strategy, now, resident_bytes, run, seek, shorten, thin};
 pub use settings::Settings;
-pub use simulate::{Simulation, SimulationOptions, random_path, simulate};
+pub use simulate::{Random, Simulation, SimulationOptions, random_path, simulate};
 pub use state::{Action, State};
 pub use step::panic_text;
 pub use system::{Svg, System};

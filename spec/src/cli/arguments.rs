@@ -116,16 +116,19 @@ pub(super) enum Command {
         #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:3000")]
         address: String,
     },
-    /// Follow long random runs of a scope, even of one that is too large to exhaust
+    /// Follow long random runs of a scope, or of random combinations of features
     Simulate {
-        /// The scope to run
-        scope: String,
+        /// The scope to run; without one, each run draws its own nodes, options, changes and faults
+        scope: Option<String>,
         /// How many seconds to run
         #[arg(long, value_name = "N", default_value_t = 60, allow_negative_numbers = true, value_parser = at_least_one)]
         seconds: u64,
         /// Seed of the random choices
         #[arg(long, value_name = "S", default_value_t = 0, allow_negative_numbers = true, value_parser = whole)]
         seed: u64,
+        /// Without a scope: follow only the run with this number
+        #[arg(long, value_name = "N", conflicts_with = "scope", allow_negative_numbers = true, value_parser = whole)]
+        run: Option<u64>,
         /// Worker threads, 1 to 256 [default: the number of cores]
         #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = threads)]
         threads: Option<usize>,
@@ -154,6 +157,9 @@ pub(super) enum Command {
         /// Write the table of results to spec/tables/mutants.md
         #[arg(long, conflicts_with = "names")]
         write: bool,
+        /// Search with random combinations of features, not in the scope that the mutant names
+        #[arg(long, requires = "names")]
+        simulate: bool,
     },
 }
 

@@ -96,6 +96,17 @@ impl Workshop {
         Ok(Program { path, number })
     }
 
+    /// Whether random combinations of features violate a property within `seconds`.
+    pub(super) fn simulate(&self, program: &Program, seconds: u64) -> Result<bool, String> {
+        let mut check = Command::new(&program.path);
+        check.current_dir(self.sources.copy()).args(["simulate", "--seconds", &seconds.to_string()]);
+        let ended = run(&mut check, "the check", seconds + GRACE_SECONDS)?;
+        match ended.status.code() {
+            Some(status @ (0 | 1)) => Ok(status == 1),
+            _ => Err(format!("the random runs ended with {}: {}", ended.status, ended.said("panicked"))),
+        }
+    }
+
     /// Runs a check on `scopes`, and reads its report. If `property` is given, only that property
     /// is checked.
     pub(super) fn check(

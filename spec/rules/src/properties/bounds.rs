@@ -40,7 +40,7 @@ pub fn broken<S: Judged>(
     let messages = || seen.sends.iter().map(|(_, message)| message).filter(|message| !is_founding(*message));
     held(options, configuration, state)
         .or_else(|| outlived(state))
-        .or_else(|| beyond_window_bytes(options, seen.input, state))
+        .or_else(|| beyond_window_bytes(options, seen, state))
         .or_else(|| too_eager(options, seen, state))
         .or_else(|| messages().find_map(|message| sent::<S>(options, delivered, message)))
         .or_else(|| messages().find_map(|message| together::<S>(options, message)))
@@ -172,18 +172,16 @@ fn too_much_again<S: Judged>(options: &Options, seen: &Seen<'_, S>) -> Option<St
     })
 }
 
-/// A leader proposes another entry only while its undecided entries are within the byte limit.
-fn beyond_window_bytes<S: Judged>(
-    options: &Options,
-    input: &Input<MessageOf<S>, Timer>,
-    state: &State<S>,
-) -> Option<String> {
-    let Role::Leading(leader) = &state.role else { return None };
-    if *input != Input::Timeout(Timer::Flush) {
+/// A leader proposes further operations only while its undecided entries are within the byte limit.
+/// No-ops add no bytes, and a new leader must propose again whatever was reported.
+fn beyond_window_bytes<S: Judged>(options: &Options, seen: &Seen<'_, S>, state: &State<S>) -> Option<String> {
+    let (Role::Leading(before), Role::Leading(leader)) = (&seen.before.role, &state.role) else { return None };
+    if *seen.input != Input::Timeout(Timer::Flush) {
         return None;
     }
     let of = |entry: &Entry<S::Command>| entry.operations().iter().map(bytes::<S>).sum::<usize>();
-    let earlier = leader.proposals.values().rev().skip(1).map(|proposal| of(&proposal.entry)).sum::<usize>();
+    let (last, _) = leader.proposals.range(before.next..).rfind(|(_, proposal)| proposal.entry != Entry::Noop)?;
+    let earlier = leader.proposals.range(..last).map(|(_, proposal)| of(&proposal.entry)).sum::<usize>();
     (earlier > options.window_bytes_max)
         .then(|| format!("proposes a further entry while {earlier} bytes are undecided"))
 }

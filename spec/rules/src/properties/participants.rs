@@ -114,7 +114,7 @@ pub struct ClientState {
 }
 
 /// Request numbers are the index of the operation times this, plus the number of the attempt.
-const ATTEMPTS: u64 = 10;
+pub(crate) const ATTEMPTS: u64 = 10;
 
 /// The index in the client's script that a request number belongs to.
 pub fn item_of(number: u64) -> usize {

@@ -64,7 +64,7 @@ fn options() -> Options {
     }
 }
 
-fn put(tag: u8, key: &str, val: &str, ver: Option<u64>) -> Tagged {
+pub(super) fn put(tag: u8, key: &str, val: &str, ver: Option<u64>) -> Tagged {
     let puts = vec![Put { key: key.into(), val: val.into(), ver }];
     Tagged { tag, command: Command::Write { puts, atomic: false } }
 }
@@ -107,7 +107,7 @@ fn one_operation_each(nodes: &[usize]) -> Client {
     Client::Source(nodes.iter().map(|node| for_leader(*node, &[*node as u8 + 1])).collect())
 }
 
-fn base<M: Specified>(name: &'static str, description: &'static str) -> ScopeOf<M> {
+pub(super) fn base<M: Specified>(name: &'static str, description: &'static str) -> ScopeOf<M> {
     ScopeOf {
         name,
         description,

@@ -10,6 +10,8 @@
 
 pub mod anywhere;
 pub mod catalogue;
+#[doc(hidden)]
+pub mod combinations;
 pub mod comparisons;
 pub mod display;
 pub mod explanation;
@@ -197,6 +199,7 @@ impl<M: Specified> ScopeOf<M> {
     /// Whether a new cluster is recovered from each state that a node stores.
     fn recovers(&self) -> bool {
         catalogue::recovery::RECOVERED.contains(&self.name)
+            || self.name == combinations::COMBINATIONS && !self.progress.is_empty()
     }
 
     /// The items of all scripts.

@@ -54,8 +54,11 @@ fn rests_on<S: Judged>(
             known.reports.entry((node, stored.promised, slot)).or_insert(vote);
         }
     }
+    // From level 1 on a replica also learns from removed nodes. What they have sent is as true as
+    // what members have sent, and only the quorums of a slot count.
+    let is_heard = seen.before.executor.level() > 0;
     if let Some((src, message)) = seen.delivered()
-        && (is_member(configuration, seen.before, src) || is_past_level_0(message, seen))
+        && (is_heard || is_member(configuration, seen.before, src) || is_past_level_0(message, seen))
     {
         tells(domain, &mut known, before, src, message);
     }

@@ -31,5 +31,7 @@ mod world;
 pub use action::{Action, Founding};
 pub use catalogue::{find, scopes};
 pub use judge::Findings;
+pub(super) use judge::{NEW_STORE_VOTES, SAFETY};
 pub use search::IdentityScope;
+pub(super) use search::story;
 pub use world::{Seat, World};

@@ -244,7 +244,9 @@ impl World {
         let is_claimed = if has_removed { other.store < own.store } else { is_witness && is_heard };
         let is_contested = is_claimed && is_foreign && !knows_better;
         let is_misled = is_release && other.is_successor && verdict == Some(Ok(()));
-        let is_let_in = is_told || self.registered(peer, node) == Some(own.store) && !is_second;
+        // A blank node knows no cluster into which it could let a store.
+        let is_awaited = is_told && (is_release || !self.is_blank(peer));
+        let is_let_in = is_awaited || self.registered(peer, node) == Some(own.store) && !is_second;
         let is_admitted = is_let_in && own.is_successor && own.founding != Some(Founding::Init);
         let past = self.past_mut(host);
         if is_misled {

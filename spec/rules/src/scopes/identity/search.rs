@@ -171,22 +171,28 @@ impl IdentityScope {
     }
 
     fn story(&self, property: &str, (path, why): &(Vec<Action>, String)) -> Counterexample {
-        let step = |(number, action): (usize, &Action)| StoryStep {
-            number,
-            actor: self.name.into(),
-            what: action.to_string(),
-            kind: StepKind::Timeout { node: self.name.into(), label: action.to_string() },
-            changes: Vec::new(),
-            sends: Vec::new(),
-            broke: if number == path.len() { vec![property.into()] } else { Vec::new() },
-        };
-        Counterexample {
-            scope: self.name.into(),
-            property: property.into(),
-            explanation: why.clone(),
-            beginning: self.script.iter().map(Action::to_string).collect(),
-            steps: (1..).zip(path).map(step).collect(),
-            explore: String::new(),
-        }
+        let beginning = self.script.iter().map(Action::to_string).collect();
+        Counterexample { explanation: why.clone(), beginning, ..story(self.name, property, path) }
+    }
+}
+
+/// The steps of `path`, whose last one violates `property`, without an explanation.
+pub(in crate::scopes) fn story(scope: &str, property: &str, path: &[Action]) -> Counterexample {
+    let step = |(number, action): (usize, &Action)| StoryStep {
+        number,
+        actor: scope.into(),
+        what: action.to_string(),
+        kind: StepKind::Timeout { node: scope.into(), label: action.to_string() },
+        changes: Vec::new(),
+        sends: Vec::new(),
+        broke: if number == path.len() { vec![property.into()] } else { Vec::new() },
+    };
+    Counterexample {
+        scope: scope.into(),
+        property: property.into(),
+        explanation: String::new(),
+        beginning: Vec::new(),
+        steps: (1..).zip(path).map(step).collect(),
+        explore: String::new(),
     }
 }

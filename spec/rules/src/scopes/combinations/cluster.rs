@@ -1,0 +1,203 @@
+//! The nodes of a run: takes their steps, keeps their timers, and judges steps and states.
+
+use super::features::NODES;
+use super::{INSTALLED, RESTARTED_AT_LEVEL_0};
+use crate::engine::{self, Random, Settings, System};
+use crate::properties::audit::Audit;
+use crate::properties::effect::Effect;
+use crate::properties::judge::{Judge, Rule};
+use crate::properties::participants::{Msg, Participant};
+use crate::properties::progress::Links;
+use crate::properties::step::Seen;
+use crate::scopes::prefix::{Beginning, Broken, Played};
+use crate::scopes::referee::Referee;
+use crate::scopes::{Scope, SystemOf, explanation};
+use paxos_model::kv::Kv;
+use paxos_model::replica::message::Message;
+use paxos_model::replica::{State, Timer};
+use paxos_model::trace::{Input, step};
+use stateright::actor::{Command, Id};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A message with its sender and its receiver.
+pub(super) type Envelope = (Id, Id, Msg);
+/// The error has the properties that are violated, each with the reason.
+pub(super) type Verdict = Result<(), Vec<(&'static str, String)>>;
+
+/// After this many rounds, a request has reached its deadline.
+pub(super) const DEADLINE: u64 = 20;
+
+pub(super) struct Cluster {
+    scope: Scope,
+    parties: Vec<Participant>,
+    /// Clients and the operator tell it what they ask for.
+    pub(super) judge: Judge,
+    /// Judges states. It is kept for what it has cached of nodes and messages.
+    system: SystemOf<Kv>,
+    pub(super) now: Beginning,
+    /// The nodes that run.
+    pub(super) up: BTreeSet<usize>,
+    /// The time, in resend intervals.
+    pub(super) round: u64,
+    /// The round in which each timer runs out.
+    due: BTreeMap<(usize, Timer), u64>,
+    pub(super) random: Random,
+    /// Events that are no steps, each with the index of the step after it.
+    pub(super) notes: Vec<(usize, String)>,
+    pub(super) witnessed: BTreeSet<&'static str>,
+}
+
+impl Cluster {
+    pub(super) fn new(scope: &Scope, random: Random) -> Result<Self, Box<Broken>> {
+        let judge = Judge { names_members: true, reads_locally: true, ..scope.judge() };
+        let mut cluster = Cluster {
+            now: scope.begin(None)?,
+            scope: scope.clone(),
+            parties: scope.parties(),
+            system: system(scope.clone(), &judge),
+            judge,
+            up: (0..NODES).filter(|node| !scope.joining.contains(node)).collect(),
+            round: 0,
+            due: BTreeMap::new(),
+            random,
+            notes: Vec::new(),
+            witnessed: BTreeSet::new(),
+        };
+        for node in 0..NODES {
+            cluster.now.seats[node].timers.clone().into_iter().for_each(|timer| cluster.set(node, timer));
+        }
+        Ok(cluster)
+    }
+
+    pub(super) fn state(&self, node: usize) -> &State<Audit> {
+        self.now.seats[node].state.replica().expect("every participant is a replica")
+    }
+
+    pub(super) fn note(&mut self, event: String) {
+        self.notes.push((self.now.steps.len(), event));
+    }
+
+    fn set(&mut self, node: usize, timer: Timer) {
+        let rounds = match timer {
+            Timer::Flush => 0,
+            Timer::Resend => 1,
+            Timer::Election => 4 + self.random.below(6) as u64,
+            Timer::Deadline(_) => DEADLINE,
+        };
+        self.due.insert((node, timer.clone()), self.round + rounds);
+        self.now.seats[node].timers.insert(timer);
+    }
+
+    fn cancel(&mut self, node: usize, timer: Timer) {
+        self.now.seats[node].timers.remove(&timer);
+        self.due.remove(&(node, timer));
+    }
+
+    /// Fires the timers that are due.
+    pub(super) fn fire(&mut self) -> Verdict {
+        for (node, timer) in self.due.keys().cloned().collect::<Vec<_>>() {
+            if self.due.get(&(node, timer.clone())).is_some_and(|due| *due <= self.round) {
+                self.step(node, Input::Timeout(timer))?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn deliver(&mut self, (src, dst, msg): Envelope) -> Verdict {
+        self.step(dst.into(), Input::Deliver { src, msg })
+    }
+
+    /// Takes a step of a node, unless the node is down, and judges it.
+    pub(super) fn step(&mut self, node: usize, input: Input<Msg, Timer>) -> Verdict {
+        if !self.up.contains(&node) {
+            return Ok(());
+        }
+        let before = self.now.seats[node].clone();
+        match &input {
+            Input::Start => before.timers.iter().for_each(|timer| self.cancel(node, timer.clone())),
+            Input::Timeout(timer) => self.cancel(node, timer.clone()),
+            Input::Deliver { .. } => {}
+        }
+        let done = step(&self.parties[node], node.into(), Some(&before.state), &before.stored, &input);
+        let (mut sends, mut saved, changed) = (Vec::new(), false, done.state.is_some());
+        if let Some(state) = done.state {
+            self.now.seats[node].state = state;
+        }
+        for output in done.outputs {
+            match output {
+                Command::SetTimer(timer, _) => self.set(node, timer),
+                Command::CancelTimer(timer) => self.cancel(node, timer),
+                Command::Save(stored) => (self.now.seats[node].stored, saved) = (Some(stored), true),
+                Command::Send(dst, message) => sends.push((dst, message)),
+                Command::ChooseRandom(..) => {}
+            }
+        }
+        // Clients find their answers in the record.
+        let to_nodes = sends.iter().filter(|(dst, _)| usize::from(*dst) < NODES);
+        self.now.network.extend(to_nodes.map(|(dst, message)| (node.into(), *dst, message.clone())));
+        let played = Played { node, input, before, after: self.now.seats[node].clone(), sends, saved };
+        let mut seen = played.seen().expect("every participant is a replica");
+        if !changed && !saved {
+            // The properties recognise an idle step by these addresses, and then have less to do.
+            (seen.after, seen.stored_after) = (seen.before, seen.stored_before);
+        }
+        let broken = self.judge_step(&seen);
+        self.now.steps.push(played);
+        let told = broken.into_iter().map(|(rule, why)| {
+            let effects = self.now.steps.iter().filter_map(Played::effect);
+            let values = (rule == Rule::Agreement).then(|| self.judge.disagreement(effects));
+            (rule.name(), values.flatten().unwrap_or(why))
+        });
+        verdict(told.collect())
+    }
+
+    fn judge_step(&mut self, seen: &Seen<'_>) -> Vec<(Rule, String)> {
+        let (mut broken, effect) = (self.judge.broken_anyway(seen), Effect::of(seen));
+        if !effect.is_nothing() {
+            let (record, by_record) = self.judge.observe(&self.now.record, &effect);
+            self.now.record = record;
+            broken.extend(by_record);
+        }
+        let asked = Rule::asked(seen, &effect);
+        self.witnessed.extend(Rule::ALL.into_iter().filter(|rule| asked & rule.bit() != 0).map(Rule::name));
+        let (before, after) = (&seen.before.executor, &seen.after.executor);
+        if matches!(seen.delivered(), Some((_, Message::Part { .. }))) && after.applied > before.applied {
+            self.witnessed.insert(INSTALLED);
+        }
+        if after.level() < before.level() && seen.after.durable.promised.round > 0 {
+            self.witnessed.insert(RESTARTED_AT_LEVEL_0);
+        }
+        broken
+    }
+
+    /// Judges the present state by all properties of states but `progress` and `recovery`. The
+    /// `late` messages are in flight, too.
+    pub(super) fn judge_state(&self, late: &[Envelope]) -> Verdict {
+        self.judge_in(self.system.clone(), late)
+    }
+
+    /// Judges the present state by all properties; by `progress` as if only these nodes ran.
+    pub(super) fn judge_progress(&self, nodes: &[usize]) -> Verdict {
+        let scope = Scope { progress: vec![Links::among(nodes)], ..self.scope.clone() };
+        self.judge_in(system(scope, &self.judge), &[])
+    }
+
+    fn judge_in(&self, system: SystemOf<Kv>, late: &[Envelope]) -> Verdict {
+        let seats = self.now.seats.iter().cloned();
+        let system = system.beginning(engine::Beginning {
+            locals: seats.map(|seat| (seat.state, seat.stored, seat.timers.into_iter().collect())).collect(),
+            record: self.now.record.clone(),
+            network: [&self.now.network, late].concat(),
+        });
+        let violated = system.violated(system.start()).into_iter();
+        verdict(violated.map(|name| (name, explanation::why(&system, &[], name))).collect())
+    }
+}
+
+fn system(scope: Scope, judge: &Judge) -> SystemOf<Kv> {
+    System::new(scope.parties(), Referee::new(scope, judge.clone()), Settings::plain())
+}
+
+fn verdict(broken: Vec<(&'static str, String)>) -> Verdict {
+    if broken.is_empty() { Ok(()) } else { Err(broken) }
+}

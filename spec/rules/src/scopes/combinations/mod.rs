@@ -1,0 +1,124 @@
+//! Random combinations of features, walked deeply: `check simulate` without a scope.
+//!
+//! A scope has the features that its author thought of together. A run here draws its own
+//! (`features.rs`), and is then driven for thousands of steps by faults (`schedule.rs`), clients
+//! (`clients.rs`) and an operator (`operator.rs`).
+//!
+//! The properties are those of the scopes, and the same code judges them (`cluster.rs`). The choice
+//! of steps is not the engine's: a uniform choice among all messages ever sent seldom decides a
+//! slot, and a change of members needs up to 129. A run depends only on its seed and its number.
+//!
+//! A replica alone must not come back without its votes. So three of four runs, which are short,
+//! have identities in front of the replicas, and wipe the disks of voters (`hosts.rs`).
+
+mod clients;
+mod cluster;
+mod features;
+mod hosts;
+mod operator;
+mod schedule;
+
+use super::identity::{NEW_STORE_VOTES, SAFETY};
+use super::prefix::Broken;
+use super::story;
+use crate::engine::{NO_PANIC, Random, panic_text};
+use crate::properties::judge::Rule;
+use crate::verdict::Counterexample;
+use features::Features;
+use schedule::Schedule;
+use std::collections::BTreeSet;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+/// The name that stands for these runs where a scope has its name.
+pub const COMBINATIONS: &str = "combinations";
+
+const CHANGED: &str = "a complete change of members";
+const CHANGED_TWICE: &str = "a second complete change of members";
+const CHANGED_AS_SHIPPED: &str = "a complete change of members with the shipped window and horizon";
+const SETTINGS_CHANGED: &str = "a change of the window";
+const REGISTERED: &str = "a registration";
+const INSTALLED: &str = "an installed snapshot";
+const WIPED: &str = "a wiped disk of a learner";
+const LOST: &str = "a lost disk of a voter";
+const RETURNED: &str = "a removed node that returns";
+const RESTARTED_AT_LEVEL_0: &str = "a restart that goes back to level 0";
+const PROGRESS: &str = "progress";
+
+/// What some run must show, or the runs say too little: situations, and the properties that must
+/// have had something to judge.
+pub fn witnesses() -> impl Iterator<Item = &'static str> {
+    let of_members = [CHANGED, CHANGED_TWICE, CHANGED_AS_SHIPPED, SETTINGS_CHANGED, REGISTERED];
+    let of_faults = [INSTALLED, WIPED, LOST, RETURNED, RESTARTED_AT_LEVEL_0, PROGRESS];
+    of_members.into_iter().chain(of_faults).chain([NEW_STORE_VOTES]).chain(Rule::ALL.map(Rule::name)).chain(SAFETY)
+}
+
+/// The result of one run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Walked {
+    /// The number of its steps.
+    pub steps: usize,
+    /// Those of [`witnesses`] that it has shown.
+    pub witnessed: BTreeSet<&'static str>,
+    /// The whole run, if its last step or state violates a property.
+    pub counterexample: Option<Counterexample>,
+}
+
+/// Draws and walks run `number` of `seed`.
+#[inline(never)]
+pub fn walk(seed: u64, number: u64) -> Walked {
+    let mut random = Random::new(seed, number);
+    let name = format!("Run {number} of seed {seed}");
+    if !number.is_multiple_of(4) {
+        return hosts::walk(&mut random, &name);
+    }
+    let features = Features::draw(&mut random);
+    let parties = features.scope.parties();
+    let counterexample = |broken: &Broken, notes: &[(usize, String)]| {
+        let mut steps = story::played(&parties, broken);
+        for (index, note) in notes.iter().rev() {
+            if let Some(step) = steps.get_mut(*index) {
+                step.what = format!("({note}) {}", step.what);
+            }
+        }
+        let (property, why) = &broken.properties[0];
+        Counterexample {
+            scope: COMBINATIONS.into(),
+            property: (*property).into(),
+            explanation: format!("{why}\n{name}: {features}."),
+            beginning: Vec::new(),
+            steps,
+            explore: String::new(),
+        }
+    };
+    let mut schedule = match Schedule::new(&features, random) {
+        Ok(schedule) => schedule,
+        Err(broken) => {
+            let counterexample = Some(counterexample(&broken, &[]));
+            return Walked { steps: broken.steps.len(), witnessed: BTreeSet::new(), counterexample };
+        }
+    };
+    let ended = catch_unwind(AssertUnwindSafe(|| schedule.run())).unwrap_or_else(|said| {
+        Err(vec![(NO_PANIC, format!("the step after the last one panicked: {}", panic_text(&*said)))])
+    });
+    let cluster = schedule.cluster;
+    let (count, steps) = (cluster.now.steps.len(), cluster.now.steps);
+    let counterexample = ended.err().map(|properties| counterexample(&Broken { properties, steps }, &cluster.notes));
+    Walked { steps: count, witnessed: cluster.witnessed, counterexample }
+}
+
+/// Ways to draw from a generator.
+trait Draw {
+    fn one_in(&mut self, count: usize) -> bool;
+    fn pick<T: Copy>(&mut self, among: &[T]) -> T;
+}
+
+impl Draw for Random {
+    fn one_in(&mut self, count: usize) -> bool {
+        self.below(count) == 0
+    }
+
+    fn pick<T: Copy>(&mut self, among: &[T]) -> T {
+        among[self.below(among.len())]
+    }
+}

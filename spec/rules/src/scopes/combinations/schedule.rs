@@ -1,0 +1,223 @@
+//! The order of events in a run. Time passes in rounds of one resend interval.
+//!
+//! Periods of faults alternate with calm ones, in which some majority runs undisturbed. Every step
+//! is judged, and the state after each round. `progress` is judged at the end of each calm period:
+//! it allows a fixed number of rounds, which is too few for the backlog that faults leave here.
+
+use super::clients::Clients;
+use super::cluster::{Cluster, Envelope, Verdict};
+use super::features::{Features, NODES};
+use super::operator::Operator;
+use super::{Draw, LOST, PROGRESS, RETURNED, WIPED};
+use crate::engine::Random;
+use crate::properties::participants::{Msg, Stored};
+use crate::scopes::prefix::Broken;
+use paxos_model::replica::ballot::Ballot;
+use paxos_model::replica::durable::Durable;
+use paxos_model::replica::message::Message;
+use paxos_model::replica::{Role, Timer};
+use paxos_model::trace::Input;
+use std::collections::BTreeSet;
+use std::mem::{Discriminant, discriminant, take};
+
+const CALM_ROUNDS: usize = 25;
+/// The most messages that are held back.
+const LATE_MAX: usize = 48;
+/// How often messages and their answers go back and forth in a round, at most.
+const HOPS_MAX: usize = 40;
+/// No further round of faults begins after this many slots. The properties read the whole log.
+const SLOTS_MAX: usize = 320;
+
+pub(super) struct Schedule<'a> {
+    features: &'a Features,
+    pub(super) cluster: Cluster,
+    clients: Clients,
+    operator: Operator,
+    /// The links that carry nothing, from one node to another.
+    cut: BTreeSet<(usize, usize)>,
+    /// A kind of message that does not reach these nodes.
+    filtered: Option<(Discriminant<Msg>, BTreeSet<usize>)>,
+    late: Vec<Envelope>,
+}
+
+impl<'a> Schedule<'a> {
+    pub(super) fn new(features: &'a Features, random: Random) -> Result<Self, Box<Broken>> {
+        let cluster = Cluster::new(&features.scope, random)?;
+        let (clients, operator) = (Clients::new(), Operator::new(&cluster));
+        Ok(Schedule { features, cluster, clients, operator, cut: BTreeSet::new(), filtered: None, late: Vec::new() })
+    }
+
+    pub(super) fn run(&mut self) -> Verdict {
+        // To raise the level takes every member, which faults seldom allow.
+        for _ in 0..self.cluster.random.pick(&[0, CALM_ROUNDS, CALM_ROUNDS, CALM_ROUNDS]) {
+            if !self.operator.is_ready() {
+                self.operator.act(&mut self.cluster, self.features)?;
+                self.round(HOPS_MAX, 0)?;
+            }
+        }
+        for _ in 0..1 + self.cluster.random.below(2) {
+            for _ in 0..10 + self.cluster.random.below(120) {
+                if self.cluster.now.record.chosen.len() < SLOTS_MAX {
+                    self.round_of_faults()?;
+                }
+            }
+            self.calm()?;
+        }
+        Ok(())
+    }
+
+    fn round_of_faults(&mut self) -> Verdict {
+        if self.cluster.random.one_in(self.features.fault_every) {
+            self.fault()?;
+        }
+        if self.cluster.random.one_in(3) {
+            self.clients.act(&mut self.cluster)?;
+        }
+        self.operator.act(&mut self.cluster, self.features)?;
+        if !self.late.is_empty() && self.cluster.random.one_in(3) {
+            let late = self.late.swap_remove(self.cluster.random.below(self.late.len()));
+            self.cluster.deliver(late)?;
+        }
+        // With few hops the next fault finds work half done; with many the log advances.
+        let hops = self.cluster.random.pick(&[1, 2, 3, 4, 6, HOPS_MAX]);
+        self.round(hops, self.features.loss)
+    }
+
+    fn round(&mut self, hops: usize, loss: usize) -> Verdict {
+        self.cluster.round += 1;
+        for _ in 0..hops {
+            self.cluster.fire()?;
+            let mut flying = take(&mut self.cluster.now.network);
+            if flying.is_empty() {
+                break;
+            }
+            flying.reverse();
+            while !flying.is_empty() {
+                let next = if loss > 0 { self.cluster.random.below(flying.len()) } else { flying.len() - 1 };
+                self.carry(flying.swap_remove(next), loss)?;
+            }
+        }
+        self.operator.look(&mut self.cluster);
+        self.cluster.judge_state(&self.late)
+    }
+
+    /// Delivers a message or loses it. A copy may arrive much later in both cases.
+    fn carry(&mut self, envelope: Envelope, loss: usize) -> Verdict {
+        let (src, dst, random) = (usize::from(envelope.0), usize::from(envelope.1), &mut self.cluster.random);
+        let filters = |(kind, nodes): &(_, BTreeSet<usize>)| *kind == discriminant(&envelope.2) && nodes.contains(&dst);
+        let is_lost =
+            self.cut.contains(&(src, dst)) || self.filtered.as_ref().is_some_and(filters) || random.below(100) < loss;
+        if random.one_in(if is_lost { 4 } else { 40 }) {
+            if self.late.len() == LATE_MAX {
+                self.late.swap_remove(random.below(LATE_MAX));
+            }
+            self.late.push(envelope.clone());
+        }
+        if is_lost { Ok(()) } else { self.cluster.deliver(envelope) }
+    }
+
+    /// The nodes that were ever members, and still have their disks.
+    fn startable(&self) -> BTreeSet<usize> {
+        (0..self.operator.numbers()).filter(|node| !self.operator.lost.contains(node)).collect()
+    }
+
+    fn fault(&mut self) -> Verdict {
+        let (startable, cluster) = (self.startable(), &mut self.cluster);
+        let leader = cluster.up.iter().copied().find(|node| matches!(cluster.state(*node).role, Role::Leading(_)));
+        let any = cluster.random.pick(&Vec::from_iter(startable.iter().copied()));
+        let node = leader.filter(|_| cluster.random.one_in(3)).unwrap_or(any);
+        let some: BTreeSet<usize> = (0..NODES).filter(|_| cluster.random.one_in(2)).collect();
+        let links = || (0..NODES).flat_map(|src| (0..NODES).map(move |dst| (src, dst))).filter(|(src, dst)| src != dst);
+        match cluster.random.below(20) {
+            0..3 => self.heal(),
+            3..6 => {
+                self.cut(links().filter(|(src, dst)| *src == node || *dst == node), format!("node {node} is cut off"))
+            }
+            6 => self.cut(links().filter(|(_, dst)| *dst == node), format!("node {node} hears nobody")),
+            7 | 8 => {
+                let across = links().filter(|(src, dst)| some.contains(src) != some.contains(dst));
+                self.cut(across, format!("nodes {some:?} are cut off"));
+            }
+            9 if !self.late.is_empty() => {
+                let kind = discriminant(&self.late[cluster.random.below(self.late.len())].2);
+                cluster.note(format!("a kind of message does not reach nodes {some:?}"));
+                self.filtered = Some((kind, some));
+            }
+            10 | 11 => cluster.step(any, Input::Timeout(Timer::Election))?,
+            12 => cluster.deliver((NODES.into(), node.into(), Message::HandOver { to: None }))?,
+            13 => take(&mut self.late).into_iter().try_for_each(|late| cluster.deliver(late))?,
+            14..17 if self.features.restarts => self.start(node)?,
+            17 if self.features.restarts => {
+                let removed = startable.into_iter().filter(|node| self.operator.is_removed(*node));
+                removed.chain([node]).collect::<Vec<_>>().into_iter().for_each(|node| self.stop(node));
+            }
+            18 | 19 if self.features.wipes => self.wipe(any)?,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn cut(&mut self, links: impl Iterator<Item = (usize, usize)>, what: String) {
+        self.cut = links.collect();
+        self.cluster.note(what);
+    }
+
+    fn heal(&mut self) {
+        self.filtered = None;
+        self.cut(std::iter::empty(), "all links work".into());
+    }
+
+    /// Starts a node, after a crash if it runs.
+    fn start(&mut self, node: usize) -> Verdict {
+        if self.cluster.up.insert(node) && self.operator.is_removed(node) {
+            self.cluster.witnessed.insert(RETURNED);
+        }
+        self.cluster.step(node, Input::Start)
+    }
+
+    /// Stops a node, unless it is the last one.
+    fn stop(&mut self, node: usize) {
+        if self.cluster.up.len() > 1 && self.cluster.up.remove(&node) {
+            self.cluster.note(format!("node {node} stops"));
+        }
+    }
+
+    /// A node loses its disk. If it never promised or voted, it starts again under its number. Any
+    /// other stays away, and the operator gives its successor a new number.
+    fn wipe(&mut self, node: usize) -> Verdict {
+        let cluster = &mut self.cluster;
+        let is_blank = cluster.state(node).durable.promised == Ballot::default();
+        if is_blank && !cluster.judge.configuration.is_voter(node.into()) {
+            let store = Durable::of_new_store(cluster.random.below(1 << 30) as u64 * 1024);
+            cluster.now.seats[node].stored = Some(Stored::new(store));
+            cluster.note(format!("node {node} has a new disk"));
+            cluster.witnessed.insert(WIPED);
+            return self.start(node);
+        }
+        let others = &self.startable() - &BTreeSet::from([node]);
+        if self.operator.suffice(&others) && self.cluster.up.len() > 1 && !self.operator.is_removed(node) {
+            self.stop(node);
+            self.operator.lost.insert(node);
+            self.cluster.witnessed.insert(LOST);
+        }
+        Ok(())
+    }
+
+    /// Lets some nodes that suffice run without faults or new requests, and judges `progress`.
+    fn calm(&mut self) -> Verdict {
+        self.heal();
+        let mut nodes = self.startable();
+        for _ in 0..self.cluster.random.pick(&[0, 4, 30]) {
+            let fewer = &nodes - &BTreeSet::from([self.cluster.random.below(NODES)]);
+            if self.operator.suffice(&fewer) {
+                nodes = fewer;
+            }
+        }
+        (&nodes - &self.cluster.up).into_iter().try_for_each(|node| self.start(node))?;
+        (&self.cluster.up - &nodes).into_iter().for_each(|node| self.stop(node));
+        (0..CALM_ROUNDS).try_for_each(|_| self.round(HOPS_MAX, 0))?;
+        let members = self.cluster.up.iter().copied().filter(|node| !self.operator.is_removed(*node));
+        self.cluster.witnessed.insert(PROGRESS);
+        self.cluster.judge_progress(&members.collect::<Vec<_>>())
+    }
+}

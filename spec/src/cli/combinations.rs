@@ -1,0 +1,67 @@
+//! The command `check simulate` without a scope: walks random combinations of features.
+
+use super::catalogue::SimulateOptions;
+use super::console::Console;
+use crate::engine;
+use crate::report::{Counterexample, files, story::story, table};
+use paxos_rules::scopes::combinations::{COMBINATIONS, Walked, walk, witnesses};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::mpsc;
+use std::thread;
+
+/// How many steps of a counterexample are printed. Its file has all.
+const STEPS_SHOWN: usize = 8;
+
+/// Walks runs until the time is up or one violates a property; with `only`, that run alone. The
+/// exit status is 2 if the runs have not shown every witness.
+pub(super) fn run(options: &SimulateOptions, only: Option<u64>, console: &mut Console<'_>) -> Result<u8, String> {
+    files::prepare(console.directory)?;
+    let SimulateOptions { seconds, seed, threads } = *options;
+    let (began, next, found) = (engine::now(), AtomicU64::new(only.unwrap_or(0)), AtomicBool::new(false));
+    let (mut runs, mut steps, mut witnessed) = (0, 0, BTreeMap::<&str, u64>::new());
+    let mut violations = BTreeMap::new();
+    thread::scope(|scope| {
+        let (sender, ended) = mpsc::channel::<(u64, Walked)>();
+        for _ in 0..threads {
+            let (sender, next, found) = (sender.clone(), &next, &found);
+            scope.spawn(move || {
+                while began.elapsed().as_secs() < seconds && !found.load(Ordering::Relaxed) {
+                    let number = next.fetch_add(1, Ordering::Relaxed);
+                    if only.is_some_and(|only| only != number) {
+                        return;
+                    }
+                    let walked = walk(seed, number);
+                    found.fetch_or(walked.counterexample.is_some(), Ordering::Relaxed);
+                    sender.send((number, walked)).expect("the receiver outlives the threads");
+                }
+            });
+        }
+        drop(sender);
+        for (number, walked) in ended {
+            (runs, steps) = (runs + 1, steps + walked.steps as u64);
+            walked.witnessed.into_iter().for_each(|witness| *witnessed.entry(witness).or_default() += 1);
+            violations.extend(walked.counterexample.map(|example| (number, example)));
+        }
+    });
+    let time = table::duration(began.elapsed().as_secs_f64());
+    let summary = format!("{runs} runs of seed {seed}, {} steps, {time}", table::thousands(steps));
+    if let Some((number, example)) = violations.pop_first() {
+        let file = format!("{}/{COMBINATIONS}.txt", files::DIRECTORY);
+        files::write(&console.directory.join(&file), &story(&example))?;
+        let last = example.steps[example.steps.len().saturating_sub(STEPS_SHOWN)..].to_vec();
+        let property = example.property.clone();
+        console.say(&story(&Counterexample { steps: last, ..example }));
+        console
+            .say(&format!("All steps: {file}\nAgain: cargo run --bin check -- simulate --seed {seed} --run {number}"));
+        console.say(&format!("{summary}: `{property}` is violated"));
+        return Ok(1);
+    }
+    for witness in witnesses() {
+        console.say(&format!("{:>7} runs: {witness}", witnessed.get(witness).unwrap_or(&0)));
+    }
+    let is_incomplete = only.is_none() && witnesses().any(|witness| !witnessed.contains_key(witness));
+    let lack = if is_incomplete { ", but some witness was in no run (see --seconds)" } else { "" };
+    console.say(&format!("{summary}: no violation{lack}\nRandom runs can find a violation, but not rule one out."));
+    Ok(if is_incomplete { 2 } else { 0 })
+}

@@ -1,0 +1,27 @@
+//! `check mutants --simulate`: random combinations of features must find each mutant, without its
+//! scope and its property.
+
+use super::workshop::Workshop;
+use super::{Mutant, choose, now, patch};
+use crate::cli::{catalogue::Catalogue, console::Console};
+
+/// How long the runs may take to find a mutant.
+const SECONDS: u64 = 300;
+
+/// Builds and runs the named mutants one after the other, and returns the exit status.
+pub(crate) fn run(catalogue: &dyn Catalogue, names: &[String], console: &mut Console<'_>) -> Result<u8, String> {
+    let mutants = patch::read_all(console.root, &catalogue.scopes())?;
+    let chosen: Vec<&Mutant> = choose(&mutants, names)?;
+    let workshop = Workshop::open(console.root)?;
+    let mut survived = false;
+    for mutant in chosen {
+        let program = workshop.make(mutant, 0)?;
+        workshop.close()?;
+        let began = now();
+        let is_found = workshop.simulate(&program, SECONDS)?;
+        let outcome = if is_found { "found by random runs after" } else { "SURVIVED random runs for" };
+        console.say(&format!("{}: {outcome} {:.1} s", mutant.name, began.elapsed().as_secs_f64()));
+        survived |= !is_found;
+    }
+    Ok(u8::from(survived))
+}
