@@ -13,6 +13,7 @@ use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::{Done, Uncertainty};
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::ops::Range;
 
 /// The outcome of one attempt to get a request answered.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,7 +109,7 @@ impl Client {
             }
             (Doing::Backup, Outcome::Answer { .. }) => {
                 if let Some(applied) = applied {
-                    self.history.cuts.push(cut(task, now, applied)?);
+                    self.history.cuts.push(cut(task.node, task.begin..now, applied)?);
                 }
             }
             (Doing::OpenSession, Outcome::Done(Done::Opened(session))) => self.has_session(*session),
@@ -120,7 +121,7 @@ impl Client {
 }
 
 /// A backup of the whole applied state.
-fn cut(task: &Task, end: Time, applied: &Executor<Machine>) -> Result<Cut, String> {
+pub(super) fn cut(node: usize, time: Range<Time>, applied: &Executor<Machine>) -> Result<Cut, String> {
     let (mut floor, mut entries) = (0, BTreeMap::new());
     for (place, item) in applied.machine.items(None) {
         match place {
@@ -134,5 +135,5 @@ fn cut(task: &Task, end: Time, applied: &Executor<Machine>) -> Result<Cut, Strin
     let mut hasher = DefaultHasher::new();
     applied.machine.hash(&mut hasher);
     let checksum = format!("{:016x}", hasher.finish());
-    Ok(Cut { node: task.node, begin: task.begin, end, slot: applied.applied, floor, entries, checksum })
+    Ok(Cut { node, begin: time.start, end: time.end, slot: applied.applied, floor, entries, checksum })
 }

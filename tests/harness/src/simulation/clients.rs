@@ -192,6 +192,21 @@ impl Client {
         self.task = Some(Task { doing, request, begin: now, until: now + AGAIN, maybe: false, node, attempt: None });
     }
 
+    /// Turns the present request into one that submits `act`, without repeating it. As in
+    /// [`Self::change_members`] that needs a session, which the client opens first.
+    pub(crate) fn submit_instead(&mut self, act: Act<Command>) {
+        let task = self.task.as_mut().expect("the client has a request");
+        task.until = task.begin;
+        (task.doing, task.request) = match &mut self.session {
+            None => (Doing::OpenSession, Request::Write { session: None, act: Act::OpenSession }),
+            Some((session, sequence)) => {
+                *sequence += 1;
+                let id = OperationId { session: *session, sequence: *sequence };
+                (Doing::Upkeep, Request::Write { session: Some((id, *sequence)), act })
+            }
+        };
+    }
+
     /// Builds a request that gives each member a random role, voter or learner, with at least one
     /// voter. Membership can change only after the cluster has raised its feature level (its
     /// protocol version). Until then, this function builds a `RaiseLevel` request instead.

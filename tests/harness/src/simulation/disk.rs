@@ -93,6 +93,13 @@ impl Disk {
         }
     }
 
+    /// A store in memory that holds `value`.
+    pub(crate) fn holding(node: u64, value: &Stored) -> Disk {
+        let mut disk = Disk::new(None, node, false);
+        disk.write(value).expect("a store in memory takes any value");
+        disk
+    }
+
     /// Opens the store, as a new process of the node does.
     pub(crate) fn open(&mut self) -> Result<(), String> {
         if let Under::Lmdb(store, path, node) = &mut self.under {

@@ -87,7 +87,7 @@ fn draw(plan: &Plan, random: &mut Random) -> Fault {
         // After this fault ends, a node notices the free space only at its next disk commit. A
         // learner seldom commits, so it could keep refusing writes. The fault is therefore used
         // only in clusters without learners.
-        9 if plan.configuration.members.len() == plan.configuration.voters().count() => Fault::NearlyFull(whom),
+        9 if plan.hosts.is_none() && plan.nodes == plan.configuration.voters().count() => Fault::NearlyFull(whom),
         10..12 => {
             let (out, inward) = *random.pick(&[(true, true), (true, false), (false, true)]);
             Fault::Isolate(whom, out, inward)

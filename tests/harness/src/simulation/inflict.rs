@@ -91,8 +91,7 @@ impl Life {
         }
     }
 
-    /// Ends all faults for good. One more client then writes at every node, which shows that all of
-    /// them work again.
+    /// Ends all faults for good.
     fn all_ends(&mut self) {
         self.mend();
         self.network.weather = self.plan.weather.fair();
@@ -100,6 +99,13 @@ impl Life {
             self.nodes[node].paused = self.now;
             self.wake(node);
         }
+        if self.plan.hosts.is_none() {
+            self.probe();
+        }
+    }
+
+    /// One more client writes at every healthy node, which shows that all of them work again.
+    pub(super) fn probe(&mut self) {
         self.ended = true;
         let number = self.clients.len();
         let mut probe = Client::new(number as u64, 0);

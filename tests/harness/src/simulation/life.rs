@@ -3,11 +3,14 @@
 
 use super::ON_DISK;
 use super::Time;
+use super::answers::cut;
 use super::clients::Client;
 use super::disk::{Disk, Outputs};
-use super::faults::{self, Fault};
+use super::faults::{self, Fault, Whom, Written};
+use super::gate::Gate;
 use super::network::{self, Network};
-use super::node::{Node, Up};
+use super::node::{Health, Node, Up};
+use super::operator::Operator;
 use super::plan::{MS, Plan};
 use super::record::Record;
 use super::watch::Watch;
@@ -16,6 +19,7 @@ use crate::outbox::Outbox;
 use crate::random::Random;
 use paxos::node::{OutputRouter, ReplicaDriver, Report, Settings};
 use paxos::storage::Store;
+use paxos_model::identity::Identity;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::message::Message;
 use stateright::actor::Id;
@@ -39,8 +43,11 @@ const LOOK: Time = 50 * MS;
 /// An event of the simulation. Nodes and clients are given by their numbers.
 pub(super) enum Event {
     Start(usize),
-    /// A frame arrives, from the first node at the second.
-    Arrive(usize, usize, Vec<u8>),
+    /// A frame arrives, from the first node at the second. In a run with identities it names its
+    /// connection.
+    Arrive(usize, usize, Option<u64>, Vec<u8>),
+    Dial(usize),
+    Chore,
     Turn(usize),
     /// The disk of a node has done its work. The second number tells the process that asked for it.
     Disk(usize, u64),
@@ -61,6 +68,7 @@ pub(crate) struct Life {
     pub(super) nodes: Vec<Node>,
     pub(super) network: Network,
     pub(super) clients: Vec<Client>,
+    pub(super) operator: Operator,
     pub(super) watch: Watch,
     /// The highest ballot in which a node was seen to lead.
     led: Option<Ballot>,
@@ -84,8 +92,7 @@ impl Life {
         let path = directory.as_ref().map(tempfile::TempDir::path);
         // All nodes have stores for a new cluster, or all but node 0, or none.
         let founds = |id| seed.is_multiple_of(FOUNDED) || seed % FOUNDED == 1 && id > 0;
-        let node =
-            |id| Node { disk: Disk::new(path, id, founds(id)), processes: 0, up: None, paused: 0, slow: 1, shown: 0 };
+        let node = |id| Node::new(Disk::new(path, id, founds(id)));
         Life {
             began: Instant::now(),
             now: 0,
@@ -98,6 +105,7 @@ impl Life {
                 seed.is_multiple_of(ENCRYPTED) && plan.weather.ordered,
             ),
             clients: (0..plan.clients).map(|number| Client::new(number, seed)).collect(),
+            operator: Operator::default(),
             watch: Watch::new(plan.nodes),
             led: None,
             ruling: 0,
@@ -115,6 +123,7 @@ impl Life {
         if self.plan.on_disk {
             self.record.count(ON_DISK);
         }
+        self.install();
         for node in 0..self.nodes.len() {
             let at = self.random.below(20 * MS);
             self.push(at, Event::Start(node));
@@ -150,6 +159,9 @@ impl Life {
         for client in &self.clients {
             history.merge(client.history.clone());
         }
+        // As a read of every key, the final state shows an answered write that is lost.
+        let last = self.foremost().ok_or("progress: no node runs")?;
+        history.cuts.push(cut(0, self.now..self.now, last)?);
         for (name, verdict) in judge::judge(&history, true) {
             verdict.map_err(|why| format!("{name}: {why}"))?;
         }
@@ -174,10 +186,12 @@ impl Life {
     fn happen(&mut self, event: Event) -> Result<(), String> {
         match event {
             Event::Start(node) => self.start(node),
-            Event::Arrive(src, dst, frame) => {
-                self.arrive(src, dst, &frame);
+            Event::Arrive(src, dst, connection, frame) => {
+                self.arrive((src, dst), connection, &frame);
                 Ok(())
             }
+            Event::Dial(node) => self.dial(node),
+            Event::Chore => self.do_chores(),
             Event::Turn(node) => self.turn(node),
             Event::Disk(node, process) => self.disk(node, process),
             Event::Report(node, process) => self.report(node, process),
@@ -191,7 +205,7 @@ impl Life {
     fn start(&mut self, id: usize) -> Result<(), String> {
         let (seed, now) = (self.random.next_u64(), self.instant());
         let node = &mut self.nodes[id];
-        if node.up.is_some() {
+        if node.up.is_some() || node.is_stopped {
             return Ok(());
         }
         node.disk.open()?;
@@ -203,28 +217,36 @@ impl Life {
         let router = Arc::new(OutputRouter::new(Id::from(id), outbox.clone(), None));
         let settings = Settings {
             id: Id::from(id),
-            configuration: self.plan.configuration.clone(),
+            configuration: self.plan.file(id),
             options: self.plan.options.clone(),
             inputs_max: self.plan.inputs_max,
         };
         let driver = ReplicaDriver::new(&settings, stored, node.disk.usage(), router.clone(), seed, now);
         let (messages, requests, local_reads) = Default::default();
         node.processes += 1;
-        node.up =
-            Some(Up { driver, router, outbox, messages, requests, local_reads, order: None, report: None, turn: None });
+        if driver.applied().level() < node.level {
+            self.record.count("restarts that go back to level 0");
+        }
+        let gate =
+            node.record.clone().map(|record| Gate::new(Identity::start(id.into(), record, Some(seed)), self.now));
+        let (order, report, turn) = (None, None, None);
+        node.up = Some(Up { driver, router, outbox, messages, requests, local_reads, order, report, turn, gate });
         self.record.event(self.now, ("start", id), || format!("node {id} starts"));
         self.settle(id)?;
         self.wake(id);
         Ok(())
     }
 
-    fn arrive(&mut self, src: usize, dst: usize, frame: &[u8]) {
+    fn arrive(&mut self, (src, dst): (usize, usize), connection: Option<u64>, frame: &[u8]) {
         if self.network.is_cut(src, dst) {
             return self.record.count("messages cut off");
         }
         let Some(frame) = self.network.arrive((src, dst), frame) else {
             return self.record.count("messages of broken connections");
         };
+        if self.gate(dst).and_then(|gate| gate.receives_by(src)) != connection {
+            return self.record.count("messages without a connection");
+        }
         let Some(message) = network::open(&frame) else { return self.record.count("altered messages") };
         self.record.event(self.now, ("arrive", src, dst, frame), || format!("{src} → {dst}: {message:?}"));
         if let Some(up) = &mut self.nodes[dst].up {
@@ -365,6 +387,7 @@ impl Life {
 
     /// Puts messages of a node onto the network, and answers to clients into their hands.
     pub(super) fn settle(&mut self, id: usize) -> Result<(), String> {
+        self.follow(id)?;
         let Some(up) = &self.nodes[id].up else { return Ok(()) };
         let sent = up.outbox.take();
         let status = up.driver.status();
@@ -389,19 +412,29 @@ impl Life {
                 _ => {}
             }
             let dst = usize::from(dst);
-            if dst < self.nodes.len() {
+            let connection = self.gate(id).map(|gate| gate.sends_by(dst));
+            if dst < self.nodes.len() && connection != Some(None) {
                 for (at, frame) in self.network.carry((id, dst), &message, self.now, &mut self.random, &mut self.record)
                 {
-                    self.push(at, Event::Arrive(id, dst, frame));
+                    self.push(at, Event::Arrive(id, dst, connection.flatten(), frame));
                 }
             }
+        }
+        // The decision that raises the level is saved lazily, so a crash right after it takes it back.
+        let node = &mut self.nodes[id];
+        if std::mem::replace(&mut node.level, status.level) < status.level
+            && node.record.is_some()
+            && self.now < self.plan.faults_until
+            && self.random.percent(25)
+        {
+            self.push(self.now, Event::Fault(Fault::Crash(Whom::Node(id), Written::Nothing)));
         }
         self.hear(id)
     }
 
     /// Whether clients begin no further requests.
     pub(super) fn is_calm(&self) -> bool {
-        self.now > self.plan.faults_until + CALM
+        self.ended && self.now > self.plan.faults_until + CALM
     }
 
     fn is_over(&self) -> bool {
@@ -409,10 +442,10 @@ impl Life {
         self.is_calm() && self.clients.iter().all(idle) && self.agree().is_ok()
     }
 
-    /// Returns an error unless all nodes run and have applied the same log.
+    /// Returns an error unless all healthy nodes run and have applied the same log.
     fn agree(&self) -> Result<(), String> {
         let mut first: Option<Slot> = None;
-        for (id, node) in self.nodes.iter().enumerate() {
+        for (id, node) in self.nodes.iter().enumerate().filter(|(_, node)| node.health == Health::Healthy) {
             let up = node.up.as_ref().ok_or_else(|| format!("node {id} is down"))?;
             let status = up.driver.status();
             if status.applied != status.decided || first.is_some_and(|first| first != status.applied) {
@@ -431,7 +464,10 @@ impl Life {
             self.clients.iter().filter_map(|client| client.probes).map(|node| format!("{node} nodes did a write"));
         let clients = self.clients.iter().filter_map(told);
         let statuses = self.nodes.iter().map(|node| format!("{:?}", node.up.as_ref().map(|up| up.driver.status())));
-        let told: Vec<String> = probes.chain(clients).chain(self.agree().err()).chain(statuses).collect();
+        let chore = self.operator.chores.front().map(|chore| format!("the operator is at {chore:?}"));
+        let records = self.nodes.iter().filter_map(|node| Some(format!("{:?}", node.record.as_ref()?)));
+        let told = chore.into_iter().chain(probes).chain(clients).chain(self.agree().err());
+        let told: Vec<String> = told.chain(statuses).chain(records).collect();
         format!("{} s after the last fault {}", RECOVERY / MS / 1000, told.join("; "))
     }
 }

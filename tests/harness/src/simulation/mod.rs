@@ -6,17 +6,23 @@
 //! stores and the codec. It simulates time, the threads and channels of the runtime, the
 //! sockets of the transport, and HTTP.
 //!
+//! In some runs the nodes have identities (`gate.rs`), and an operator wipes, copies and replaces
+//! their disks, and adds and removes nodes (`chores.rs`).
+//!
 //! A life depends only on its seed and on the source code. So the same seed gives the same events
 //! and the same digest every time.
 
 pub(crate) mod answers;
+pub(crate) mod chores;
 pub(crate) mod clients;
 pub(crate) mod disk;
 pub(crate) mod faults;
+pub(crate) mod gate;
 pub(crate) mod inflict;
 pub(crate) mod life;
 pub(crate) mod network;
 pub(crate) mod node;
+pub(crate) mod operator;
 pub(crate) mod plan;
 pub(crate) mod record;
 pub(crate) mod requests;
@@ -37,8 +43,17 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 pub const ON_DISK: &str = "runs with stores of LMDB";
 /// Counters that must rise within the 200 simulation runs of a test. If one does not, then either a
 /// fault has no effect, or the runs have become less varied than intended.
-pub const EFFECTS: [&str; 21] = [
+pub const EFFECTS: [&str; 30] = [
     ON_DISK,
+    chores::GROWN,
+    chores::REPLACED_AT_0,
+    chores::REPLACED_AT_1,
+    chores::RENUMBERED,
+    chores::MAJORITY_WIPED,
+    chores::RETURNED,
+    chores::COPY_STARTED,
+    "refused handshakes",
+    "restarts that go back to level 0",
     "altered messages",
     "changes of the members",
     "answers to a fetch",
@@ -88,7 +103,7 @@ pub fn live(seed: u64) -> Lived {
 /// simulator alters this hash, the seed no longer reproduces the same run.
 pub fn drawn(seed: u64) -> u64 {
     let mut random = Random::new(seed, 0);
-    let plan = Plan::draw(&mut random);
+    let plan = Plan::draw(seed, &mut random);
     let mut hasher = DefaultHasher::new();
     format!("{plan:?} {:?}", faults::schedule(&plan, &mut random)).hash(&mut hasher);
     hasher.finish()
@@ -97,7 +112,7 @@ pub fn drawn(seed: u64) -> u64 {
 /// Runs the life of a seed. Also returns its last `keep` events in words.
 fn attempt(seed: u64, keep: usize) -> (Lived, Vec<String>) {
     let mut random = Random::new(seed, 0);
-    let plan = Plan::draw(&mut random);
+    let plan = Plan::draw(seed, &mut random);
     let mut life = Life::new(seed, plan, random, Record::new(keep));
     // A failed assertion of a node fails the life.
     let verdict = catch_unwind(AssertUnwindSafe(|| life.live())).unwrap_or_else(|panic| {
@@ -125,7 +140,7 @@ impl fmt::Display for Failure {
         // The life is run once more, to get its events in words.
         let (again, events) = attempt(seed, TOLD);
         writeln!(f, "seed {seed}: {}", self.0.verdict.as_ref().err().map_or("", String::as_str))?;
-        writeln!(f, "drawn: {:#018x}; {:#?}", drawn(seed), Plan::draw(&mut Random::new(seed, 0)))?;
+        writeln!(f, "drawn: {:#018x}; {:#?}", drawn(seed), Plan::draw(seed, &mut Random::new(seed, 0)))?;
         writeln!(f, "the last of {} events:", again.events)?;
         events.iter().try_for_each(|event| writeln!(f, "{event:.400}"))?;
         write!(f, "again: cargo simulate --seed {seed} --lives 1")

@@ -6,6 +6,7 @@
 //! all later frames on that connection are lost, too. The next message opens a new connection.
 
 use super::Time;
+use super::chores::NODES_MAX;
 use super::plan::{MS, Weather};
 use super::record::Record;
 use crate::random::Random;
@@ -15,9 +16,7 @@ use paxos::transport::codec::{self, HEADER, Seal};
 use std::borrow::Cow;
 use std::sync::LazyLock;
 
-/// The most nodes of a life.
-const NODES_MAX: u64 = 6;
-static NODES: LazyLock<Nodes> = LazyLock::new(|| Nodes::new(NODES_MAX).expect("certificates can be made"));
+static NODES: LazyLock<Nodes> = LazyLock::new(|| Nodes::new(NODES_MAX as u64).expect("certificates can be made"));
 
 /// The current connection of an encrypted link, and the number of connections that the link has
 /// had. Each frame begins with the number of its connection.

@@ -2,9 +2,11 @@
 
 use super::Time;
 use super::disk::Disk;
+use super::gate::Gate;
 use crate::outbox::Outbox;
 use paxos::Msg;
 use paxos::node::{NumberedRequest, Order, OutputRouter, ReplicaDriver, Report};
+use paxos_model::identity::Record;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::message::Message;
 use stateright::actor::Id;
@@ -26,6 +28,8 @@ pub(super) struct Up {
     pub(super) report: Option<Report>,
     /// When the loop runs next.
     pub(super) turn: Option<Time>,
+    /// `None` in a run without identities.
+    pub(super) gate: Option<Gate>,
 }
 
 impl Up {
@@ -55,6 +59,17 @@ impl Up {
     }
 }
 
+/// What the operator knows of a node's store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Health {
+    /// It is the store of a member. Nothing may fence it, and it must serve in the end.
+    Healthy,
+    /// It is being removed, or admitted in place of a lost one.
+    Changing,
+    /// It is wiped, an old copy, or of no member. It must answer nothing.
+    Outcast,
+}
+
 /// A node, with what outlives its processes.
 pub(super) struct Node {
     pub(super) disk: Disk,
@@ -68,4 +83,18 @@ pub(super) struct Node {
     pub(super) slow: Time,
     /// The highest slot whose state the node has shown by a local read.
     pub(super) shown: Slot,
+    /// The highest feature level that the node has applied on its present store.
+    pub(super) level: u32,
+    /// The record of its identity, in a run with identities.
+    pub(super) record: Option<Record>,
+    pub(super) health: Health,
+    /// Whether the operator keeps the node from starting.
+    pub(super) is_stopped: bool,
+}
+
+impl Node {
+    pub(super) fn new(disk: Disk) -> Node {
+        let (health, is_stopped) = (Health::Healthy, false);
+        Node { disk, processes: 0, up: None, paused: 0, slow: 1, shown: 0, level: 0, record: None, health, is_stopped }
+    }
 }

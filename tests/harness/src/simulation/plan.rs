@@ -1,9 +1,11 @@
 //! The settings of a life, which are all drawn before it begins.
 
 use super::Time;
+use super::chores::Hosts;
 use crate::random::Random;
 use paxos_model::replica::Options;
 use paxos_model::replica::configuration::{Configuration, Role};
+use paxos_model::replica::settings::Settings;
 use stateright::actor::Id;
 use std::ops::Range;
 use std::time::Duration;
@@ -11,6 +13,8 @@ use std::time::Duration;
 pub(crate) const MS: Time = 1000;
 /// One life in this many has its stores on a real disk.
 const ON_DISK: u64 = 8;
+/// The nodes have identities if the seed is a multiple of this number.
+const IDENTITIES: u64 = 5;
 
 /// The settings of a life.
 #[derive(Clone, Debug)]
@@ -37,6 +41,8 @@ pub(crate) struct Plan {
     /// How many messages, and how many requests, can wait for the loop of a node. Further ones are
     /// dropped or refused.
     pub(crate) inputs_max: usize,
+    /// `None` if the nodes have no identities: each talks with all others, and keeps its disk.
+    pub(crate) hosts: Option<Hosts>,
 }
 
 /// How links treat messages. The probabilities are in percent.
@@ -62,7 +68,51 @@ impl Weather {
 }
 
 impl Plan {
-    pub(crate) fn draw(random: &mut Random) -> Plan {
+    pub(crate) fn draw(seed: u64, random: &mut Random) -> Plan {
+        let plan = Plan::without_identities(random);
+        if seed.is_multiple_of(IDENTITIES) { plan.with_identities(random) } else { plan }
+    }
+
+    /// The members in the file of a node. A node that joins has none.
+    pub(crate) fn file(&self, node: usize) -> Configuration {
+        let mut file = self.configuration.clone();
+        if node >= file.members.len() {
+            file.members.clear();
+        }
+        file
+    }
+
+    /// The settings with which the level is raised. With a near horizon, a change of the members is
+    /// complete soon, and there are several in a run.
+    pub(crate) fn raised_to(&self) -> Settings {
+        Settings { horizon: self.options.horizon, ..Settings::of_file(&self.configuration, &self.options) }
+    }
+
+    /// Such a run lasts for seconds, so it has few requests, and limits with which nodes catch up.
+    fn with_identities(self, random: &mut Random) -> Plan {
+        let voters = *random.pick(&[1, 1, 2, 3, 3, 3, 5]);
+        let hosts = Hosts::draw(voters, random);
+        let mut options = Options { fetch_max: 256, bytes_max: self.options.bytes_max.max(300), ..self.options };
+        if hosts.founds {
+            // A founder's horizon is the shipped one.
+            (options.window, options.horizon) = (32, 64);
+        }
+        Plan {
+            nodes: hosts.nodes(voters),
+            configuration: Configuration::of_voters(voters),
+            options,
+            on_disk: false,
+            clients: 3,
+            faults_until: self.faults_until + random.below(2000 * MS),
+            pause: 40 * MS,
+            changes_members: false,
+            inputs_max: 1024,
+            hosts: Some(hosts),
+            ..self
+        }
+    }
+
+    fn without_identities(random: &mut Random) -> Plan {
         let voters = *random.pick(&[3, 3, 3, 3, 3, 3, 5, 5, 2, 1]);
         let learner = random.percent(8);
         let mut configuration = Configuration::of_voters(voters);
@@ -93,6 +143,7 @@ impl Plan {
             pause: *random.pick(&[500, 3000, 20_000]),
             inputs_max: *random.pick(&[2, 8, 64, 1024]),
             changes_members: random.percent(40),
+            hosts: None,
         }
     }
 }

@@ -3,9 +3,9 @@
 use super::answers::Attempted;
 use super::clients::{Attempt, Doing, Seen};
 use super::life::Life;
+use super::node::Health;
 use super::plan::MS;
 use paxos::Request;
-use paxos_model::replica::settings::Settings;
 use tokio::sync::oneshot::error::TryRecvError;
 
 /// How much longer than its limit a request may take before the node counts as broken.
@@ -33,6 +33,9 @@ impl Life {
 
     fn begin(&mut self, index: usize) -> Result<(), String> {
         let client = &mut self.clients[index];
+        if let Some(probed) = &mut client.probes {
+            *probed += self.nodes[*probed..].iter().take_while(|node| node.health != Health::Healthy).count();
+        }
         let over = match client.probes {
             Some(probed) => probed >= self.nodes.len(),
             None => self.now > self.plan.faults_until && self.is_calm(),
@@ -43,15 +46,18 @@ impl Life {
         let shown: Vec<u64> = self.nodes.iter().map(|node| node.shown).collect();
         let states = self.nodes.iter().filter_map(|node| Some(node.up.as_ref()?.driver.applied()));
         let latest = states.max_by_key(|state| state.applied);
-        // With a near horizon, a change is complete soon, and there are several in a life.
-        let (configuration, options) = (&self.plan.configuration, &self.plan.options);
-        let raised_to = || Settings { horizon: options.horizon, ..Settings::of_file(configuration, options) }.into();
+        let raised_to = || self.plan.raised_to().into();
         let seen = Seen {
             applied: latest.map_or(0, |state| state.applied),
             settings: latest.and_then(|state| state.settings.clone()),
             raised_to: (self.plan.changes_members && !self.ended).then(raised_to),
         };
         self.clients[index].think(self.now, &seen, &shown);
+        if index == 0
+            && let Some(act) = self.duty()?
+        {
+            self.clients[index].submit_instead(act);
+        }
         self.attempt(index)
     }
 
@@ -113,6 +119,9 @@ impl Life {
         match attempted {
             Attempted::Answered(outcome) => {
                 let task = client.task.take().expect("the client has a request");
+                if self.nodes[task.node].health == Health::Outcast {
+                    return Err(format!("only members serve: node {} answers {:?}", task.node, task.doing));
+                }
                 let applied = self.nodes[task.node].up.as_ref().map(|up| up.driver.applied());
                 if let Some(shown) = client.ends_answered(&task, now, &outcome, applied)? {
                     let node = &mut self.nodes[task.node];

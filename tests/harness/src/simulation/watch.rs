@@ -17,12 +17,14 @@ pub(crate) struct Watch {
     stored: Vec<Option<Stored>>,
     /// The slot up to which each node has applied the log.
     applied: Vec<Option<Slot>>,
+    /// The ID of the cluster.
+    cluster: Option<u64>,
 }
 
 impl Watch {
     pub(crate) fn new(nodes: usize) -> Watch {
         let (decided, states) = Default::default();
-        Watch { decided, states, stored: vec![None; nodes], applied: vec![None; nodes] }
+        Watch { decided, states, stored: vec![None; nodes], applied: vec![None; nodes], cluster: None }
     }
 
     /// Checks a value that a node has just stored.
@@ -44,10 +46,20 @@ impl Watch {
         if value.snapshot.applied == before.snapshot.applied { Ok(()) } else { self.state(node, &value.snapshot) }
     }
 
+    /// Notes that a node has another disk, which holds `value`.
+    pub(crate) fn exchanged(&mut self, node: usize, value: &Stored) {
+        self.stored[node] = Some(value.clone());
+    }
+
     /// Checks the state that a node has applied.
     pub(crate) fn applied(&mut self, node: usize, executor: &Executor<Machine>) -> Result<(), String> {
         if self.applied[node].replace(executor.applied) == Some(executor.applied) {
             return Ok(());
+        }
+        if let Some(cluster) = executor.settings.as_ref().map(|settings| settings.cluster_id)
+            && *self.cluster.get_or_insert(cluster) != cluster
+        {
+            return Err(format!("no second cluster: node {node} is in cluster {cluster}, not in {:?}", self.cluster));
         }
         self.state(node, executor)
     }

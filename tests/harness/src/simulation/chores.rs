@@ -1,0 +1,122 @@
+//! What the operator of a run with identities does, one chore after the other. All of it is drawn
+//! before the run begins.
+
+use super::Time;
+use super::plan::MS;
+use crate::random::Random;
+
+/// The most node numbers of a run.
+pub(crate) const NODES_MAX: usize = 6;
+
+/// How a run with identities begins, and what happens to its nodes.
+#[derive(Clone, Debug)]
+pub(crate) struct Hosts {
+    /// Whether the cluster begins at feature level 1.
+    pub(crate) founds: bool,
+    /// Whether the operator founds it, and nodes never do so by themselves.
+    pub(crate) is_explicit: bool,
+    pub(crate) chores: Vec<Chore>,
+}
+
+/// One thing that the operator does. Nodes are given by their numbers.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Chore {
+    Wait(Time),
+    RaiseLevel,
+    Add(usize),
+    /// Waits until the log has the store of each healthy node, and all of them vote.
+    Settle,
+    Remove(usize),
+    Stop(usize),
+    /// A removed node starts again.
+    Return(usize),
+    /// The disks of these nodes are taken out, and the nodes start with empty ones.
+    Wipe(Vec<usize>),
+    /// Copies the disk of a node, and restarts the node.
+    Copy(usize),
+    /// The disk of a node is taken out, and the node starts with the copy.
+    StartCopy(usize),
+    /// A node starts with the disk that was taken out.
+    PutBack(usize),
+    /// Waits until a node knows that it must not take part.
+    AwaitFence(usize),
+    /// `node replace` for the second node, on the store of the first, which is stopped for it.
+    DeclareLost(usize, usize),
+    /// Starts a node if it was stopped, and waits until it has taken the place of its lost store.
+    AwaitSuccessor(usize),
+    /// Counts what has happened.
+    Count(&'static str),
+}
+
+pub(super) const GROWN: &str = "clusters grown from one node";
+pub(super) const REPLACED_AT_0: &str = "stores replaced at level 0";
+pub(super) const REPLACED_AT_1: &str = "stores replaced at level 1";
+pub(super) const RENUMBERED: &str = "wiped nodes replaced under a new number";
+pub(super) const MAJORITY_WIPED: &str = "wiped majorities";
+pub(super) const RETURNED: &str = "removed nodes that return";
+pub(super) const COPY_STARTED: &str = "old copies of a disk";
+
+impl Hosts {
+    /// Draws the chores for a cluster that begins with `voters` nodes.
+    pub(crate) fn draw(voters: usize, random: &mut Random) -> Hosts {
+        let (founds, is_explicit) = (random.percent(30), random.percent(50));
+        let is_raised = founds || voters == 1 || random.percent(60);
+        let mut chores = Vec::from_iter((is_raised && !founds).then_some(Chore::RaiseLevel));
+        let mut members: Vec<usize> = (0..voters).collect();
+        if voters == 1 {
+            chores.extend([Chore::Add(1), Chore::Add(2), Chore::Settle, Chore::Count(GROWN)]);
+            members.extend([1, 2]);
+        }
+        let mut next = members.len();
+        for _ in 0..random.within(1..3) {
+            chores.push(Chore::Wait(random.below(400 * MS)));
+            // After growth, the first node alone has a file by which it could found a cluster.
+            members.rotate_left(if random.percent(40) { 0 } else { random.below(2) as usize + 1 });
+            let (node, count) = (members[0], members.len());
+            let stays = [Chore::AwaitFence(node), Chore::Wait(random.below(600 * MS))];
+            match random.below(7) {
+                0 => {
+                    let wiped = &members[..(count / 2 + 1).min(count - 1)];
+                    chores.push(Chore::Wipe(wiped.to_vec()));
+                    chores.extend(wiped.iter().copied().map(Chore::AwaitFence).chain(stays));
+                    chores.extend(wiped.iter().copied().map(Chore::PutBack));
+                    chores.extend((count > 2).then_some(Chore::Count(MAJORITY_WIPED)));
+                }
+                1 => {
+                    chores.extend([Chore::Copy(node), Chore::Wait(random.below(200 * MS)), Chore::StartCopy(node)]);
+                    chores.extend(stays.into_iter().chain([Chore::PutBack(node), Chore::Count(COPY_STARTED)]));
+                }
+                2 | 3 if is_raised && count > 2 => {
+                    chores.push(Chore::Settle);
+                    chores.extend(random.percent(70).then_some(Chore::Stop(node)));
+                    chores.extend([Chore::Remove(node), Chore::Return(node)].into_iter().chain(stays));
+                    chores.push(Chore::Count(RETURNED));
+                    members.remove(0);
+                }
+                4 if is_raised && count > 2 && next < NODES_MAX => {
+                    chores.extend([Chore::Wipe(vec![node]), Chore::Add(next), Chore::Remove(node), Chore::Settle]);
+                    chores.push(Chore::Count(RENUMBERED));
+                    members[0] = next;
+                    next += 1;
+                }
+                _ => {
+                    chores.extend([Chore::Wipe(vec![node]), Chore::Wait(random.below(100 * MS))]);
+                    // At level 0 with more than three nodes, all others must restart first.
+                    chores.extend((!is_raised && count > 3).then_some(Chore::Stop(node)));
+                    for other in &members[1..] {
+                        chores.extend([Chore::DeclareLost(*other, node), Chore::Wait(random.below(300 * MS))]);
+                    }
+                    chores.push(Chore::AwaitSuccessor(node));
+                    chores.extend(is_raised.then_some(Chore::Settle));
+                    chores.push(Chore::Count(if is_raised { REPLACED_AT_1 } else { REPLACED_AT_0 }));
+                }
+            }
+        }
+        Hosts { founds, is_explicit, chores }
+    }
+
+    /// How many nodes there are in all, if there are `voters` at first.
+    pub(crate) fn nodes(&self, voters: usize) -> usize {
+        voters + self.chores.iter().filter(|chore| matches!(chore, Chore::Add(_))).count()
+    }
+}
