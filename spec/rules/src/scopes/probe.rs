@@ -1,7 +1,7 @@
 //! Drives one replica by hand, for scopes that list their situations and compare what the replica
 //! does in each with what it should do.
 
-use super::standalone::Found;
+use super::standalone::scope::{Found, time_is_up};
 use crate::display;
 use crate::engine::panic_text;
 use crate::properties::audit::{Audit, Tagged};
@@ -18,7 +18,7 @@ use stateright::actor::{Command as Output, Id};
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::fmt::Debug;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
 /// The steps to a violation, and the reason for it.
@@ -27,6 +27,13 @@ pub(super) type Broken = (Vec<String>, String);
 pub(super) type Sends = Vec<(usize, Msg)>;
 /// A set of node numbers.
 pub(super) type Nodes = BTreeSet<usize>;
+
+/// A scope with a time limit looks at the clock after so many steps. Smaller scopes always run
+/// whole.
+const STEPS_UNTIMED: usize = 512;
+
+/// Unwinds a scope whose time is up.
+struct TimeIsUp;
 
 /// Counts the situations and steps of a scope.
 #[derive(Default)]
@@ -42,7 +49,7 @@ impl Tally {
         let tally = Tally::default();
         let broken = catch_unwind(AssertUnwindSafe(|| scope(&tally).err())).unwrap_or_else(|said| {
             let step = format!("step {} of the scope is taken", tally.steps.get());
-            Some((vec![step], format!("a handler panicked: {}", panic_text(&*said))))
+            (!said.is::<TimeIsUp>()).then(|| (vec![step], format!("a handler panicked: {}", panic_text(&*said))))
         });
         Found { unique: tally.situations.get(), generated: tally.steps.get(), depth: tally.depth.get(), broken }
     }
@@ -55,6 +62,9 @@ impl Tally {
     pub(super) fn step(&self, depth: usize) {
         self.steps.set(self.steps.get() + 1);
         self.depth.set(self.depth.get().max(depth));
+        if self.steps.get().is_multiple_of(STEPS_UNTIMED) && time_is_up() {
+            resume_unwind(Box::new(TimeIsUp));
+        }
     }
 }
 
@@ -67,7 +77,7 @@ pub(super) struct Probe<'a> {
     /// Where the replica began, in words.
     situation: &'a str,
     inputs: Vec<Input<Msg, Timer>>,
-    will_flush: bool,
+    pub(super) will_flush: bool,
     pub(super) state: State<Audit>,
 }
 

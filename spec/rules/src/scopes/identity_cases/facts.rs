@@ -1,0 +1,100 @@
+//! What a node reads of its replica, what it tells of itself, and which inputs it takes.
+
+use super::{PEER, Tables, runs};
+use crate::properties::audit::Audit;
+use crate::properties::participants::Msg;
+use crate::scopes::probe::{applied, configuration, naming, started};
+use paxos_model::identity::Participation::{Excluded, From, Full, Listening};
+use paxos_model::identity::{Fence, History, Holder, Known, Origin, View, is_pair};
+use paxos_model::replica::ballot::Ballot;
+use paxos_model::replica::durable::Durable;
+use paxos_model::replica::executor::Executor;
+use paxos_model::replica::message::Message;
+use paxos_model::replica::settings::Settings;
+use paxos_model::replica::{Options, Replica, Timer};
+use std::sync::Arc;
+
+pub(super) fn cases(tables: &Tables<'_>) {
+    inputs(tables);
+    testimony(tables);
+    views(tables);
+}
+
+fn inputs(tables: &Tables<'_>) {
+    let t = tables.ask("how far the node takes part, before and after it has listened", |c| {
+        let mut identity = c.identity();
+        let before = identity.participation(&c.view);
+        identity.listened();
+        [before, identity.participation(&c.view)]
+    });
+    t.is("it has voted", [Full; 2]);
+    t.case("it is blank", |c| _ = c.blank(), [Listening, Full]);
+    t.case("the operator made its store", |c| c.blank().record.origin = Origin::Explicit, [Full; 2]);
+    t.case("it has a floor", |c| c.record.floor = 1, [From(1); 2]);
+    t.case("it is fenced", |c| c.record.fence = Some(Fence::Removed), [Excluded; 2]);
+
+    let t = tables.ask("whether it takes election, resend and deadline timers, a prepare and a heartbeat", |c| {
+        let (part, ballot) = (c.identity().participation(&c.view), Ballot::default());
+        let timers = [Timer::Election, Timer::Resend, Timer::Deadline(1)];
+        let messages: [Msg; 2] = [Message::Prepare { ballot }, Message::Heartbeat { ballot, decided: 0, round: 0 }];
+        let takes_timers = timers.map(|timer| part.takes_timer(&timer, c.view.applied));
+        (takes_timers, messages.map(|message| part.takes_message(&message)))
+    });
+    t.is("a healthy node", ([true; 3], [true; 2]));
+    t.case("it has applied its floor", |c| c.record.floor = 30, ([true; 3], [true; 2]));
+    t.case("it has not", |c| c.record.floor = 31, ([false, true, true], [true; 2]));
+    t.case("it listens", |c| _ = c.blank(), ([false, true, true], [false, true]));
+    t.case("it is fenced", |c| c.record.fence = Some(Fence::Removed), ([false, false, true], [false; 2]));
+}
+
+fn testimony(tables: &Tables<'_>) {
+    let t = tables.ask("what the node tells the peer of its number", |c| {
+        c.identity().greet(1.into(), c.contact, &c.view).testimony.map(|told| told.of_receiver)
+    });
+    t.case("it has a pin", |c| c.pin().floor = 5, Some(Known::Pinned { holder: Holder::Met(PEER), floor: 5 }));
+    t.case("it has none", |c| c.record.pins.clear(), Some(Known::Nothing));
+    t.case("the peer was removed", |c| _ = c.members(&[0, 2], &[]), Some(Known::Removed));
+
+    let t = tables.ask("whether the node says that it is excluded", |c| {
+        c.identity().greet(1.into(), c.contact, &c.view).testimony.map(|told| told.is_excluded)
+    });
+    t.is("it is healthy", Some(false));
+    t.case("it is fenced", |c| c.record.fence = Some(Fence::Removed), Some(true));
+
+    let t = tables.ask("whether the runs are those of a store that began otherwise", |c| {
+        runs([100].into_iter().chain(1..c.view.applied)) == runs(0..c.view.applied)
+    });
+    t.case("the first of 16 runs is remembered", |c| c.view.applied = 16, false);
+    t.case("the first of 17 is forgotten", |c| c.view.applied = 17, true);
+}
+
+fn views(tables: &Tables<'_>) {
+    let t = tables.ask("the history, and whether a vote is stored", |c| {
+        let snapshot = Executor { applied: c.view.applied, settings: c.view.settings.clone(), ..Executor::default() };
+        let mut state = started(&replica(), 0, snapshot);
+        let durable = Arc::make_mut(&mut state.durable);
+        durable.accepted = Durable::<Audit>::of_founder(1).accepted;
+        if c.view.has_stored_vote {
+            durable.accepted.insert(c.view.applied + 1, Ballot { round: 1, node: 1.into() });
+        }
+        let view = View::of(3, &state, &state.durable);
+        (view.history, History::of_stored(&state.durable), view.has_stored_vote)
+    });
+    t.is("the replica has settings", (History::InCluster, History::Voted, false));
+    t.case("it has applied a slot", |c| c.at_level_0().view.applied = 1, (History::AtLevel0, History::Voted, false));
+    t.case("it has voted", |c| c.blank().view.has_stored_vote = true, (History::Voted, History::Voted, true));
+    t.case("it has only the founder's mark", |c| _ = c.blank(), (History::Blank, History::Blank, false));
+
+    let t = tables.ask("whether nodes 0 and 1 are a pair, asked at each of them", |c| {
+        let change = naming(1, &configuration(&[0, 1], &[2]));
+        let settings: &Settings = c.view.settings.as_ref().expect("the node has settings");
+        let state = started(&replica(), 0, applied(settings, Some(change), c.view.applied));
+        [(0, 1), (1, 0)].map(|(node, peer)| is_pair(&replica(), &state, node.into(), peer.into()))
+    });
+    t.case("a third voter is left in one undecided slot", |c| c.view.applied = 3, [false; 2]);
+    t.case("it is a learner in all of them", |c| c.view.applied = 4, [true; 2]);
+}
+
+fn replica() -> Replica<Audit> {
+    Replica::new(configuration(&[0, 1, 2], &[]), Options::default())
+}

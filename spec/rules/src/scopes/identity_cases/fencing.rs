@@ -1,0 +1,161 @@
+//! Which evidence fences a node, and what the operator may overrule.
+
+use super::{COMPLETE, OTHER, OWN, PEER, SINCE, Tables};
+use paxos_model::identity::Holder::{Expected, Met, Registered};
+use paxos_model::identity::Origin::{Awaiting, Existing, Explicit, Implicit};
+use paxos_model::identity::{Fence, History, Holder, Known, Refusal};
+
+pub(super) fn cases(tables: &Tables<'_>) {
+    other_stores(tables);
+    removals(tables);
+    verdicts(tables);
+    own_log(tables);
+    operator(tables);
+}
+
+fn other_store(holder: Option<Holder>) -> Option<Fence> {
+    Some(Fence::OtherStore { witness: 1.into(), holder })
+}
+
+fn second_cluster() -> Option<Fence> {
+    Some(Fence::SecondCluster { witness: 1.into() })
+}
+
+fn copy() -> Option<Fence> {
+    Some(Fence::Copy { witness: 1.into() })
+}
+
+fn other_stores(tables: &Tables<'_>) {
+    let t = tables.ask("the fence after a peer has named another store", |c| c.met().fence);
+    let (t, met) = (t.given(|c| c.says(Met(OTHER))), other_store(Some(Met(OTHER))));
+    let blank = t.given(|c| _ = c.blank());
+    blank.is("a blank store", met);
+    blank.case("it awaits admission", |c| c.record.origin = Awaiting, met);
+    blank.case("the operator made it", |c| c.record.origin = Explicit, None);
+    blank.case("the peer is blank, too", |c| c.told.history = History::Blank, None);
+    blank.case("the peer is fenced", |c| c.told.is_excluded = true, None);
+
+    t.is("a member of the same cluster has only met that store", None);
+    let (member, later) = (t.given(|c| c.says(Registered(OTHER, 9))), other_store(Some(Registered(OTHER, 9))));
+    member.is("its log has that store", later);
+    member.case("after the node's", |c| (c.record.registered, c.record.is_replacement) = (8, true), later);
+    member.case("not after the node's", |c| c.record.registered = 9, None);
+    member.case("the node's store replaces it", |c| c.record.is_replacement = true, None);
+    member.case("a release has admitted the node's store", |c| c.record.is_admitted_by_release = true, None);
+
+    let foreign = t.given(|c| (c.peer.cluster, c.told.is_at_its_address) = (Some(8), true));
+    foreign.is("another cluster has that store at the node's address", second_cluster());
+    foreign.case("at another address", |c| c.told.is_at_its_address = false, None);
+    foreign.case("the operator made the node's store", |c| c.record.origin = Explicit, None);
+    let mutual = foreign.given(|c| (c.pin().holder, c.contact.is_at_its_address, c.told.created) = (Met(9), true, 60));
+    mutual.is("the node has the same evidence against a younger peer", None);
+    mutual.case("against an older one", |c| c.told.created = 40, second_cluster());
+    mutual.case("against a copy of its store", |c| (c.told.created, c.peer.store) = (50, OWN), second_cluster());
+    mutual.case("the peer is at another address", |c| c.contact.is_at_its_address = false, second_cluster());
+    mutual.case("the peer has the pinned store", |c| c.pin().holder = Met(PEER), second_cluster());
+    mutual.case("the peer has no pin", |c| c.record.pins.clear(), second_cluster());
+
+    let old = t.given(|c| c.at_level_0().peer_at_level_0().told.is_at_its_address = true);
+    old.case("at level 0, that store is older", |c| c.told.pinned_created = 49, met);
+    old.case("it is not older", |c| c.told.pinned_created = 50, None);
+    old.case("a release has admitted the node's store", |c| c.record.is_admitted_by_release = true, None);
+    old.case("the peer only awaits a successor", |c| c.says(Expected), None);
+    old.given(|c| c.told.pinned_created = 60).case("its log has that store", |c| c.says(Registered(OTHER, 9)), later);
+}
+
+fn removals(tables: &Tables<'_>) {
+    let t = tables.ask("the fence after a peer has said that the node was removed", |c| c.met().fence);
+    let t = t.given(|c| c.told.of_receiver = Known::Removed);
+    t.is("a member of the same cluster", Some(Fence::Removed));
+    t.case("the node's store is blank", |c| _ = c.blank(), Some(Fence::Removed));
+    let foreign = t.given(|c| c.peer.cluster = Some(8));
+    foreign.is("an older cluster at other addresses", None);
+    foreign.case("the node has called it", |c| c.contact.is_at_its_address = true, second_cluster());
+    let here = foreign.given(|c| c.told.is_at_its_address = true);
+    here.is("it had the node's address", second_cluster());
+    here.case("it is not older", |c| c.told.created = 50, None);
+    here.case("the operator made the node's store", |c| c.record.origin = Explicit, None);
+    here.case("it may be the node's own cluster", |c| c.at_level_0().told.begins_at_level_1 = false, None);
+}
+
+fn verdicts(tables: &Tables<'_>) {
+    let t = tables.ask("the fence after the verdict `Copy`", |c| c.answered(Err(Refusal::Copy)).fence);
+    t.is("a member says so", copy());
+    t.case("it is below the node's floor", |c| c.record.floor = 31, copy());
+    t.case("the node would refuse it", |c| c.peer.store = OTHER, None);
+
+    let t = tables.ask("the fence after the verdict `OtherStore`", |c| c.answered(Err(Refusal::OtherStore)).fence);
+    t.is("it comes without evidence", None);
+    t.case("it comes with evidence", |c| c.blank().says(Met(OTHER)), other_store(Some(Met(OTHER))));
+    t.case("a release says so to a store that has voted", |c| c.is_release = true, None);
+    t.case("to a blank store", |c| c.blank().is_release = true, other_store(None));
+    t.case("another node says so to a blank store", |c| _ = c.blank(), None);
+
+    let t = tables.ask("the fence, origin, admission and first level after a release has accepted the node", |c| {
+        let record = c.answered(Ok(()));
+        (record.fence, record.origin, record.is_admitted_by_release, record.begins_at_level_1)
+    });
+    t.case("a store that has voted", |c| c.is_release = true, (None, Implicit, false, true));
+    let blank = t.given(|c| c.blank().is_release = true);
+    blank.is("a blank store", (None, Implicit, true, false));
+    blank.case(
+        "the release has refused it before",
+        |c| c.record.fence = other_store(None),
+        (None, Existing, true, false),
+    );
+    blank.case("it has another fence", |c| c.record.fence = copy(), (copy(), Implicit, false, true));
+}
+
+fn own_log(tables: &Tables<'_>) {
+    let t = tables.ask("the fence and the registration that follow from the log", |c| {
+        (c.observed().fence, c.observed().registered)
+    });
+    t.case("it has the node's store", |c| _ = c.registers(0, OWN), (None, SINCE));
+    t.case("it had it before", |c| c.registers(0, OWN).record.registered = 5, (None, 5));
+    t.case("it has the store of a peer", |c| _ = c.registers(1, PEER), (None, 0));
+    let fence = Some(Fence::OtherStore { witness: 0.into(), holder: Some(Registered(OTHER, SINCE)) });
+    t.case("it has a later store", |c| c.registers(0, OTHER).record.registered = 5, (fence, 5));
+    t.case("it has an earlier one", |c| c.registers(0, OTHER).record.registered = 25, (None, 25));
+    t.case("the node's removal is complete", |c| _ = c.members(&[1, 2], &[]), (Some(Fence::Removed), 0));
+    t.case("it is not complete", |c| c.members(&[1, 2], &[]).view.applied = COMPLETE - 1, (None, 0));
+
+    let t = tables.ask("the cluster, and whether it began at level 1", |c| {
+        (c.observed().cluster, c.observed().begins_at_level_1)
+    });
+    t.case("the log has settings", |c| c.record.cluster = None, (Some(7), true));
+    t.case("it has slots at level 0", |c| c.at_level_0().record.begins_at_level_1 = true, (None, false));
+
+    let t = tables.ask("whether the node may register", |c| c.identity().may_register(&c.view));
+    t.case("the log has only a peer's store", |c| _ = c.registers(1, PEER), true);
+    t.case("it has the node's store", |c| _ = c.registers(0, OWN), true);
+    t.case("it has another", |c| _ = c.registers(0, OTHER), false);
+    t.case("it has the one that the node replaces", |c| c.registers(0, OTHER).record.is_replacement = true, true);
+    t.case("the node is fenced", |c| c.record.fence = copy(), false);
+}
+
+fn operator(tables: &Tables<'_>) {
+    let t = tables.ask("whether `init` is done, the fence and the origin; without and with force", |c| {
+        [false, true].map(|force| {
+            let mut record = c.record.clone();
+            (record.init(force), record.fence, record.origin)
+        })
+    });
+    let (done, refused) = ((true, None, Explicit), |fence| (false, fence, Implicit));
+    t.case("a store awaits it", |c| c.record.origin = Awaiting, [done; 2]);
+    t.case("a store has joined a cluster", |c| c.record.origin = Existing, [(true, None, Existing); 2]);
+    t.case("another cluster has fenced it", |c| c.record.fence = second_cluster(), [refused(second_cluster()), done]);
+    t.case("it is a copy", |c| c.blank().record.fence = copy(), [refused(copy()); 2]);
+    for fence in [other_store(None), Some(Fence::Removed)] {
+        t.case("a blank store is fenced", |c| c.blank().record.fence = fence, [refused(fence), done]);
+        t.case("a store of a cluster is fenced", |c| c.record.fence = fence, [refused(fence); 2]);
+    }
+
+    let t = tables.ask("the origin of a store that must not found by itself", |c| {
+        let mut record = c.record.clone();
+        record.require_init(c.view.history);
+        record.origin
+    });
+    t.is("it has voted", Implicit);
+    t.case("it is blank", |c| _ = c.blank(), Awaiting);
+    t.case("the operator made it", |c| c.blank().record.origin = Explicit, Explicit);
+}

@@ -1,0 +1,221 @@
+//! Checks each rule of [`paxos_model::identity`] in single calls, with one case on each side of
+//! each of its conditions.
+//!
+//! The scopes of [`super::identity`] show that the rules together keep the guarantees. But most
+//! rules back each other up, or matter only in rare worlds, so those scopes miss many a change of
+//! one rule. The cases say what each rule is meant to do. They do not show that the rule is right.
+
+mod admission;
+mod facts;
+mod fencing;
+mod replacement;
+
+use super::probe::{Broken, Tally, applied, configuration, naming};
+use super::standalone::Alone;
+use paxos_model::identity::{
+    Contact, Greeting, History, Holder, Identity, Known, Origin, Pin, Record, Refusal, Runs, StoreNumber, Testimony,
+    View,
+};
+use paxos_model::replica::Options;
+use paxos_model::replica::registration::Registration;
+use paxos_model::replica::settings::Settings;
+use stateright::actor::Id;
+use std::cell::OnceCell;
+use std::fmt::Debug;
+use std::panic::Location;
+use std::sync::Arc;
+
+pub(super) const SCOPE: Alone = Alone {
+    name: "identity-cases",
+    description: "Each rule of founding, admission and fencing decides as its cases say.",
+    bounds: "no replicas; single calls, on both sides of each condition",
+    default: true,
+    property: "identity-as-specified",
+    explore: || Tally::run(explore),
+};
+
+/// The store of node 0, whose identity is checked.
+const OWN: StoreNumber = 10;
+/// The store of its peer, node 1.
+const PEER: StoreNumber = 11;
+const OTHER: StoreNumber = 12;
+/// The first slot of the settings.
+const SINCE: u64 = 20;
+/// The slot at which a change of [`Case::members`] is complete.
+const COMPLETE: u64 = 6;
+
+/// Node 0, and what node 1 tells it.
+#[derive(Clone)]
+struct Case {
+    record: Record,
+    view: View,
+    contact: Contact,
+    /// The greeting, without its testimony.
+    peer: Greeting,
+    told: Testimony,
+    is_release: bool,
+}
+
+impl Case {
+    /// Both are healthy members of a cluster of three that began at level 1, and have stored 30
+    /// slots. Node 0 has pinned node 1, whose store is older and says nothing of node 0.
+    fn healthy() -> Case {
+        let file = Settings::of_file(&configuration(&[0, 1, 2], &[]), &Options::default());
+        let mut view = View::default();
+        view.settings = Some(Arc::new(Settings { cluster_id: 7, since: SINCE, window: 1, horizon: 2, ..file }));
+        (view.file, view.history, view.applied, view.stored) = (3, History::InCluster, 30, 30);
+        let [mut record, other] = [(OWN, 50), (PEER, 40)].map(|(store, created)| {
+            let mut record = Record::new(store, Origin::Implicit, true, created);
+            (record.cluster, record.runs) = (Some(7), runs([1]));
+            record
+        });
+        record.pins.insert(1.into(), Pin::new(Holder::Met(PEER)));
+        let mut peer = Identity::start(1.into(), other, None).greet(0.into(), Contact::default(), &view);
+        let told = peer.testimony.take().expect("this release gives testimony");
+        Case { record, view, contact: Contact::default(), peer, told, is_release: false }
+    }
+
+    /// Node 0 has applied slots at level 0 only.
+    fn at_level_0(&mut self) -> &mut Case {
+        (self.record.cluster, self.record.begins_at_level_1) = (None, false);
+        (self.view.settings, self.view.history) = (None, History::AtLevel0);
+        self
+    }
+
+    fn peer_at_level_0(&mut self) -> &mut Case {
+        (self.peer.cluster, self.told.begins_at_level_1, self.told.history) = (None, false, History::AtLevel0);
+        self
+    }
+
+    /// Node 0 has neither voted nor decided.
+    fn blank(&mut self) -> &mut Case {
+        (self.record.cluster, self.view.settings, self.view.history) = (None, None, History::Blank);
+        (self.view.applied, self.view.stored) = (0, 0);
+        self
+    }
+
+    /// The peer has pinned `holder` under the number 0.
+    fn says(&mut self, holder: Holder) {
+        self.told.of_receiver = Known::Pinned { holder, floor: 15 };
+    }
+
+    fn pin(&mut self) -> &mut Pin {
+        self.record.pins.get_mut(&self.peer.node).expect("the peer has a pin")
+    }
+
+    fn settings(&mut self) -> &mut Settings {
+        Arc::make_mut(self.view.settings.as_mut().expect("the node has settings"))
+    }
+
+    /// The log has changed the members to these.
+    fn members(&mut self, voters: &[usize], learners: &[usize]) -> &mut Case {
+        let changed = applied(self.settings(), Some(naming(1, &configuration(voters, learners))), 2).settings;
+        self.settings().configurations = changed.expect("the level is raised").configurations.clone();
+        self
+    }
+
+    /// The log has `store` under the number `node`.
+    fn registers(&mut self, node: usize, store: StoreNumber) -> &mut Case {
+        self.settings().registered.push((node.into(), registration(store)));
+        self
+    }
+
+    fn identity(&self) -> Identity {
+        Identity::start(0.into(), self.record.clone(), None)
+    }
+
+    fn greeting(&self) -> Greeting {
+        let Greeting { node, store, cluster, .. } = self.peer;
+        Greeting::new(node, store, cluster, (!self.is_release).then(|| self.told.clone()))
+    }
+
+    /// The record after the peer has called.
+    fn met(&self) -> Record {
+        let mut identity = self.identity();
+        let _ = identity.meet(&self.greeting(), self.contact, &self.view);
+        identity.record().clone()
+    }
+
+    /// The record after the peer has answered a call with `verdict`.
+    fn answered(&self, verdict: Result<(), Refusal>) -> Record {
+        let mut identity = self.identity();
+        let _ = identity.answered((&self.greeting(), verdict), self.contact, &self.view);
+        identity.record().clone()
+    }
+
+    /// The record after the node has seen its log.
+    fn observed(&self) -> Record {
+        let mut identity = self.identity();
+        identity.observe(&self.view);
+        identity.record().clone()
+    }
+}
+
+fn registration(store: StoreNumber) -> Registration {
+    Registration { rpc: "a:1".into(), store: format!("{store:032x}").into(), ..Registration::default() }
+}
+
+/// The runs of a store that has started with these numbers.
+fn runs(numbers: impl IntoIterator<Item = u64>) -> Runs {
+    let start = |record, run| Identity::start(0.into(), record, Some(run)).record().clone();
+    numbers.into_iter().fold(Record::new(OWN, Origin::Explicit, true, 0), start).runs
+}
+
+/// The pin of the peer in `record`.
+fn pin(record: &Record) -> Option<&Pin> {
+    record.pins.get(&Id::from(1))
+}
+
+/// All tables, and the first case that has failed.
+struct Tables<'a> {
+    tally: &'a Tally,
+    broken: OnceCell<Broken>,
+}
+
+/// Cases that answer one question. Each is a change of the same base.
+struct Table<'a, T> {
+    tables: &'a Tables<'a>,
+    question: &'static str,
+    answer: fn(&Case) -> T,
+    base: Case,
+}
+
+impl Tables<'_> {
+    fn ask<T>(&self, question: &'static str, answer: fn(&Case) -> T) -> Table<'_, T> {
+        Table { tables: self, question, answer, base: Case::healthy() }
+    }
+}
+
+impl<T: PartialEq + Debug> Table<'_, T> {
+    /// The same question, with a changed base.
+    fn given(&self, change: impl FnOnce(&mut Case)) -> Self {
+        let mut base = self.base.clone();
+        change(&mut base);
+        Table { base, ..*self }
+    }
+
+    #[track_caller]
+    fn is(&self, situation: &str, should: T) {
+        self.tables.tally.situation();
+        self.tables.tally.step(1);
+        let (is, line) = ((self.answer)(&self.base), Location::caller());
+        if is != should {
+            let why = format!("{}: {is:?}, but it should be {should:?}", self.question);
+            self.tables.broken.get_or_init(|| (vec![format!("{situation} ({line})")], why));
+        }
+    }
+
+    #[track_caller]
+    fn case(&self, situation: &str, change: impl FnOnce(&mut Case), should: T) {
+        self.given(change).is(situation, should);
+    }
+}
+
+fn explore(tally: &Tally) -> Result<(), Broken> {
+    let tables = Tables { tally, broken: OnceCell::new() };
+    admission::cases(&tables);
+    fencing::cases(&tables);
+    replacement::cases(&tables);
+    facts::cases(&tables);
+    tables.broken.into_inner().map_or(Ok(()), Err)
+}

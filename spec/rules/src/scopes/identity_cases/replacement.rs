@@ -1,0 +1,168 @@
+//! How a new store takes the number of a lost one.
+
+use super::{COMPLETE, Case, OTHER, OWN, PEER, SINCE, Tables, pin, registration, runs};
+use crate::properties::audit::Tagged;
+use crate::scopes::probe::{configuration, naming};
+use paxos_model::identity::Holder::{Admitted, Any, Expected, Forced, Met, Registered};
+use paxos_model::identity::{Fence, History, Origin, Record, Step};
+use paxos_model::replica::message::Act;
+use paxos_model::replica::registration::{Promotion, Registration};
+
+pub(super) fn cases(tables: &Tables<'_>) {
+    losses(tables);
+    successors(tables);
+    admissions(tables);
+    steps(tables);
+    floors(tables);
+}
+
+fn losses(tables: &Tables<'_>) {
+    let t = tables.ask("whether the peer had a pin, its holder and the lost store; with and without a quorum", |c| {
+        [false, true].map(|at_once| {
+            let mut record = c.record.clone();
+            (record.declare_lost(1.into(), at_once), pin(&record).map(|pin| (pin.holder, pin.lost)))
+        })
+    });
+    let declared = |had_pin, lost| [Expected, Any].map(|holder| (had_pin, Some((holder, lost))));
+    t.is("a store that was met", declared(true, Some(Met(PEER))));
+    t.case("a store that was never met", |c| c.record.pins.clear(), declared(false, None));
+    let successor = t.given(|c| (c.pin().holder, c.pin().lost) = (Admitted(PEER), Some(Met(OTHER))));
+    successor.is("a successor that never registered", declared(true, Some(Met(OTHER))));
+
+    let t = tables.ask("whether the store can stand for a cluster of two", |c| c.record.is_whole(c.view.stored));
+    t.case("it has stored its floor", |c| c.record.floor = 30, true);
+    t.case("it has not", |c| c.record.floor = 31, false);
+    t.case("it is fenced", |c| c.record.fence = Some(Fence::Removed), false);
+    t.case("it awaits admission", |c| c.record.origin = Origin::Awaiting, false);
+}
+
+fn successors(tables: &Tables<'_>) {
+    let t = tables.ask("the holder and the floor after a call", |c| pin(&c.met()).map(|pin| (pin.holder, pin.floor)));
+    t.case("the pinned store says that it is registered", |c| c.told.registered = 25, Some((Met(PEER), 0)));
+    let (ahead, kept) = (t.given(|c| (c.peer.store, c.told.registered) = (OTHER, 25)), Some((Met(PEER), 0)));
+    let taken = Some((Registered(OTHER, 25), 25));
+    ahead.is("another store is registered in a slot that the node lacks", taken);
+    ahead.case("there is no pin", |c| c.record.pins.clear(), Some((Met(OTHER), 0)));
+    ahead.case("that store is fenced", |c| c.told.is_excluded = true, kept);
+    let lagging = ahead.given(|c| c.at_level_0().told.begins_at_level_1 = false);
+    lagging.is("the node knows no cluster ID", kept);
+    lagging.case("and the store was admitted as a successor", |c| c.told.is_replacement = true, taken);
+
+    let forced = t.given(|c| (c.pin().holder, c.peer.store) = (Any, OTHER));
+    forced.is("any successor will do", Some((Forced(OTHER, Some(1)), 30)));
+    let awaited = t.given(|c| {
+        c.at_level_0().peer_at_level_0();
+        (c.pin().holder, c.pin().lost) = (Expected, Some(Met(PEER)));
+        (c.peer.store, c.told.is_replacement, c.told.floor, c.told.history) = (OTHER, true, 15, History::Blank);
+    });
+    let waits = Some((Expected, 0));
+    awaited.is("at level 0, another node has admitted the successor", Some((Admitted(OTHER), 15)));
+    awaited.case("none has", |c| c.told.is_replacement = false, waits);
+    awaited.case("a release does not say", |c| c.is_release = true, waits);
+    awaited.case("it is the lost store", |c| c.peer.store = PEER, waits);
+    awaited.case("the log names the members", |c| c.view = Case::healthy().view, waits);
+    let earlier = awaited.given(|c| c.pin().lost = Some(Registered(PEER, 25)));
+    earlier.case("it was registered before the lost store", |c| c.told.registered = 5, waits);
+
+    let t = tables.ask("the lost store after a call", |c| pin(&c.met()).and_then(|pin| pin.lost));
+    t.case("a store that is not registered", |c| c.pin().holder = Expected, None);
+}
+
+fn admissions(tables: &Tables<'_>) {
+    let t = tables.ask("the fence, the origin, whether it is a successor, the floor and the registration", |c| {
+        let Record { fence, origin, is_replacement, floor, registered, .. } = c.met();
+        (fence, origin, is_replacement, floor, registered)
+    });
+    let admitted = |floor, registered| (None, Origin::Existing, true, floor, registered);
+    let stays = |fence, is_replacement| (fence, Origin::Implicit, is_replacement, 0, 0);
+    t.case("a store that has voted is registered", |c| c.says(Registered(OWN, 25)), stays(None, false));
+    let blank = t.given(|c| c.blank().says(Admitted(OWN)));
+    blank.is("a blank store is admitted", admitted(15, 0));
+    blank.case("it is registered above that floor", |c| c.says(Registered(OWN, 25)), admitted(25, 25));
+    blank.case("it was only met", |c| c.says(Met(OWN)), stays(None, false));
+    blank.case("it was admitted before", |c| c.record.is_replacement = true, stays(None, true));
+    blank.case("by another cluster", |c| c.record.cluster = Some(8), stays(None, false));
+
+    let fence = Some(Fence::OtherStore { witness: 2.into(), holder: Some(Registered(OTHER, 25)) });
+    let fenced = t.given(|c| c.record.fence = fence);
+    fenced.case("a fenced store is registered later", |c| c.says(Registered(OWN, 26)), admitted(26, 26));
+    fenced.case("it is registered no later", |c| c.says(Registered(OWN, 25)), stays(fence, false));
+    fenced.case("it is admitted", |c| c.says(Admitted(OWN)), admitted(15, 0));
+    let apart = fenced.given(|c| c.at_level_0().peer_at_level_0().says(Admitted(OWN)));
+    apart.is("its log may be another cluster's", stays(fence, false));
+    apart.case("it has no log", |c| _ = c.blank(), admitted(15, 0));
+    let again = fenced.given(|c| c.record.is_replacement = true);
+    again.case("it was admitted before it was fenced", |c| c.says(Admitted(OWN)), stays(fence, true));
+    let fence = Some(Fence::Copy { witness: 2.into() });
+    let copy = t.given(|c| c.record.fence = fence);
+    copy.case("this run of a copy is forced in", |c| c.says(Forced(OWN, Some(1))), admitted(15, 0));
+    copy.case("another run is", |c| c.says(Forced(OWN, Some(2))), stays(fence, false));
+
+    let t =
+        tables.ask("the cluster, and whether it began at level 1", |c| (c.met().cluster, c.met().begins_at_level_1));
+    let blank = t.given(|c| c.blank().says(Met(OWN)));
+    blank.is("a witness has met a blank store", (Some(7), true));
+    let (blank, apart) = (blank.given(|c| c.told.begins_at_level_1 = false), (None, true));
+    blank.is("its cluster began at level 0", (Some(7), false));
+    blank.case("the store has voted", |c| c.view.history = History::Voted, apart);
+    blank.case("the peer is blank, too", |c| c.told.history = History::Blank, apart);
+    blank.case("the store is fenced", |c| c.record.fence = Some(Fence::Removed), apart);
+    blank.case("it awaits admission", |c| c.record.origin = Origin::Awaiting, apart);
+    let admitted = blank.given(|c| c.says(Admitted(OWN)));
+    admitted.case("a peer that lost its log admits it", |c| c.told.history = History::Blank, (Some(7), false));
+}
+
+fn steps(tables: &Tables<'_>) {
+    let t = tables.ask("the next step for a new store, and its holder, floor, lost store and run", |c| {
+        let mut identity = c.identity();
+        let step = identity.replace::<Tagged>(1.into(), c.peer.store, 29, &c.view);
+        (step, pin(identity.record()).map(|pin| (pin.holder, pin.floor, pin.lost, pin.runs.latest())))
+    });
+    t.is("no store was declared lost", (Step::Done, Some((Met(PEER), 0, None, None))));
+    let lost = Some(Met(PEER));
+    let t =
+        t.given(|c| (c.pin().holder, c.pin().lost, c.pin().runs, c.peer.store) = (Expected, lost, runs([1]), OTHER));
+    let waits = |step| (step, Some((Expected, 0, lost, Some(1))));
+    t.case("at level 0, the barrier is not applied", |c| c.at_level_0().view.applied = 29, waits(Step::Save));
+    t.case("it is", |c| _ = c.at_level_0(), (Step::Done, Some((Admitted(OTHER), 29, lost, None))));
+    let back = (Step::Done, Some((Registered(PEER, SINCE), 0, None, Some(1))));
+    t.case("the registered store was not lost", |c| c.registers(1, PEER).peer.store = PEER, back);
+
+    let register = |store| {
+        let registration = Registration { promotion: Promotion::Votes, ..registration(store) }.into();
+        waits(Step::Submit(Act::Register { based_on: SINCE, node: 1.into(), registration }))
+    };
+    let t = t.given(|c| _ = c.registers(1, PEER));
+    t.is("the log must first note that the node is to vote again", register(PEER));
+    let t = t.given(|c| c.settings().registered[0].1.promotion = Promotion::Votes);
+    t.is("then the node is demoted", waits(Step::Submit(naming(SINCE, &configuration(&[0, 2], &[1])))));
+    t.case("that must complete", |c| c.members(&[0, 2], &[1]).view.applied = COMPLETE - 1, waits(Step::Wait));
+    t.case("then the store is registered", |c| c.members(&[0, 2], &[1]).view.applied = COMPLETE, register(OTHER));
+    t.case("the node was removed", |c| _ = c.members(&[0, 2], &[]), waits(Step::Done));
+}
+
+fn floors(tables: &Tables<'_>) {
+    let t = tables.ask("the floor that is left", |c| c.observed().floor);
+    let t = t.given(|c| (c.record.floor, c.view.has_stored_vote) = (30, true));
+    t.is("the store has a vote above it", 0);
+    t.case("it has no vote", |c| c.view.has_stored_vote = false, 30);
+    t.case("its vote may be below", |c| c.view.stored = 29, 30);
+
+    let t = tables.ask("whether the node writes to be rid of its floor", |c| c.identity().owes_vote(&c.view));
+    t.is("it has none", false);
+    let t = t.given(|c| c.record.floor = 30);
+    t.is("it has caught up", true);
+    t.case("at level 0", |c| _ = c.at_level_0(), true);
+    t.case("it has not caught up", |c| c.view.applied = 29, false);
+    t.case("it is a learner", |c| _ = c.members(&[1, 2], &[0]), false);
+    t.case("it is fenced", |c| c.record.fence = Some(Fence::Removed), false);
+
+    let t =
+        tables.ask("whether the node writes to store a peer's floor", |c| c.identity().owes_save(1.into(), &c.view));
+    let t = t.given(|c| c.pin().floor = 31);
+    t.is("it lacks a slot", true);
+    t.case("at level 0", |c| _ = c.at_level_0(), true);
+    t.case("it has them all", |c| c.view.stored = 31, false);
+    t.case("it is a learner", |c| _ = c.members(&[1, 2], &[0]), false);
+    t.case("the peer has no pin", |c| c.record.pins.clear(), false);
+}

@@ -1,0 +1,152 @@
+//! Cases of members that change, and of nodes that join.
+
+use super::{COMPLETE, Cluster, ballot, elected, has};
+use crate::properties::participants::Msg;
+use crate::scopes::probe::{Broken, Probe, configuration, naming, openings, operation, proposes};
+use paxos_model::replica::executor::Executor;
+use paxos_model::replica::message::{Act, Entry, Message};
+use paxos_model::replica::{Role, Timer};
+use std::sync::Arc;
+
+pub(super) fn cases(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    non_voters(cluster)?;
+    candidates(cluster)?;
+    leaders(cluster)?;
+    strangers(cluster)?;
+    joiners(cluster)
+}
+
+fn fetches(message: &Msg) -> bool {
+    matches!(message, Message::Fetch { .. })
+}
+
+fn non_voters(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    for (node, snapshot, has_promised, tells) in [
+        (0, cluster.changed(&[1, 2], &[0], COMPLETE), true, true),
+        (0, cluster.changed(&[1, 2], &[0], COMPLETE), false, false),
+        (0, cluster.changed(&[1, 2], &[], COMPLETE), true, false),
+        (3, cluster.raised(1), true, false),
+    ] {
+        let mut node = cluster.start(node, snapshot, "the node was demoted, was removed, or has never voted");
+        if has_promised {
+            Arc::make_mut(&mut node.state.durable).promised = ballot(1);
+        }
+        let sends = node.fire(Timer::Election);
+        node.expect("whether it tells its promise", !sends.is_empty(), tells)?;
+    }
+    for (number, slots, follows) in [(3, 1, false), (3, 1, true), (3, 0, false), (0, 1, false)] {
+        let mut node = cluster.start(number, cluster.raised(slots), "node 3 is a learner; slot 0 raises the level");
+        if follows {
+            node.deliver(1, Message::Heartbeat { ballot: ballot(1), decided: slots, round: 0 });
+        }
+        let sends = node.fire(Timer::Resend);
+        node.expect("whether it asks the voters", has(&sends, fetches), number == 3 && slots > 0 && !follows)?;
+        node.expect("whether it may be switched off", node.state.has_left(number.into()), false)?;
+    }
+    Ok(())
+}
+
+/// A candidate keeps its ballot unless it learns of other members.
+fn candidates(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    let mut candidate = cluster.start(0, cluster.raised(1), "slot 0 has raised the level");
+    candidate.fire(Timer::Election);
+    let learns = |snapshot: Executor<_>| {
+        let mut node = candidate.clone();
+        let (slot, pieces) = (snapshot.applied, snapshot.pieces(None).collect());
+        node.deliver(1, Message::Part { slot, after: None, pieces, last: true });
+        node
+    };
+    for (node, should) in [
+        (learns(cluster.raised(COMPLETE)), (true, false)),
+        (learns(cluster.changed(&[0, 1], &[], COMPLETE)), (true, true)),
+        (learns(cluster.changed(&[1, 2], &[0], COMPLETE)), (false, false)),
+    ] {
+        let is = (matches!(node.state.role, Role::Preparing(_)), node.ballot() > candidate.ballot());
+        node.expect("whether it is a candidate, and has a new ballot", is, should)?;
+    }
+    // A leader that learns of the change has begun its new ballot already.
+    let mut leader = elected(cluster.start(0, cluster.raised(1), "slot 0 has raised the level"));
+    let (before, change) = (leader.ballot(), operation(1, naming(1, &configuration(&[0, 1], &[]))));
+    leader.forward(&change);
+    leader.deliver(1, Message::Decided { from: 1, entries: vec![Entry::Batch([change].into())] });
+    leader.expect("its ballot", leader.ballot(), before.next(0.into()))
+}
+
+fn leaders(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    for slots in [COMPLETE - 1, COMPLETE] {
+        let mut node = cluster.start(0, cluster.changed(&[0, 1], &[], slots), "slot 1 has changed the members");
+        let leader = elected(node.clone());
+        leader.expect("whether it has slots to fill", leader.will_flush, slots < COMPLETE)?;
+        node.deliver(1, Message::Heartbeat { ballot: ballot(1), decided: slots, round: 0 });
+        node.expect("whether it has slots to fill", node.will_flush, false)?;
+    }
+    let mut leader = elected(cluster.start(0, cluster.changed(&[0, 1], &[], 2), "slot 1 has changed the members"));
+    leader.deliver(1, Message::Forward { operations: openings(5).skip(2).collect(), relayed: true });
+    let sends = leader.flush();
+    let fills = has(&sends, |message| matches!(message, Message::Accept { entry: Entry::Noop, .. }));
+    leader.expect("whether it proposes a no-op while operations wait", fills, false)?;
+
+    let mut leader = elected(cluster.start(0, cluster.changed(&[1, 2], &[0, 3], 2), "slot 1 has demoted node 0"));
+    leader.deliver(3, Message::KnownLevel { ballot: leader.ballot(), level: 1, decided: None });
+    for (voters, should) in [([1, 2, 0], true), ([1, 2, 3], false)] {
+        let (mut leader, change) = (leader.clone(), operation(2, naming(2, &configuration(&voters, &[]))));
+        let sends = leader.forward(&change);
+        leader.expect("whether it promotes a node that has reported no slot", proposes(&sends, &change), should)?;
+    }
+    Ok(())
+}
+
+/// At level 0, a node that the file does not list may only show that the level was raised.
+fn strangers(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    const STRANGER: usize = 4;
+    let mut plain = Executor::default();
+    plain.apply(0, &Entry::Batch(openings(1).collect()), cluster.settings.latest());
+    let node = cluster.start(0, plain.clone(), "the cluster is at level 0, and its file does not list node 4");
+    let raise = Entry::Batch([operation(1, Act::RaiseLevel(cluster.settings.clone().into()))].into());
+    let part = |pieces| Message::Part { slot: 5, after: None, pieces, last: true };
+    for (message, should) in [
+        (Message::Decided { from: 1, entries: vec![Entry::Noop, raise] }, true),
+        (Message::Decided { from: 1, entries: vec![Entry::Noop] }, false),
+        (part(cluster.raised(5).pieces(None).collect()), true),
+        (part(plain.pieces(None).collect()), false),
+        (Message::Fetch { from: 0, arriving: None }, false),
+        (Message::Accept { ballot: ballot(STRANGER), slot: 1, entry: Entry::Noop }, false),
+    ] {
+        let mut after = node.clone();
+        let sends = after.deliver(STRANGER, message);
+        after.expect("whether it heeds the message", !sends.is_empty() || after.state != node.state, should)?;
+    }
+    for (src, follows) in [(STRANGER, false), (STRANGER, true), (2, false)] {
+        let mut node = node.clone();
+        if follows {
+            node.deliver(1, Message::Heartbeat { ballot: ballot(1), decided: 1, round: 0 });
+        }
+        let sends = node.deliver(src, Message::Prepare { ballot: ballot(STRANGER) });
+        node.expect("whether it asks for the log", has(&sends, fetches), src == STRANGER && !follows)?;
+    }
+    Ok(())
+}
+
+/// A node that joins begins with a snapshot that has the settings.
+fn joiners(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    let snapshot_for = |node: &Probe<'_>, dst| {
+        let sends = node.clone().deliver(dst, Message::Fetch { from: 0, arriving: None });
+        sends.iter().find_map(|(_, message)| if let Message::Part { slot, .. } = message { Some(*slot) } else { None })
+    };
+    let mut plain = Executor::default();
+    plain.apply(0, &Entry::Batch(openings(1).collect()), cluster.settings.latest());
+    let mut node = cluster.start(0, plain, "node 0 has a snapshot of level 0, and its file does not list node 4");
+    let raise = Entry::Batch([operation(1, Act::RaiseLevel(cluster.settings.clone().into()))].into());
+    node.deliver(1, Message::Decided { from: 1, entries: vec![raise] });
+    node.expect("the snapshots for nodes 3 and 4", [3, 4].map(|dst| snapshot_for(&node, dst)), [Some(1), Some(2)])?;
+
+    let empty = Executor { settings: Some(cluster.settings.clone().into()), ..Executor::default() };
+    let node = cluster.start(0, empty, "node 0 was recovered before it had decided a slot");
+    node.expect("the snapshot for node 4", snapshot_for(&node, 4), None)?;
+
+    let mut node = Probe::start(cluster.tally, &cluster.joining, 4, Executor::default(), "node 4 has no file");
+    node.deliver(1, Message::Prepare { ballot: ballot(1) });
+    node.expect("its promise", node.ballot(), ballot(1))?;
+    node.deliver(1, Message::Decided { from: 0, entries: vec![Entry::Noop] });
+    node.expect("the snapshot for node 3", snapshot_for(&node, 3), None)
+}

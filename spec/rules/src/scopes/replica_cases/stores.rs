@@ -1,0 +1,145 @@
+//! Cases of stores that are founded, compared and recovered, and of settings that arrive as bytes.
+
+use super::{COMPLETE, Cluster, ballot, elected, has};
+use crate::properties::audit::{Audit, Tagged};
+use crate::scopes::probe::{Broken, Nodes, configuration, openings, operation, receivers};
+use paxos_model::kv::{Command, Put};
+use paxos_model::machine::StateMachine;
+use paxos_model::replica::Timer;
+use paxos_model::replica::ballot::{Ballot, Slot};
+use paxos_model::replica::configuration::Role;
+use paxos_model::replica::durable::Durable;
+use paxos_model::replica::executor::Executor;
+use paxos_model::replica::message::{Act, Entry, Message, Operation, Vote};
+use paxos_model::replica::operation::operation_bytes;
+use paxos_model::replica::registration::{Registration, TEXT_MAX};
+use paxos_model::replica::settings::Settings;
+use paxos_model::replica::snapshot_items::SnapshotKey;
+use stateright::actor::Id;
+use std::sync::Arc;
+
+pub(super) fn cases(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    founders(cluster)?;
+    comparisons(cluster)?;
+    ranges(cluster)?;
+    recovery(cluster)?;
+    settings(cluster)
+}
+
+fn founders(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    let mut founder = cluster.start(0, Executor::default(), "node 0 has a store for a new cluster");
+    founder.state.durable = Arc::new(Durable::of_founder(77));
+    let (mut voter, id) = (founder.clone(), founder.state.durable.incarnation);
+    founder.fire(Timer::Election);
+    let votes = vec![Vote { slot: 0, ballot: Ballot::default(), entry: Entry::Noop }];
+    let marked = Message::Promise { ballot: founder.ballot(), first: 0, votes };
+    let mut beside_older = founder.clone();
+    beside_older.promise(&[1].into());
+    beside_older.expect("whether it leads at once beside an older store", beside_older.leads(), true)?;
+    founder.deliver(1, marked.clone());
+    founder.expect("whether it founds before the last voter has had time to answer", founder.leads(), false)?;
+    let raises = |operation: &Operation<Tagged>| matches!(operation, Operation::InSession { act: Act::RaiseLevel(to), .. } if to.cluster_id == id);
+    let sends = founder.deliver(2, marked);
+    let founds =
+        has(&sends, |sent| matches!(sent, Message::Accept { entry, .. } if entry.operations().iter().any(raises)));
+    founder.expect("whether it founds a cluster, with the number of its store as the ID", founds, true)?;
+
+    let entry = Entry::Batch(openings(1).collect());
+    voter.deliver(2, Message::Accept { ballot: ballot(2), slot: 0, entry: entry.clone() });
+    voter.fire(Timer::Election);
+    let ballot = voter.ballot();
+    let sends = voter.deliver(1, Message::Promise { ballot, first: 0, votes: Vec::new() });
+    let again = Message::Accept { ballot, slot: 0, entry };
+    voter.expect("whether it proposes what it has voted for", has(&sends, |sent| *sent == again), true)
+}
+
+fn comparisons(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    let asked = |sends| receivers(&sends, |message| matches!(message, Message::Compare { .. }));
+    let mut follower = cluster.start(0, cluster.raised(1), "node 0 has a snapshot of slot 1");
+    let mut leader = elected(follower.clone());
+    let sends = follower.fire(Timer::Resend);
+    follower.expect("the nodes that it asks for digests", asked(sends), Nodes::new())?;
+    for should in [[1, 2, 3].into(), Nodes::new()] {
+        let sends = leader.fire(Timer::Resend);
+        leader.expect("the nodes that it asks for digests", asked(sends), should)?;
+    }
+    let own = leader.state.comparison.as_ref().and_then(|comparison| comparison.digests.values().next().copied());
+    follower.deliver(1, Message::Compare { slot: 1, after: None, agreed: own });
+    follower.expect("where it differs from its own digest", follower.state.differs, None)?;
+    let digest = !own.unwrap_or_default();
+    for (after, leads) in [(None, true), (None, false), (Some(SnapshotKey::Settings), true)] {
+        let mut node = leader.clone();
+        if !leads {
+            node.deliver(1, Message::Heartbeat { ballot: ballot(1), decided: 1, round: 0 });
+        }
+        for src in [1, 2] {
+            node.deliver(src, Message::Compared { slot: 1, after: after.clone(), digest });
+        }
+        node.expect("whether it stops", node.state.differs.is_some(), leads && after.is_none())?;
+    }
+    Ok(())
+}
+
+/// Nodes of all releases must end a range at the same item: the first that fills 64 KiB, unless
+/// that is the last.
+fn ranges(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    let holding = |length: usize| {
+        let mut snapshot = cluster.raised(1);
+        let puts = vec![Put { key: "k".into(), val: "v".repeat(length).into(), ver: None }];
+        snapshot.machine.apply(&Tagged { tag: 1, command: Command::Write { puts, atomic: false } });
+        snapshot
+    };
+    let sizes: Vec<usize> =
+        holding(1).pieces(None).map(|(key, item)| Executor::<Audit>::piece_bytes(&key, &item)).collect();
+    for (items, ends_early) in [(sizes.len() - 1, true), (sizes.len(), false)] {
+        let length = (64 << 10) + 1 - sizes[..items].iter().sum::<usize>();
+        let mut leader =
+            elected(cluster.start(0, holding(length), "a snapshot has 64 KiB, with or without its last item"));
+        leader.fire(Timer::Resend);
+        let is_early = leader.state.comparison.as_ref().map(|comparison| comparison.up_to.is_some());
+        leader.expect("whether the first range ends before the snapshot does", is_early, Some(ends_early))?;
+    }
+    Ok(())
+}
+
+fn recovery(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    let registered = [0, 1].map(|node| (Id::from(node), Registration::default()));
+    let settings = Settings { registered: registered.to_vec(), ..cluster.settings.clone() };
+    let snapshot = Executor { settings: Some(settings.into()), ..cluster.raised(1) };
+    let mut node = cluster.start(0, snapshot, "nodes 0 and 1 are registered, and node 0 is recovered");
+    let pieces = cluster.raised(COMPLETE).pieces(None).take(1).collect();
+    node.deliver(1, Message::Part { slot: COMPLETE, after: None, pieces, last: false });
+    let new = cluster.listed.recover(0.into(), Durable::clone(&node.state.durable));
+    let arriving = [&*node.state.durable, &new].map(|durable| durable.arriving.is_some());
+    node.expect("whether it has part of a snapshot of the old cluster, before and after", arriving, [true, false])?;
+    let kept = new.snapshot.settings.map(|settings| settings.registered.clone());
+    node.expect("the registrations", kept, Some(registered[..1].to_vec()))?;
+    let new = cluster.joining.recover(4.into(), Durable::default());
+    let next = new.snapshot.settings.map(|settings| settings.next_number);
+    node.expect("the next number, if node 4 is recovered instead, without a file", next, Some(5))
+}
+
+fn settings(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    let node = cluster.start(0, Executor::default(), "settings are sent and received");
+    let is_valid = |configurations: &[(Slot, Role)]| {
+        let list = |(from, role): &(Slot, Role)| (*from, vec![(Id::from(0), *role)], 1usize, 1u64);
+        let listed: Vec<_> = configurations.iter().map(list).collect();
+        // The fields of `Settings`, in their order.
+        let bytes =
+            postcard::to_stdvec(&(1u32, 0u64, 0u64, listed, 1usize, Vec::<u8>::new(), 1u64, 1u64, 0u64)).ok()?;
+        postcard::from_bytes::<Settings>(&bytes).ok().map(|settings| settings.are_valid())
+    };
+    node.expect("whether plain settings are valid", is_valid(&[(0, Role::Voter)]), Some(true))?;
+    node.expect("the same without members for slot 0", is_valid(&[(1, Role::Voter)]), None)?;
+    node.expect("the same without a later voter", is_valid(&[(0, Role::Voter), (5, Role::Learner)]), Some(false))?;
+
+    let many = Settings::of_file(&configuration(&Vec::from_iter(0..500), &[]), &cluster.listed.options);
+    let registration = Registration { store: "0".repeat(TEXT_MAX).into(), ..Registration::default() }.into();
+    for act in [Act::RaiseLevel(many.into()), Act::Register { based_on: 1, node: 0.into(), registration }] {
+        let operation = operation(1, act);
+        let is_counted =
+            postcard::to_stdvec(&operation).is_ok_and(|sent| sent.len() <= operation_bytes::<Audit>(&operation));
+        node.expect("whether it counts all bytes of many members, or of a long registration", is_counted, true)?;
+    }
+    node.expect("how many of three voters may fail", cluster.settings.latest().may_fail(), 1)
+}
