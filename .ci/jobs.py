@@ -155,6 +155,12 @@ def mutants() -> list[Job]:
     return jobs
 
 
+def mutation() -> list[Job]:
+    """Every small change of a file of the model, which the check must refute unless it is listed."""
+    files = re.findall(r"^\[(.+)\]$", Path("spec/mutation/survivors.txt").read_text(), re.MULTILINE)
+    return [rust(f"mutation:{file}", (*OF_CHECK, "spec/mutation"), f"spec/mutation/run {file}") for file in files]
+
+
 def node_mutants() -> list[Job]:
     """Nodes with one known bug each, which fault injection must find."""
     own = sorted(Path("tests/fire/mutants").glob("*.patch"))
@@ -264,6 +270,7 @@ def catalogue() -> list[Job]:
         Job("proof", ("spec/proof/run",), ("spec/proof", "spec/tla"), comments=True),
         *scopes(),
         *mutants(),
+        *mutation(),
         *tlc(),
         *node_mutants(),
     ]

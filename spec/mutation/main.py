@@ -1,0 +1,174 @@
+"""Runs the default scopes of the check on every small change of some files of the model.
+
+Exits with 1 unless the mutants that pass the check are exactly those of spec/mutation/survivors.txt.
+A run that is stopped continues where it was, as long as the binary stays the same.
+"""
+
+from __future__ import annotations
+
+import argparse
+import fcntl
+import json
+import math
+import os
+import re
+import sys
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import asdict, dataclass, field
+from pathlib import Path
+
+import survivors
+from program import DIRECTORY, Failed, Program
+
+NOTES = DIRECTORY / "notes.json"
+# To guess the cost of a scope that has not run here yet.
+TRANSITIONS_A_SECOND = 200_000
+TRANSITIONS_UNRECORDED = 20_000
+# A mutant may have far more states than the original, or infinitely many. Its search is given up
+# after so many times the CPU time of the original, plus one second. That does not refute it.
+SLOWDOWN_MAX = 5
+PASSES, GIVEN_UP, SAME, DIFFERS = "(passes)", "(given up)", "(same)", "(differs)"
+
+
+@dataclass
+class Notes:
+    """What earlier runs have found."""
+
+    binary: str = ""
+    # For this binary, by mutant and scope: what refutes it there, or one of the words in brackets.
+    results: dict[str, dict[str, str]] = field(default_factory=dict)
+    # These two only order the search, so they outlast the binary.
+    cpu_seconds: dict[str, float] = field(default_factory=dict)
+    refuted_in: dict[str, str] = field(default_factory=dict)
+
+    def result(self, name: str, scope: str) -> str | None:
+        return self.results.get(name, {}).get(scope)
+
+    def refutation(self, name: str) -> str | None:
+        result = self.result(name, self.refuted_in.get(name, ""))
+        return None if result in (PASSES, GIVEN_UP, SAME, DIFFERS) else result
+
+    def save(self) -> None:
+        NOTES.with_suffix(".new").write_text(json.dumps(asdict(self)))
+        NOTES.with_suffix(".new").replace(NOTES)
+
+
+def known_bugs(files: set[str]) -> Counter[str]:
+    """How many patches of `files` each scope refutes."""
+    patches = (patch.read_text() for patch in Path("spec/mutants").glob("*.patch"))
+    related = (patch for patch in patches if any(f"+++ b/model/src/{file}" in patch for file in files))
+    return Counter(scope for patch in related for scope in re.findall(r"^Scope: (.+)", patch, re.MULTILINE))
+
+
+class Search:
+    def __init__(self, program: Program, notes: Notes, threads: int) -> None:
+        self.program, self.notes, self.threads = program, notes, threads
+        recorded = json.loads(Path("spec/record.json").read_text())["scopes"]
+        self._transitions: dict[str, int] = {scope["name"]: scope["generated_states"] for scope in recorded}
+
+    def cost(self, scope: str) -> float:
+        guess = self._transitions.get(scope, TRANSITIONS_UNRECORDED) / TRANSITIONS_A_SECOND
+        return self.notes.cpu_seconds.get(scope, guess)
+
+    def run(self, names: list[str], also_probed: list[str], cost_max: float) -> list[str]:
+        """Searches until each mutant is refuted or has passed. Returns the scopes that cost too much.
+
+        A mutant begins in the scope that refuted it last. Then come the scopes that are cheap or
+        refute many known bugs of the same files, so that few mutants are left for the large ones.
+        One search of a scope without a mutant tells which of them need a search of their own there.
+        """
+        notes, scopes, skipped = self.notes, self.program.scopes(), []
+        for scope in scopes:
+            self._search(scope, [name for name in names if notes.refuted_in.get(name) == scope])
+        known = known_bugs({name.partition(":")[0] for name in names})
+        for scope in sorted(scopes, key=lambda scope: self.cost(scope) / (1 + 4 * known[scope])):
+            alive = [name for name in names if not notes.refutation(name)]
+            if alive and self.cost(scope) > cost_max:
+                skipped.append(scope)
+                continue
+            if any(notes.result(name, scope) is None for name in alive):
+                unknown = {name for name in alive + also_probed if notes.result(name, scope) is None}
+                differs, notes.cpu_seconds[scope] = self.program.probe(scope, unknown)
+                for name in unknown:
+                    notes.results.setdefault(name, {})[scope] = DIFFERS if differs[name] else SAME
+                notes.save()
+            self._search(scope, alive)
+        return skipped
+
+    def _search(self, scope: str, names: list[str]) -> None:
+        notes, limit = self.notes, 1 + SLOWDOWN_MAX * self.cost(scope)
+        names = [name for name in names if notes.result(name, scope) in (None, DIFFERS)]
+        if not names:
+            return
+        cpu_seconds, pool = 0.0, ThreadPoolExecutor(self.threads)
+        try:
+            runs = pool.map(lambda name: self.program.search(scope, name, limit), names)
+            for name, run in zip(names, runs, strict=True):
+                notes.results.setdefault(name, {})[scope] = run.failure or (PASSES if run.is_whole else GIVEN_UP)
+                cpu_seconds += run.cpu_seconds
+                if run.failure:
+                    notes.refuted_in[name] = scope
+        finally:
+            notes.save()
+            pool.shutdown(cancel_futures=True)
+        refuted = sum(bool(notes.refutation(name)) for name in names)
+        print(f"{scope}: refutes {refuted} of {len(names)} in {cpu_seconds:.1f} CPU seconds", flush=True)
+
+
+def describe(name: str, notes: Notes) -> str:
+    if refutation := notes.refutation(name):
+        return f"refuted by {refutation} in {notes.refuted_in[name]}"
+    counts = Counter(notes.results.get(name, {}).values())
+    return f"not refuted; scopes in which it could differ: {counts[PASSES]} pass, {counts[GIVEN_UP]} given up"
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser("spec/mutation/run", description=__doc__)
+    parser.add_argument("files", nargs="*", metavar="FILE", help="below model/src [default: all in survivors.txt]")
+    parser.add_argument("--list", action="store_true", help="list the mutants, and run nothing")
+    parser.add_argument("--threads", type=int, default=os.cpu_count(), metavar="N", help="searches at a time")
+    parser.add_argument("--seconds", type=float, default=math.inf, metavar="S", help="skip scopes that take longer")
+    arguments = parser.parse_args()
+    listed = survivors.parse(Path(survivors.FILE).read_text())
+    files = [file.removeprefix("model/src/") for file in arguments.files] or listed.files
+    # The binary has the mutants of all listed files, so that one build serves the job of each.
+    program = Program(dict.fromkeys(listed.files + files))
+    names = [name for name in program.mutants if name.partition(":")[0] in files]
+    if arguments.list:
+        print("\n".join(f"{name} (line {program.mutants[name].line})" for name in names))
+        return 0
+
+    unviable = {name for name, kind in listed.kinds.items() if kind == "unviable"}
+    with open(DIRECTORY / "lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        binary = program.build(unviable)
+        notes = Notes(**json.loads(NOTES.read_text())) if NOTES.exists() else Notes()
+        if notes.binary != binary:
+            notes.binary, notes.results = binary, {}
+        # The survivors of other files reach the large scopes, too. One probe of each serves them all.
+        others = [name for name in listed.kinds if name in program.mutants]
+        built = [name for name in names if name not in unviable]
+        skipped = Search(program, notes, max(1, arguments.threads)).run(built, others, arguments.seconds)
+
+    report = DIRECTORY / "report.txt"
+    lines = (f"{name} (line {program.mutants[name].line}): {describe(name, notes)}\n" for name in names)
+    report.write_text("".join(lines))
+    survived = [name for name in names if not notes.refutation(name)]
+    complaints = listed.complaints(files, survived)
+    counts = Counter(listed.kinds.get(name, "not listed") if name in survived else "refuted" for name in names)
+    summary = ", ".join(f"{count} {kind}" for kind, count in counts.most_common())
+    print("", *complaints, f"{len(names)} mutants: {summary}; {os.path.relpath(report)} has each", sep="\n")
+    if complaints:
+        print(f"Give each survivor a scope or a property, or bring {survivors.FILE} up to date.")
+    if skipped:
+        print(f"Incomplete: --seconds has left out {len(skipped)} scopes.")
+    return 2 if skipped else int(bool(complaints))
+
+
+if __name__ == "__main__":
+    try:
+        sys.exit(main())
+    except (Failed, ValueError) as error:
+        print(f"spec/mutation/run: {error}", file=sys.stderr)
+        sys.exit(2)

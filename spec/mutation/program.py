@@ -1,0 +1,129 @@
+"""Builds one `check` with all mutants, in a copy of the workspace, and runs it on a scope."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import math
+import os
+import re
+import signal
+import subprocess
+import tempfile
+from collections.abc import Iterable
+from dataclasses import dataclass
+from pathlib import Path
+
+from mutants import Mutant, mutants, numbered, steps, wrapped
+
+DIRECTORY = Path("target/mutation").absolute()
+MODEL = Path("model/src")
+MEMORY_MIB = 4096
+
+
+class Failed(Exception):
+    """Something other than a mutant has gone wrong."""
+
+
+@dataclass(frozen=True)
+class Run:
+    # Why the check fails: a property, for example. Empty if it passes or reaches a limit.
+    failure: str
+    is_whole: bool
+    cpu_seconds: float
+    stderr: str
+
+
+class Program:
+    """The mutants of `files`, which are below `MODEL`. A mutant is called `FILE: FUNCTION: CHANGE`."""
+
+    def __init__(self, files: Iterable[str]) -> None:
+        self.mutants: dict[str, Mutant] = {}
+        for file in files:
+            try:
+                self.mutants |= {f"{file}: {one.name}": one for one in mutants((MODEL / file).read_bytes())}
+            except (OSError, ValueError) as error:
+                raise Failed(f"{MODEL / file}: {error}") from None
+        self._numbers = {name: number for number, name in enumerate(self.mutants)}
+        self._check = DIRECTORY / "build/debug/check"
+
+    def _sources(self, left_out: set[str]) -> dict[Path, bytes]:
+        listed = subprocess.check_output(["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"])
+        paths = map(Path, os.fsdecode(listed).split("\0"))
+        sources = {path: path.read_bytes() for path in paths if path.is_file()}
+        wraps = {path: list(steps(sources[path])) for path in sources if path.match("*.rs") and MODEL in path.parents}
+        for name, mutant in self.mutants.items():
+            if name not in left_out:
+                wraps[MODEL / name.partition(":")[0]].append(numbered(mutant.wrap, self._numbers[name]))
+        sources |= {path: wrapped(sources[path], of_file) for path, of_file in wraps.items()}
+        sources[MODEL / "switch.rs"] = Path(__file__).with_name("switch.rs").read_bytes()
+        root = b"#![allow(warnings, arithmetic_overflow, unconditional_panic)]\n%b\nmod switch;\n"
+        sources[MODEL / "lib.rs"] = root % sources[MODEL / "lib.rs"]
+        return sources
+
+    def build(self, left_out: set[str]) -> str:
+        """Builds all mutants except those `left_out`, and returns the digest of the binary."""
+        copy, sources = DIRECTORY / "work", self._sources(left_out)
+        for path in [path for path in copy.rglob("*") if path.is_file() and path.relative_to(copy) not in sources]:
+            path.unlink()
+        # A file that is not written keeps its time, so cargo does not compile it again.
+        for path, content in sources.items():
+            if not (copy / path).is_file() or (copy / path).read_bytes() != content:
+                (copy / path).parent.mkdir(parents=True, exist_ok=True)
+                (copy / path).write_bytes(content)
+        # The copy shares the dependencies of the workspace. The name of a wrapper goes into the
+        # file names of our own packages, which keeps them apart from the originals, and from those
+        # of `check mutants`, whose wrapper is the same `env` without its directory.
+        shared = str(Path(os.environ.get("CARGO_TARGET_DIR", "target")).absolute())
+        variables = {"RUSTC_WORKSPACE_WRAPPER": "/usr/bin/env", "CARGO_BUILD_BUILD_DIR": shared}
+        variables["CARGO_INCREMENTAL"] = "1"
+        command = ["cargo", "build", "--locked", "--bin", "check", "--target-dir", str(DIRECTORY / "build")]
+        if subprocess.run(command, cwd=copy, env=os.environ | variables).returncode != 0:
+            raise Failed("the mutants do not build; if one of them is to blame, list it as `unviable`")
+        return hashlib.sha256(self._check.read_bytes()).hexdigest()
+
+    def scopes(self) -> list[str]:
+        """The default scopes."""
+        return re.findall(r"^(\S+) +default ", subprocess.check_output([self._check, "--list"], text=True), re.M)
+
+    def probe(self, scope: str, names: Iterable[str]) -> tuple[dict[str, bool], float]:
+        """Searches `scope` without a mutant. Returns whether each of `names` could make a
+        difference there, and the CPU seconds."""
+        numbers = {name: self._numbers[name] for name in names}
+        run = self._run(scope, {"PROBE": ",".join(map(str, numbers.values()))}, 3600)
+        if run.failure or not run.is_whole:
+            raise Failed(f"`{scope}` does not pass without a mutant: {run.failure}\n{run.stderr[-1000:]}")
+        differing = set(map(int, re.findall(r"^differs (\d+)$", run.stderr, re.M)))
+        return {name: number in differing for name, number in numbers.items()}, run.cpu_seconds
+
+    def search(self, scope: str, name: str, cpu_seconds: float) -> Run:
+        return self._run(scope, {"MUTANT": str(self._numbers[name])}, cpu_seconds)
+
+    def _run(self, scope: str, variables: dict[str, str], cpu_seconds: float) -> Run:
+        # The limit is on CPU time, so that a verdict does not depend on the load of the machine.
+        limited = ["sh", "-c", f'ulimit -c 0; ulimit -t {math.ceil(cpu_seconds)}; exec "$@"', "sh", str(self._check)]
+        options = f"--threads 1 --shortening-seconds 0 --seconds 86400 --memory-mib {MEMORY_MIB} --json report.json"
+        with tempfile.TemporaryDirectory() as directory, tempfile.TemporaryFile() as output:
+            command = [*limited, scope, *options.split()]
+            # The backtrace of a mutant that panics takes longer than its search.
+            environment = os.environ | variables | {"RUST_BACKTRACE": "0"}
+            check = subprocess.Popen(command, cwd=directory, env=environment, stdout=subprocess.DEVNULL, stderr=output)
+            _, status, usage = os.wait4(check.pid, 0)
+            check.returncode = status = os.waitstatus_to_exitcode(status)
+            output.seek(0)
+            stderr, report = output.read().decode(errors="replace"), Path(directory, "report.json")
+            failure = _failure(status, report.read_text() if report.exists() else "", stderr)
+        return Run(failure, status == 0, usage.ru_utime + usage.ru_stime, stderr)
+
+
+def _failure(status: int, report: str, stderr: str) -> str:
+    if status in (0, -signal.SIGXCPU, -signal.SIGKILL):
+        return ""
+    if status == 101 or "has overflowed its stack" in stderr:
+        return "a panic"
+    if status not in (1, 2) or not report:
+        raise Failed(f"the check ended with status {status}:\n{stderr[-1000:]}")
+    [scope] = json.loads(report)["scopes"]
+    if status == 2:
+        return "a panic" if "panicked" in scope["why_incomplete"] else ""
+    return next((str(one["name"]) for one in scope["properties"] if one["verdict"] == "violated"), "a missing witness")

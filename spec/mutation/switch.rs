@@ -1,0 +1,143 @@
+//! Selects a mutant at run time. `program.py` adds this module to a copy of the model.
+//!
+//! - `MUTANT=N` runs mutant N.
+//! - `PROBE=N,M,...` runs the original, and prints `differs N` once mutant N could make a
+//!   difference. In a *step*, which is a call of the replica or of the identity, that means
+//!   another result when the step is repeated with the mutant. Elsewhere it means that the
+//!   mutated code runs, or has another value if that is known. A mutant that is never printed has
+//!   the same states and verdicts as the original.
+
+use stateright::actor::{Actor, Command, Out};
+use std::borrow::Cow;
+use std::cell::{Cell, RefCell};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+/// A step that runs its mutated code more often than this is taken for an endless loop.
+const RUNS_MAX: u32 = 20_000;
+
+fn numbers(variable: &str) -> Vec<usize> {
+    let text = std::env::var(variable).unwrap_or_default();
+    text.split_terminator(',').map(|number| number.parse().expect("a mutant has a number")).collect()
+}
+
+static MUTANT: LazyLock<Option<usize>> = LazyLock::new(|| numbers("MUTANT").pop());
+/// Whether each mutant is probed, and has made no difference so far.
+static PROBED: LazyLock<Vec<AtomicBool>> = LazyLock::new(|| {
+    let probed = numbers("PROBE");
+    (0..=probed.iter().copied().max().unwrap_or(0)).map(|number| probed.contains(&number).into()).collect()
+});
+
+thread_local! {
+    /// How often the mutated code has run in this step; `None` outside of a step.
+    static RUNS: Cell<Option<u32>> = const { Cell::new(None) };
+    /// The mutant with which this step is repeated.
+    static REPEATED: Cell<Option<usize>> = const { Cell::new(None) };
+    /// The probed mutants that this step has reached.
+    static REACHED: RefCell<Vec<usize>> = const { RefCell::new(Vec::new()) };
+}
+
+fn differs(number: usize) {
+    if PROBED[number].swap(false, Relaxed) {
+        eprintln!("differs {number}");
+    }
+}
+
+/// Whether to run the code of mutant `number`. `matters` is false if that would change nothing.
+#[inline(never)]
+fn is_on(number: usize, matters: bool) -> bool {
+    if let Some(running) = MUTANT.or(REPEATED.get()) {
+        if running == number
+            && let Some(runs) = RUNS.get()
+        {
+            assert!(runs < RUNS_MAX, "the step does not end");
+            RUNS.set(Some(runs + 1));
+        }
+        return running == number;
+    }
+    if matters && PROBED.get(number).is_some_and(|probed| probed.load(Relaxed)) {
+        match RUNS.get() {
+            Some(_) => REACHED.with_borrow_mut(|all| all.extend((!all.contains(&number)).then_some(number))),
+            None => differs(number),
+        }
+    }
+    false
+}
+
+pub(crate) fn on(number: usize) -> bool {
+    is_on(number, true)
+}
+
+pub(crate) fn force(number: usize, to: bool, value: bool) -> bool {
+    if is_on(number, value != to) { to } else { value }
+}
+
+pub(crate) fn zero<T: Default + PartialEq>(number: usize, value: T) -> T {
+    if is_on(number, value != T::default()) { T::default() } else { value }
+}
+
+/// Ends a step, also one that panics.
+struct End;
+
+impl Drop for End {
+    fn drop(&mut self) {
+        RUNS.set(None);
+        REPEATED.set(None);
+    }
+}
+
+/// Runs a step, and repeats it with each probed mutant that it reaches.
+fn compared<R>(step: impl Fn() -> R, is_same: impl Fn(&R, &R) -> bool) -> R {
+    let run = |repeated| {
+        let _end = End;
+        RUNS.set(Some(0));
+        REPEATED.set(repeated);
+        step()
+    };
+    let result = run(None);
+    for number in REACHED.take() {
+        if !catch_unwind(AssertUnwindSafe(|| run(Some(number)))).is_ok_and(|other| is_same(&result, &other)) {
+            differs(number);
+        }
+    }
+    result
+}
+
+/// Takes a call of a method as a step. Returns `None` if the method must run as it is.
+pub(crate) fn method<T: Clone + PartialEq, R: PartialEq>(of: &T, call: impl Fn(&mut T) -> R) -> Option<(R, T)> {
+    let step = || {
+        let mut after = of.clone();
+        (call(&mut after), after)
+    };
+    (MUTANT.is_none() && RUNS.get().is_none()).then(|| compared(step, PartialEq::eq))
+}
+
+/// Takes a call of an actor's handler as a step.
+pub(crate) fn handler<A: Actor>(
+    state: &mut Cow<'_, A::State>,
+    out: &mut Out<A>,
+    handler: &dyn Fn(&mut Cow<'_, A::State>, &mut Out<A>),
+) {
+    let step = || {
+        let (mut after, mut outputs) = (Cow::Borrowed(&**state), Out::new());
+        handler(&mut after, &mut outputs);
+        (matches!(after, Cow::Owned(_)).then(|| after.into_owned()), outputs)
+    };
+    let (after, mut outputs) =
+        compared(step, |(a, x), (b, y)| a == b && x.len() == y.len() && x.iter().zip(y.iter()).all(is_same));
+    if let Some(after) = after {
+        *state = Cow::Owned(after);
+    }
+    out.append(&mut outputs);
+}
+
+fn is_same<M: Eq, T: Eq, R, S: PartialEq>(outputs: (&Command<M, T, R, S>, &Command<M, T, R, S>)) -> bool {
+    match outputs {
+        (Command::Send(a, x), Command::Send(b, y)) => (a, x) == (b, y),
+        (Command::SetTimer(a, x), Command::SetTimer(b, y)) => (a, x) == (b, y),
+        (Command::CancelTimer(a), Command::CancelTimer(b)) => a == b,
+        (Command::Save(a), Command::Save(b)) => a == b,
+        _ => false,
+    }
+}
