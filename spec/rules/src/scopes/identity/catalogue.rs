@@ -25,12 +25,12 @@ pub fn scopes() -> Vec<IdentityScope> {
         replaced_at_level_1(),
         replaced_store_returns(),
         declared_lost_in_error(),
-        IdentityScope { default: false, ..first_node_replaced() },
+        first_node_replaced(),
         replaced_in_a_pair(),
         both_of_a_pair_lost(),
         replaced_after_growth(),
         replaced_by_force(),
-        IdentityScope { default: false, ..replaced_among_five() },
+        replaced_among_five(),
         copies(),
         copies_of_all(),
         removed_node_returns(),
@@ -116,7 +116,7 @@ fn two_disks_lost(name: &'static str, description: &'static str, is_marked: bool
     let lost = [Chores(g("012")), Empty(1, Implicit), Empty(2, Implicit)];
     IdentityScope {
         moves: vec![
-            (4, vec![Listen, Call(0, 1), Call(2, 1), write("12"), read("012")]),
+            (4, vec![Listen, Call(0, 1), Call(1, 0), Call(2, 1), write("12"), read("012")]),
             (1, vec![Restart(1), Restore(1, 1), ForceReplace(0, 1)]),
         ],
         witnesses: vec![NEW_STORE_FENCED, SECOND_CLUSTER_FENCED],
