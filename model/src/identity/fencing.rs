@@ -67,6 +67,8 @@ impl Identity {
     pub(super) fn heed(&mut self, peer: &Greeting, contact: Contact, view: &View) {
         let Some(told) = peer.testimony.as_ref().filter(|told| !told.is_excluded) else { return };
         match told.of_receiver {
+            // A blank peer may have lost its disk, too. Both would then found a second cluster.
+            _ if told.history == History::Blank && self.record.fence.is_some() => {}
             // The floor counts even if a crash has taken all that the peer had applied.
             Known::Pinned { holder, floor } if holder.store() == Some(self.record.store) => {
                 if !self.is_foreign(peer, view) {

@@ -27,6 +27,7 @@ pub fn scopes() -> Vec<IdentityScope> {
         declared_lost_in_error(),
         first_node_replaced(),
         replaced_in_a_pair(),
+        replaced_by_a_blank_store(),
         both_of_a_pair_lost(),
         replaced_after_growth(),
         replaced_by_force(),
@@ -246,6 +247,16 @@ fn replaced_in_a_pair() -> IdentityScope {
         recovering: g("01"),
         witnesses: vec![NEW_STORE_VOTES],
         ..scope("replaced-in-a-pair", description, Seat::cluster(2, 2, false), &[&raised("01"), &script])
+    }
+}
+
+fn replaced_by_a_blank_store() -> IdentityScope {
+    let description = "A new store is fenced, the other of two nodes loses its disk, and `node replace` runs there.";
+    let script = [Empty(1, Implicit), Call(0, 1), Empty(0, Implicit), Replace(0, 1)];
+    IdentityScope {
+        moves: vec![(3, vec![Listen, Call(0, 1), write("10"), write("01")])],
+        witnesses: vec![NEW_STORE_FENCED],
+        ..scope("replaced-by-a-blank-store", description, Seat::cluster(2, 2, false), &[&raised("01"), &script])
     }
 }
 
