@@ -3,13 +3,13 @@
 use super::{PEER, Tables, runs};
 use crate::properties::audit::Audit;
 use crate::properties::participants::Msg;
-use crate::scopes::probe::{applied, configuration, naming, started};
+use crate::scopes::probe::{applied, configuration, naming, operation, started};
 use paxos_model::identity::Participation::{Excluded, From, Full, Listening};
 use paxos_model::identity::{Fence, History, Holder, Known, Origin, View, is_pair};
 use paxos_model::replica::ballot::Ballot;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::Message;
+use paxos_model::replica::message::{Act, Entry, Message};
 use paxos_model::replica::settings::Settings;
 use paxos_model::replica::{Options, Replica, Timer};
 use std::sync::Arc;
@@ -88,11 +88,15 @@ fn views(tables: &Tables<'_>) {
     let t = tables.ask("whether nodes 0 and 1 are a pair, asked at each of them", |c| {
         let change = naming(1, &configuration(&[0, 1], &[2]));
         let settings: &Settings = c.view.settings.as_ref().expect("the node has settings");
-        let state = started(&replica(), 0, applied(settings, Some(change), c.view.applied));
+        let mut state = started(&replica(), 0, applied(settings, Some(change.clone()), c.view.applied));
+        let act = if c.view.has_stored_vote { change } else { Act::OpenSession };
+        let operations = [operation(9, act), operation(10, Act::OpenSession)];
+        Arc::make_mut(&mut state.durable).log.insert(c.view.applied, Entry::Batch(operations.into()));
         [(0, 1), (1, 0)].map(|(node, peer)| is_pair(&replica(), &state, node.into(), peer.into()))
     });
     t.case("a third voter is left in one undecided slot", |c| c.view.applied = 3, [false; 2]);
     t.case("it is a learner in all of them", |c| c.view.applied = 4, [true; 2]);
+    t.case("the node has voted for another change", |c| c.view.has_stored_vote = true, [false; 2]);
 }
 
 fn replica() -> Replica<Audit> {

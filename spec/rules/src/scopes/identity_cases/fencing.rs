@@ -59,7 +59,10 @@ fn other_stores(tables: &Tables<'_>) {
     old.case("at level 0, that store is older", |c| c.told.pinned_created = 49, met);
     old.case("it is not older", |c| c.told.pinned_created = 50, None);
     old.case("a release has admitted the node's store", |c| c.record.is_admitted_by_release = true, None);
-    old.case("the peer only awaits a successor", |c| c.says(Expected), None);
+    old.is("a release has made that store", met);
+    let awaits = old.given(|c| c.says(Expected));
+    awaits.is("the peer awaits a successor, and has met no store", None);
+    awaits.case("it has met an older one", |c| c.told.pinned_created = 49, other_store(Some(Expected)));
     old.given(|c| c.told.pinned_created = 60).case("its log has that store", |c| c.says(Registered(OTHER, 9)), later);
 }
 
