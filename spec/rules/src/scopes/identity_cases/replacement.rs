@@ -88,6 +88,8 @@ fn admissions(tables: &Tables<'_>) {
     fenced.case("a fenced store is registered later", |c| c.says(Registered(OWN, 26)), admitted(26, 26));
     fenced.case("it is registered no later", |c| c.says(Registered(OWN, 25)), stays(fence, false));
     fenced.case("it is admitted", |c| c.says(Admitted(OWN)), admitted(15, 0));
+    let by_blank = fenced.given(|c| c.told.history = History::Blank);
+    by_blank.case("by a peer that may have lost its disk, too", |c| c.says(Admitted(OWN)), stays(fence, false));
     let apart = fenced.given(|c| c.at_level_0().peer_at_level_0().says(Admitted(OWN)));
     apart.is("its log may be another cluster's", stays(fence, false));
     apart.case("it has no log", |c| _ = c.blank(), admitted(15, 0));
