@@ -53,7 +53,7 @@ pub(crate) struct Load {
 pub(crate) struct Gaps(Mutex<(Time, Time)>);
 
 impl Gaps {
-    fn done(&self, now: Time) {
+    pub(crate) fn done(&self, now: Time) {
         let mut gaps = self.0.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
         gaps.1 = gaps.1.max(now.saturating_sub(gaps.0));
         gaps.0 = gaps.0.max(now);

@@ -339,6 +339,8 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
     if !clients::fill(&mover.sender, load.stores[0], 20) {
         return Err("the nodes do not begin".into());
     }
+    // The time in which a new cluster listens before it founds is no part of a move.
+    load.gaps.done(load.now());
     mover.next_kill = Instant::now();
     let (mut history, moved) = std::thread::scope(|scope| {
         let load = &load;
