@@ -224,8 +224,12 @@ fn gone_too_soon<S: Judged>(seen: &Seen<'_, S>, state: &State<S>) -> Option<Stri
 /// - The snapshot is complete, or the replica has decided all slots that it covers.
 /// - No chunk has arrived for `source_patience` resend ticks.
 /// - The sender starts to send a later snapshot.
+///
+/// After a restart it must keep the chunks that are on its disk, which may be a new one.
 fn given_up<S: Judged>(options: &Options, seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
-    let (was, is) = (before.durable.arriving.as_ref()?, after.durable.arriving.as_ref());
+    let stored = stored_or_empty(seen.stored_before);
+    let had = if seen.is_restart() { &stored.arriving } else { &before.durable.arriving };
+    let (was, is) = (had.as_ref()?, after.durable.arriving.as_ref());
     let slot = was.executor.applied;
     let goes_on = is.map_or(after.durable.decided >= slot, |is| is.executor.applied == slot && is.after >= was.after);
     // The node that is sending the snapshot may replace it with a later one. A receiver that has

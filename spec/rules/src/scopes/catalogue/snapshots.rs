@@ -228,6 +228,17 @@ pub(super) fn scopes() -> Vec<Scope> {
         Scope {
             elections: vec![0, 1, 0],
             overfull: false,
+            slots: 3,
+            options: piecemeal(),
+            prefix: vec![Play::FireWithout(0, Timer::Election, vec![2]), Play::Admit(3)],
+            clients: vec![Client::Script(vec![item(Want::Session, &[0])]), one_operation_each(&[0])],
+            progress: vec![Links::among(&[0, 1])],
+            witnesses: vec![Witness::Chosen, Witness::Installed],
+            ..quiet("leader-behind-in-chunks", "A leader receives a snapshot item by item, and an item is lost.")
+        },
+        Scope {
+            elections: vec![0, 1, 0],
+            overfull: false,
             slots: 2,
             losses: Losses::HeartbeatsToThird,
             options: always(),
