@@ -70,6 +70,20 @@ pub(crate) fn operation_of<S: StateMachine>(replica: &Replica<S>, first: &Durabl
     })
 }
 
+/// Whether `operation` is the one in `allowed`, from [`operation_of`], with a higher cluster ID. The
+/// ID is the founder's incarnation, which a client's request may raise before the first election.
+pub(super) fn is_later<C: Value>(allowed: &Operation<C>, operation: &Operation<C>) -> bool {
+    let settings = |operation: &Operation<C>| match operation {
+        Operation::InSession { act: Act::RaiseLevel(to), .. } if *operation == raising(Settings::clone(to)) => {
+            Some(Settings::clone(to))
+        }
+        _ => None,
+    };
+    settings(allowed).zip(settings(operation)).is_some_and(|(first, later)| {
+        later.cluster_id > first.cluster_id && later == Settings { cluster_id: later.cluster_id, ..first }
+    })
+}
+
 /// Whether `entry` founds a cluster if it is decided in `slot`.
 pub fn founds<C: Value>(slot: Slot, entry: &Entry<C>) -> bool {
     match entry.operations() {

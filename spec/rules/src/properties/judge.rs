@@ -245,7 +245,7 @@ impl<M: Specified> Judge<M> {
             Operation::InSession { id, by_node, acknowledged_below, act } => {
                 // A scripted client has received the answers to all its earlier operations.
                 let as_sent = *by_node || *acknowledged_below == id.sequence;
-                self.operations.contains(operation)
+                self.operations.iter().any(|allowed| allowed == operation || founding::is_later(allowed, operation))
                     || self.scripts.values().flatten().any(|item| match (&item.want, act) {
                         (WantOf::Session, Act::OpenSession) | (WantOf::Expire(_), Act::ExpireSession(_)) => as_sent,
                         (WantOf::ExpireUnused(wanted), Act::ExpireUnused(slot)) => wanted == slot && as_sent,
