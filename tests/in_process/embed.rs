@@ -12,6 +12,8 @@ fn a_node_that_is_dropped_ends_and_can_be_started_again() {
     let start = || runtime.block_on(Node::<Kv>::start(&config, 0, data.path()));
     let node = start().unwrap();
     let put = Put { key: "k".into(), val: "v".into(), ver: None };
+    // A new node listens for its peers before it founds a cluster.
+    until("a leader", || runtime.block_on(node.read(Query::Get("k".into()))).ok());
     let written = runtime
         .block_on(async { node.session().await?.write(Command::Write { puts: vec![put], atomic: false }).await });
     assert!(written.is_ok(), "{written:?}");

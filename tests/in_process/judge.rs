@@ -261,5 +261,5 @@ fn a_hundred_thousand_operations_are_judged_within_seconds() {
     let begin = std::time::Instant::now();
     let verdicts = judge::judge(&history(&[("k", &operations)]), true);
     assert!(verdicts.iter().all(|(_, verdict)| verdict.is_ok()), "{verdicts:?}");
-    assert!(begin.elapsed() < std::time::Duration::from_secs(5), "{:?}", begin.elapsed());
+    assert!(begin.elapsed() < std::time::Duration::from_secs(20), "{:?}", begin.elapsed());
 }

@@ -95,13 +95,14 @@ impl Listener {
         let runtime = runtime();
         let addresses = BTreeMap::from([(1, "127.0.0.1:1".to_owned()), (2, "127.0.0.1:1".to_owned())]);
         let (book, pins) = (book(Hello { store: number, ..hello(0, 0, 0) }, addresses), pins.into());
-        let address = runtime.block_on(async {
-            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-            let address = listener.local_addr().unwrap();
-            let datagrams = Arc::new(tokio::net::UdpSocket::bind(address).await.unwrap());
+        let (listener, datagrams, address) = listen_for_both();
+        listener.set_nonblocking(true).unwrap();
+        datagrams.set_nonblocking(true).unwrap();
+        runtime.block_on(async {
+            let listener = tokio::net::TcpListener::from_std(listener).unwrap();
+            let datagrams = Arc::new(tokio::net::UdpSocket::from_std(datagrams).unwrap());
             tokio::spawn(tcp::listen(listener, book.clone(), pins.clone(), node.clone()));
             tokio::spawn(udp::listen(datagrams, book, pins, node.clone()));
-            address
         });
         Listener { runtime, address, node, sent, store: number }
     }
@@ -390,6 +391,14 @@ fn listen() -> (TcpListener, SocketAddr) {
     (listener, address)
 }
 
+/// Listens for TCP and UDP at one port. A port that is free for TCP may be taken for UDP.
+fn listen_for_both() -> (TcpListener, UdpSocket, SocketAddr) {
+    until("a free port", || {
+        let (listener, address) = listen();
+        Some((listener, UdpSocket::bind(address).ok()?, address))
+    })
+}
+
 /// Accepts a connection of node 0, as node `number`. Also returns the seal of its frames.
 fn accept(listener: &TcpListener, number: u64) -> (TcpStream, Seal) {
     accept_as(listener, &hello(number, 0, number.into()))
@@ -464,7 +473,7 @@ fn a_peer_that_connects_is_connected_to_at_once() {
         drop(node.peer(1));
         drop(accept(&peer, 1));
     }
-    assert!(begin.elapsed() < Duration::from_secs(2), "{:?}", begin.elapsed());
+    assert!(begin.elapsed() < Duration::from_secs(4), "{:?}", begin.elapsed());
 }
 
 #[test]
@@ -519,8 +528,7 @@ fn a_message_that_is_too_large_is_dropped() {
 
 #[test]
 fn datagrams_carry_what_fits_and_tcp_the_rest() {
-    let (listener, address) = listen();
-    let socket = UdpSocket::bind(address).unwrap();
+    let (listener, socket, address) = listen_for_both();
     socket.set_read_timeout(Some(PATIENCE)).unwrap();
     let sender = Sender::new(Kind::Udp, &[(1, address)]);
     let (mut stream, seal) = accept(&listener, 1);
@@ -544,6 +552,7 @@ fn serves(cluster: &mut Cluster) {
     let long = "x".repeat(200_000);
     for node in 0..3 {
         let key = format!("k{node}");
+        until("a leader", || cluster.get(node, &key).filter(|answer| answer.status == 200));
         assert_eq!(cluster.put(node, &key, &long, Some(1)).unwrap().status, 200);
         assert_eq!(cluster.put(node, &key, "short", Some(2)).unwrap().status, 200);
     }

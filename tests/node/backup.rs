@@ -180,9 +180,13 @@ fn a_backup_shows_one_moment_while_others_write() {
     // Without a quorum, a node cannot tell whether its state is current.
     cluster.kill(1);
     cluster.kill(2);
-    let (status, _, err) =
-        kv(&cluster.stores[..1], &["--timeout-ms=500", "backup", "--force", path(&directory.path().join("0"))]);
-    assert!(status == 1 && err.contains("no leader"), "{status} {err}");
+    // A node that is short of CPU time says only that it has no answer.
+    until("the refusal to name its cause", || {
+        let (status, _, err) =
+            kv(&cluster.stores[..1], &["--timeout-ms=500", "backup", "--force", path(&directory.path().join("0"))]);
+        assert_eq!(status, 1, "{err}");
+        err.contains("no leader").then_some(())
+    });
 }
 
 /// Plays a node that begins to send a backup with these bytes, and breaks the connection.

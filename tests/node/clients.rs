@@ -6,6 +6,7 @@ mod rust;
 mod sessions;
 
 use crate::kv::proxy::{Way, is_write, way};
+use crate::levels::until_ready;
 use paxos::config::Config;
 use paxos_harness::{Cluster, until};
 use serde_json::{Value, json};
@@ -47,6 +48,7 @@ fn the_configuration_of_the_original_is_taken_as_it_stands() {
 #[test]
 fn the_curl_lines_of_the_original_do_what_they_say() {
     let cluster = Cluster::of_original(ORIGINAL);
+    (0..3).for_each(|node| until_ready(&cluster, node));
     let curl = |node: usize, path: &str, rest: &[&str]| -> Value {
         let url = format!("http://{}/kvstore/{path}", cluster.stores[node]);
         let output =
@@ -66,6 +68,7 @@ fn the_curl_lines_of_the_original_do_what_they_say() {
 #[test]
 fn the_dictionary_of_the_original_works() {
     let cluster = Cluster::of_original(ORIGINAL);
+    (0..3).for_each(|node| until_ready(&cluster, node));
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/original.py");
     let output = python().arg(script).args(&cluster.stores).output().expect("there is python3");
     assert_eq!(finished(&output), "done\n");
@@ -167,7 +170,8 @@ for outcome, bad in zip(pairs[::2], pairs[1::2]):
     store = KVStoreDict(bad, good)
     found = of(lambda: store.entry("k")), of(lambda: KVStoreDict(bad, good).put("k", 1, 1))
     assert outcome == "mistake" or store.put("k", 1, 1), "the node that answered last is asked first"
-    alone = of(lambda: KVStoreDict(bad, timeout=0.1).entry("k"))
+    timeout = 0.1 if expected[outcome][2] == "TimeoutError" else 10.0
+    alone = of(lambda: KVStoreDict(bad, timeout=timeout).entry("k"))
     assert (*found, alone) == expected[outcome], (outcome, bad, found, alone)
 print("done")
 "#;
@@ -219,7 +223,7 @@ from paxos_kv import KVStoreDict, OutcomeUnknown
 hangs, good = sys.argv[1:]
 store = KVStoreDict(hangs, good, timeout=3.0)
 assert store.entry("k") == (1, 1) and store.put("k", 1, 1)
-store = KVStoreDict(hangs, good, timeout=1.0)
+store = KVStoreDict(hangs, good, timeout=3.0)
 try:
     store.put("k", 1, 1)
     raise AssertionError("the write may have been done")
@@ -239,7 +243,7 @@ def send(client):
         pass
 drips = socket.create_server(("127.0.0.1", 0))
 threading.Thread(target=drip, daemon=True).start()
-store = KVStoreDict(f"http://127.0.0.1:{drips.getsockname()[1]}", good, timeout=0.6)
+store = KVStoreDict(f"http://127.0.0.1:{drips.getsockname()[1]}", good, timeout=3.0)
 assert store.entry("k") == (1, 1)
 
 os.environ["http_proxy"] = "http://127.0.0.1:1"

@@ -1,6 +1,7 @@
 //! Runs real nodes under load and injected faults for a short time. `cargo soak` does the same
 //! for longer. Three faults that need a certain order of events have tests of their own.
 
+use crate::background::until_idle;
 use paxos_harness::fire::network::Network;
 use paxos_harness::fire::nodes::Nodes;
 use paxos_harness::fire::request::{Attempt, Sender};
@@ -8,6 +9,9 @@ use paxos_harness::fire::{self, Settings};
 use paxos_harness::{programs, until};
 use std::path::Path;
 use std::time::{Duration, Instant};
+
+/// The timeout of a write that must reach the disk, also on a loaded machine.
+const TIMEOUT_MS: u64 = 10_000;
 
 /// LMDB overwrites its meta pages in place. Even such a write can fail for lack of space, on some
 /// file systems or after a thin-provisioned volume has filled up. LMDB then refuses all further
@@ -21,18 +25,17 @@ fn a_node_whose_meta_page_finds_no_room_goes_on_by_itself() {
     let (sender, store) = (Sender::default(), network.stores()[0]);
     let put = |val: String| {
         let body = format!("{{\"val\": \"{val}\"}}");
-        sender.send(store, ("PUT", "/kvstore/k", &body), &[], 500)
+        sender.send(store, ("PUT", "/kvstore/k", &body), &[], TIMEOUT_MS)
     };
     nodes.start(0).unwrap();
+    until_idle(&store.to_string());
     until("write", || matches!(put("a".into()), Attempt::Answer(200, _)).then_some(()));
     nodes.shim(0).meta_full().unwrap();
     // A value larger than the journal goes to LMDB.
-    assert!(
-        !matches!(put("b".repeat(1 << 20)), Attempt::Answer(200 | 503, _)),
-        "nobody can know whether the write is done"
-    );
+    let unknown = put("b".repeat(1 << 20));
+    assert!(matches!(unknown, Attempt::Answer(504, _)), "nobody can know whether the write is done: {unknown:?}");
     let read = until("read", || sender.get(store, "/kvstore/k", 500));
-    assert!(nodes.told(0).contains("is completed"), "LMDB wrote the page again: {}", nodes.told(0));
+    until("LMDB to write the page again", || nodes.told(0).contains("is completed").then_some(()));
     let value = read["val"].as_str().expect("a value");
     assert!(value == "a" || value.len() == 1 << 20, "{value:.9}");
     nodes.shim(0).full(false).unwrap();
@@ -55,8 +58,10 @@ fn a_node_whose_journal_finds_no_room_while_it_is_synced_goes_on_by_itself() {
     let node = Path::new(env!("CARGO_BIN_EXE_node"));
     let mut nodes = Nodes::new(directory.path(), node, &network, &[], &["tcp"], None).unwrap();
     let (sender, store) = (Sender::default(), network.stores()[0]);
-    let put = |val: &str| sender.send(store, ("PUT", "/kvstore/k", &format!("{{\"val\": \"{val}\"}}")), &[], 500);
+    let put =
+        |val: &str| sender.send(store, ("PUT", "/kvstore/k", &format!("{{\"val\": \"{val}\"}}")), &[], TIMEOUT_MS);
     nodes.start(0).unwrap();
+    until_idle(&store.to_string());
     until("write", || matches!(put("a"), Attempt::Answer(200, _)).then_some(()));
     nodes.shim(0).journal_syncs_fail(NO_SPACE).unwrap();
     for _ in 0..3 {
@@ -80,12 +85,20 @@ fn a_node_whose_journal_cannot_be_synced_stops_and_does_not_start_until_it_can()
     let node = Path::new(env!("CARGO_BIN_EXE_node"));
     let mut nodes = Nodes::new(directory.path(), node, &network, &[], &["tcp"], None).unwrap();
     let (sender, store) = (Sender::default(), network.stores()[0]);
-    let put = |val: &str| sender.send(store, ("PUT", "/kvstore/k", &format!("{{\"val\": \"{val}\"}}")), &[], 500);
+    let put =
+        |val: &str| sender.send(store, ("PUT", "/kvstore/k", &format!("{{\"val\": \"{val}\"}}")), &[], TIMEOUT_MS);
     nodes.start(0).unwrap();
+    until_idle(&store.to_string());
     until("write", || matches!(put("a"), Attempt::Answer(200, _)).then_some(()));
     nodes.shim(0).journal_syncs_fail(error).unwrap();
     nodes.may_end(0, true);
-    assert!(!matches!(put("b"), Attempt::Answer(200 | 503, _)), "nobody can know whether the write is done");
+    // The node is idle, so the first sync that fails is that of this write. Its process may end
+    // before the answer leaves.
+    let unknown = put("b");
+    assert!(
+        matches!(unknown, Attempt::Answer(504, _) | Attempt::Lost),
+        "nobody can know whether the write is done: {unknown:?}"
+    );
     until("end", || (nodes.look() == Ok(1)).then_some(()));
     let stopped = nodes.told(0);
     assert!(["journal", words].iter().all(|word| stopped.contains(word)), "{stopped}");

@@ -1,5 +1,6 @@
 //! The feature level at which a cluster starts.
 
+use crate::background::until_known;
 use crate::levels::until_ready;
 use paxos_harness::{Cluster, kv, text, until};
 use serde_json::{Value, json};
@@ -157,6 +158,7 @@ fn a_survivor_keeps_its_data_apart_from_a_cluster_that_lost_disks_have_founded()
         for node in [0, 1, 2, 0] {
             until("a write", || cluster.put(node, "k", "yes", None).filter(|answer| answer.status == 200));
         }
+        (1..3).for_each(|peer| until_known(&cluster, 0, peer));
         assert!(cluster.terminate(0).success());
         edit(&cluster, |config| config["initial_feature_level"] = json!(1));
         let lose_disks = |cluster: &mut Cluster| {

@@ -2,6 +2,7 @@
 //! return. No second cluster may serve, no answered write may be lost, and no healthy node may be
 //! fenced.
 
+use crate::background::until_known;
 use crate::levels::until_ready;
 use crate::members::{add, member, wait};
 use crate::security::ask;
@@ -186,6 +187,7 @@ fn two_empty_disks(fields: &[(&str, Value)]) {
     let mut cluster = Cluster::started(3, fields);
     // With later votes, every node saves that the first write is decided.
     [0, 1, 2, 0].into_iter().for_each(|node| write(&cluster, node, "held"));
+    (1..3).for_each(|peer| until_known(&cluster, 0, peer));
     (1..3).for_each(|node| wipe(&mut cluster, node));
     (1..3).for_each(|node| cluster.start(node));
     (1..3).for_each(|node| drop(until_fenced(&cluster, node)));
@@ -313,6 +315,7 @@ fn a_member_that_is_added_to_copies_does_not_call_the_original() {
 fn a_store_with_the_log_of_a_second_cluster_is_not_admitted_in_place_of_a_lost_one() {
     let mut cluster = Cluster::started(3, &[("initial_feature_level", json!(0))]);
     [0, 1, 2, 0].into_iter().for_each(|node| write(&cluster, node, "held"));
+    (1..3).for_each(|peer| until_known(&cluster, 0, peer));
     cluster.kill(0);
     (1..3).for_each(|node| wipe(&mut cluster, node));
     (1..3).for_each(|node| cluster.start(node));
@@ -434,6 +437,7 @@ fn a_power_failure_right_after_an_admission_loses_no_write() {
     for level in [0, 1] {
         let mut cluster = Cluster::started(3, &[("initial_feature_level", json!(level))]);
         [0, 1, 2, 0].into_iter().for_each(|node| write(&cluster, node, "old"));
+        [0, 2].into_iter().for_each(|node| until_known(&cluster, node, 1));
         cluster.kill(2);
         write(&cluster, 0, "answered");
         wipe(&mut cluster, 1);

@@ -5,6 +5,7 @@ mod files;
 pub(crate) mod proxy;
 mod requests;
 
+use crate::background::until_idle;
 use paxos_harness::{Cluster, kv, text, until, wait};
 use proxy::{Way, is_write, lossy, way};
 use serde_json::{Value, json};
@@ -117,17 +118,20 @@ fn note(names: &Names, request: &[u8]) {
 fn a_write_at_a_node_that_hangs_is_sent_to_the_next_under_the_same_name_and_done_once() {
     let cluster = Cluster::started(3, &[]);
     until("a leader", || cluster.get(0, "k").filter(|answer| answer.status == 200));
+    // A follower hangs, so that the write need not wait for an election.
+    let leader = cluster.leader(0);
+    let hangs = (leader + 1) % 3;
     let names = Names::default();
-    let (hanging, pid) = (names.clone(), cluster.pid(0).to_string());
+    let (hanging, pid) = (names.clone(), cluster.pid(hangs).to_string());
     // The first node opens the session. It is made to hang just before it receives the write.
-    let first = way(&cluster.stores[0], move |request| {
+    let first = way(&cluster.stores[hangs], move |request| {
         if is_write(request) {
             assert!(Command::new("kill").args(["-STOP", &pid]).status().expect("the program runs").success());
         }
         note(&hanging, request);
         Way::Through
     });
-    let second = way(&cluster.stores[1], {
+    let second = way(&cluster.stores[leader], {
         let names = names.clone();
         move |request| {
             note(&names, request);
@@ -141,13 +145,13 @@ fn a_write_at_a_node_that_hangs_is_sent_to_the_next_under_the_same_name_and_done
     assert_eq!(written.len(), 2, "{written:?}");
     assert!(written[0] == written[1] && written[0].len() == 2 && written[0][0] == "paxos-sequence: 1", "{written:?}");
     // A node that hangs from the beginning does not delay the client either.
-    let begin = kv(&[cluster.stores[0].clone(), second], &["--timeout-ms=2000", "get", "k"]);
+    let begin = kv(&[cluster.stores[hangs].clone(), second], &["--timeout-ms=2000", "get", "k"]);
     assert_eq!(begin, (0, entry, String::new()));
     // The node that hung now receives the write, and finds that it is done.
-    cluster.signal(0, "CONT");
-    let ready = || cluster.ask(0, "GET", "/readyz", None).filter(|answer| answer.status == 200);
+    cluster.signal(hangs, "CONT");
+    let ready = || cluster.ask(hangs, "GET", "/readyz", None).filter(|answer| answer.status == 200);
     until("the node to be back", ready);
-    assert_eq!(cluster.put(0, "k", "w", None).expect("an answer").body["ver"], 2, "done once");
+    assert_eq!(cluster.put(hangs, "k", "w", None).expect("an answer").body["ver"], 2, "done once");
 }
 
 #[test]
@@ -184,12 +188,9 @@ fn a_write_whose_answer_is_lost_is_sent_again_and_done_once() {
 #[test]
 fn kv_leaves_no_session_behind() {
     let cluster = Cluster::started(1, &[]);
-    let sessions = || cluster.ask(0, "GET", "/status", None).map(|status| status.body["sessions"].clone());
-    // The node opens a session for itself at its first write.
-    until("a write", || cluster.put(0, "k", "v", None).filter(|told| told.status == 200));
-    let before = sessions().expect("an answer");
+    until_idle(&cluster.stores[0]);
     assert_eq!(kv(&cluster.stores, &["put", "k", "w"]).0, 0);
-    until("the session to end", || sessions().filter(|now| *now == before));
+    until("the session to end", || (cluster.status(0)?["sizes"]["sessions"] == 1).then_some(()));
 }
 
 #[test]

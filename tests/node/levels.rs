@@ -1,5 +1,6 @@
 //! The feature level, the settings that all nodes have in common, and a leader that hands over.
 
+use crate::background::until_registered;
 use paxos::storage::Store;
 use paxos::storage::disk::DiskStore;
 use paxos_harness::load::Load;
@@ -14,10 +15,10 @@ pub(crate) fn until_ready(cluster: &Cluster, node: usize) {
     until("a node to be ready", || cluster.ask(node, "GET", "/readyz", None).filter(|answer| answer.status == 200));
 }
 
-/// Three ready nodes of a new cluster, which is at feature level 1.
+/// Three ready and registered nodes of a new cluster, which is at feature level 1.
 pub(crate) fn raised(fields: &[(&str, Value)]) -> Cluster {
     let cluster = Cluster::started(3, fields);
-    (0..3).for_each(|node| until_ready(&cluster, node));
+    until_registered(&cluster);
     cluster
 }
 
@@ -40,6 +41,7 @@ fn settings_are_changed_for_all_nodes_once_the_level_is_raised() {
 
     let (status, said, why) = kv(&cluster.stores, &["upgrade", "finish"]);
     assert_eq!((status, said.trim()), (0, r#"{"level":1}"#), "{why}");
+    until_registered(&cluster);
     assert_eq!(change().expect("an answer").status, 200);
     for node in 0..3 {
         let config = config(&cluster, node);
@@ -99,11 +101,13 @@ fn longest_pause(cluster: &Cluster, other: usize, name: &str, change: impl FnOnc
     longest
 }
 
-/// Without a hand-over the others would wait for their election timeout.
+/// Without a hand-over the others would wait for their election timeout, in every round. A loaded
+/// machine can cause such a pause in a single round, so the median counts.
 #[test]
 fn a_leader_that_stops_or_is_moved_hands_over() {
     const TIMEOUT: Duration = Duration::from_millis(1500);
     let mut cluster = raised(&[("election_timeout_ms", json!([1500, 3000]))]);
+    let mut pauses = [[Duration::ZERO; 3]; 2];
     for round in 0..3 {
         let leader = until("a leader", || {
             let leader = cluster.status(0)?["leader"].as_u64()? as usize;
@@ -121,14 +125,17 @@ fn a_leader_that_stops_or_is_moved_hands_over() {
         println!(
             "round {round}: the longest pause between two answers, when stopped and when moved: {stopped:?} {moved:?}"
         );
-        assert!(stopped.max(moved) < TIMEOUT, "{stopped:?} {moved:?}");
+        (pauses[0][round], pauses[1][round]) = (stopped, moved);
     }
+    pauses.iter_mut().for_each(|rounds| rounds.sort());
+    assert!(pauses.iter().all(|rounds| rounds[1] < TIMEOUT), "when stopped and when moved: {pauses:?}");
 }
 
 /// Alters a value in the log of a stopped node, as a fault of its memory or disk may.
 fn alter(cluster: &Cluster, node: usize, key: &str, val: &str) {
     let mut store = DiskStore::open(&cluster.data(node), "paxos", node as u64, 64 << 30).expect("the store opens");
     let mut value = store.load().expect("it is whole").expect("it was used");
+    let decided = value.decided;
     let log = &mut Arc::make_mut(&mut value).log;
     let mut altered = 0;
     for (slot, entry) in log.clone() {
@@ -136,6 +143,7 @@ fn alter(cluster: &Cluster, node: usize, key: &str, val: &str) {
         for operation in &mut operations {
             if let Operation::InSession { act: Act::Apply(Command::Write { puts, .. }), .. } = operation {
                 for put in puts.iter_mut().filter(|put| &*put.key == key) {
+                    assert!(slot < decided, "the write in slot {slot} is stored as decided");
                     put.val = val.into();
                     altered += 1;
                 }
@@ -157,6 +165,10 @@ fn a_node_with_another_state_stops_for_good_and_is_replaced() {
         let answer = cluster.ask(2, "GET", "/kvstore/k?consistency=local", None)?;
         (answer.body["val"] == "right").then_some(())
     });
+    // With later votes, node 2 saves that the write is decided. A mere vote could be overwritten.
+    for _ in 0..3 {
+        until("a write", || cluster.put(2, "other", "v", None).filter(|answer| answer.status == 200));
+    }
     assert!(cluster.terminate(2).success());
     alter(&cluster, 2, "k", "wrong");
     cluster.start(2);

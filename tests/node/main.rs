@@ -9,6 +9,7 @@
 
 mod addresses;
 mod authorization;
+mod background;
 mod backup;
 mod binaries;
 mod clients;

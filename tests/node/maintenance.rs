@@ -1,6 +1,7 @@
 //! Tests a cluster's automatic maintenance: it ends unused sessions and forgets deleted keys.
 //! Neither may harm clients that write.
 
+use crate::background::until_registered;
 use paxos_harness::{Answer, Cluster, raw, until};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -25,11 +26,9 @@ fn put_in(cluster: &Cluster, session: &str, sequence: u64, key: &str) -> Answer 
 #[test]
 fn a_session_that_is_not_used_ends_and_one_in_use_stays() {
     let cluster = Cluster::started(3, &[("session_timeout_ms", json!(1500))]);
-    // Write once through each node, because a node opens its own session at its first write. After
-    // that, only sessions of clients come and go.
-    for node in 0..3 {
-        until("a write", || cluster.put(node, "beside", "x", None).filter(|told| told.status == 200));
-    }
+    // Each node has opened its own session by then. Later ones are those of clients.
+    until_registered(&cluster);
+    until("the temporary sessions to end", || (size(&cluster, 0, "sessions") == 3).then_some(()));
     let (unused, used) = (opened(&cluster), opened(&cluster));
     assert_eq!(put_in(&cluster, &unused, 1, "u").status, 200);
     let mut sequence = 0;
@@ -38,11 +37,9 @@ fn a_session_that_is_not_used_ends_and_one_in_use_stays() {
         let told = put_in(&cluster, &used, sequence, "k");
         assert_eq!((told.status, told.body["ver"].as_u64()), (200, Some(sequence)));
     };
-    use_it();
-    let before = size(&cluster, 0, "sessions");
     until("a session to end", || {
         use_it();
-        (size(&cluster, 0, "sessions") < before).then_some(())
+        (size(&cluster, 0, "sessions") == 4).then_some(())
     });
     // The used session outlives its timeout several times over.
     for _ in 0..150 {

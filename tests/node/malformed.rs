@@ -264,7 +264,8 @@ fn who_sends_no_more_after_its_request_is_answered() {
     let told = answers(waiting);
     assert_eq!((told.len(), &told[0].body), (1, &json!({"key": "k", "val": "w", "ver": 3})), "{told:?}");
     let late = b"GET /kvstore/k?wait_ver_gt=3&timeout_ms=200 HTTP/1.1\r\nhost: x\r\n\r\n";
-    assert_eq!(sent(&cluster, late, true)[0].body["ver"], 3);
+    // A loaded node may not even read the key in this time.
+    assert_eq!(until("a read in time", || sent(&cluster, late, true)[0].body["ver"].as_u64()), 3);
     // A broken request after complete ones is still answered.
     let told = sent(&cluster, (get("") + "GET /kvstore/k HTTP/1.1\r\nhost:").as_bytes(), true);
     assert_eq!((told.len(), told[0].status), (2, 200), "{told:?}");

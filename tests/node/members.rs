@@ -1,5 +1,6 @@
 //! Members that change while the cluster serves, as an operator changes them.
 
+use crate::background::until_registered;
 use crate::levels::{raised, until_ready};
 use paxos_harness::{Cluster, kv, text, until};
 use serde_json::{Value, json};
@@ -115,10 +116,6 @@ fn renumber(cluster: &mut Cluster, nodes: &[usize]) -> String {
 #[test]
 fn a_node_that_was_off_finds_the_others_at_their_new_addresses() {
     let mut cluster = raised(&[]);
-    until("all to register", || {
-        let told = cluster.ask(2, "GET", "/members", None)?;
-        told.body["members"].as_array()?.iter().all(|member| member["store"].is_string()).then_some(())
-    });
     cluster.kill(2);
     let before = renumber(&mut cluster, &[0, 1]);
     for node in [0, 1] {
@@ -145,6 +142,7 @@ fn all_nodes_change_their_addresses_at_once() {
         add(&mut cluster, &["add"]);
         wait(&cluster);
     }
+    until_registered(&cluster);
     (0..3).for_each(|node| cluster.kill(node));
     renumber(&mut cluster, &[0]);
     let file: Value = serde_json::from_str(&std::fs::read_to_string(&cluster.config).expect("a file")).expect("JSON");

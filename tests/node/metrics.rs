@@ -89,10 +89,9 @@ fn every_metric_of_the_table_is_there_and_none_else() {
     assert!(sample(&text, "process_open_fds") < sample(&text, "process_max_fds"));
     assert!(sample(&text, "paxos_commit_seconds_count") > Some(0.0));
     assert!(sample(&text, "paxos_peer_received_bytes_total") > Some(0.0));
-    let leading: f64 = (0..3)
-        .map(|node| sample(&metrics(&cluster, node), &format!("paxos_leading{{node=\"{node}\"}}")).expect("a gauge"))
-        .sum();
-    assert_eq!(leading, 1.0, "one node leads");
+    let leading =
+        |node| sample(&metrics(&cluster, node), &format!("paxos_leading{{node=\"{node}\"}}")).expect("a gauge");
+    until("one node to lead", || ((0..3).map(leading).sum::<f64>() == 1.0).then_some(()));
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! A node loses its disk and comes back with an empty one, while another node lacks some
 //! acknowledged writes. No acknowledged write may be lost, whatever the operator does.
 
+use crate::background::until_known;
 use paxos_harness::{Cluster, kv, until};
 use serde_json::json;
 
@@ -8,14 +9,6 @@ fn replace(cluster: &Cluster, arguments: &[&str]) -> (Option<i32>, String) {
     let command = ["--log-level=error", "replace", "config.json"];
     let output = cluster.node(&[&command, arguments].concat());
     (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
-}
-
-/// Waits until `node` knows the store of `peer`.
-fn until_known(cluster: &Cluster, node: usize, peer: usize) {
-    until("a node to know another", || {
-        let known = std::fs::read_to_string(cluster.data(node).join("peers.json")).ok()?;
-        known.contains(&format!("\"{peer}\":")).then_some(())
-    });
 }
 
 /// Returns a cluster of three in which only node 0 runs, and only node 0 has an acknowledged write
@@ -112,7 +105,7 @@ fn a_node_that_refuses_a_new_store_is_named_wherever_an_operator_looks() {
         let sample = format!("paxos_peer_store_refused{{node=\"{node}\",peer=\"2\"}} {refuses}\n");
         assert!(metrics.as_str().is_some_and(|text| text.contains(&sample)), "no {sample}");
     }
-    assert!(std::fs::read_to_string(cluster.log(0)).expect("a log").contains(advice));
+    until("the advice in the log", || std::fs::read_to_string(cluster.log(0)).ok()?.contains(advice).then_some(()));
     let (_, table, _) = kv(&cluster.stores[..1], &["status", "--table"]);
     let rows: Vec<&str> = table.lines().collect();
     assert!(rows[1].contains(advice) && rows[3].contains("no ") && rows[3].contains("refused by node 0"), "{table}");

@@ -2,7 +2,7 @@
 //! acknowledged write is lost. When the store is nearly full, the node refuses new values but still
 //! accepts deletes.
 
-use super::network::{Network, Node, answered, get, put, quick, version};
+use super::network::{Network, Node, TIMEOUT_MS, answered, get, put, quick, version};
 use super::store::{Control, Full, GateStore};
 use paxos::node::ClientAnswer;
 use paxos::storage::Usage;
@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 /// Repeats a delete until it is acknowledged, and returns its version.
 fn delete(node: &Node, key: &str) -> u64 {
-    until("a delete", || version(&node.answer(put(key, ""), 1000)))
+    until("a delete", || version(&node.answer(put(key, ""), TIMEOUT_MS)))
 }
 
 fn is_full(node: &Node) -> bool {
@@ -42,10 +42,10 @@ fn one_of_three_is_full(leader: bool) {
     }
     until("the store to be full", || is_full(full).then_some(()));
     assert_eq!(full.read("k"), ("5".into(), 5), "the full node reads entries that it cannot save");
-    assert_eq!(full.answer(put("k", "6"), 1000), ClientAnswer::Full);
+    assert_eq!(full.answer(put("k", "6"), TIMEOUT_MS), ClientAnswer::Full);
     assert_eq!(delete(full, "k"), 6, "the others store it");
     full.control.set_full(None);
-    assert_eq!(until("room", || version(&full.answer(put("k", "7"), 1000))), 7);
+    assert_eq!(until("room", || version(&full.answer(put("k", "7"), TIMEOUT_MS))), 7);
     until("the store to have all entries", || {
         // The full node has learned entries without saving them. It saves them with its next vote.
         other.put("beside", "x");
@@ -74,11 +74,15 @@ fn a_node_alone_loses_nothing_when_it_is_full_and_writes_again_when_it_is_not() 
     node.control.set_full(Some(Full::Log));
     // The node accepts this request before it finds the store full. So the client is told that the
     // outcome is unknown, although the write is in fact dropped.
-    assert_eq!(version(&node.answer(put("k", "b"), 1000)), None);
+    assert_eq!(version(&node.answer(put("k", "b"), TIMEOUT_MS)), None);
     until("the store to be full", || is_full(&node).then_some(()));
-    assert_eq!(node.answer(put("k", "c"), 1000), ClientAnswer::Full);
+    assert_eq!(node.answer(put("k", "c"), TIMEOUT_MS), ClientAnswer::Full);
     node.control.set_full(None);
-    assert_eq!(until("room", || version(&node.answer(put("k", "d"), 1000))), 2, "the dropped write is not applied");
+    assert_eq!(
+        until("room", || version(&node.answer(put("k", "d"), TIMEOUT_MS))),
+        2,
+        "the dropped write is not applied"
+    );
     assert_eq!(node.read("k"), ("d".into(), 2));
     until("the node to report room", || (!is_full(&node)).then_some(()));
     node.stop().expect("the node ends without an error");
@@ -99,7 +103,7 @@ fn a_disk_without_any_room_is_left_alone_until_there_is_some() {
     }
     assert!(nodes[2].control.begun_now() <= tried + 2, "the full disk is not tried again and again");
     nodes[2].control.set_full(None);
-    assert_eq!(until("room", || version(&nodes[2].answer(put("k", "c"), 1000))), 41);
+    assert_eq!(until("room", || version(&nodes[2].answer(put("k", "c"), TIMEOUT_MS))), 41);
     for node in nodes {
         node.stop().expect("the node ends without an error");
     }
@@ -123,7 +127,7 @@ fn a_node_that_is_stopped_when_its_full_store_is_due_for_a_look_ends() {
     assert_eq!(answered(lost), ClientAnswer::Interrupted);
     node.control.allow(node.control.done_now());
     until("a commit that is held", || node.control.holds_one().then_some(()));
-    assert_eq!(node.answer(get("k"), 300), ClientAnswer::Interrupted);
+    assert_eq!(node.answer(get("k"), 1000), ClientAnswer::Interrupted);
     node.handle.stop();
     let refused = ClientAnswer::Outcome(Outcome::Refused(Refusal::Deadline));
     until("the node to refuse new requests", || (node.answer(get("k"), 20) == refused).then_some(()));
@@ -138,7 +142,7 @@ fn values_are_refused_while_there_is_still_room_for_deletes() {
     assert_eq!(node.put("k", "a"), 1);
     node.control.set_usage(Usage { used: 90, limit: 100 });
     assert_eq!(node.put("k", "b"), 2, "the node notices the usage at its next commit");
-    assert_eq!(node.answer(put("k", "c"), 1000), ClientAnswer::Full);
+    assert_eq!(node.answer(put("k", "c"), TIMEOUT_MS), ClientAnswer::Full);
     assert_eq!(node.read("k"), ("b".into(), 2));
     node.control.set_usage(Usage { used: 89, limit: 100 });
     assert_eq!(delete(&node, "k"), 3);
@@ -225,7 +229,7 @@ fn a_small_store_on_disk_among_larger_ones_reads_on_at_its_very_end_and_catches_
     // The full node must refuse writes with `Full`. But it may take the first write before it
     // notices that its free space has shrunk, and that write then has an unknown outcome. So retry
     // until a write is refused.
-    until("a refusal", || (nodes[2].answer(put("refused", "v"), 1000) == ClientAnswer::Full).then_some(()));
+    until("a refusal", || (nodes[2].answer(put("refused", "v"), TIMEOUT_MS) == ClientAnswer::Full).then_some(()));
     let mut nodes = nodes;
     nodes.pop().expect("there are three").stop().expect("the node ends without an error");
     let small = start(2, 64 * MIB);

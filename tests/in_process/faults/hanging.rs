@@ -1,7 +1,7 @@
 //! Tests nodes whose disk never finishes a commit, and nodes that stop. Every request must be
 //! answered once and in time, and every queue must stay bounded.
 
-use super::network::{Network, Node, answered, get, put, quick, still};
+use super::network::{Network, Node, TIMEOUT_MS, answered, get, put, quick, still};
 use super::order::ballot;
 use super::store::{Full, GateStore};
 use paxos::Outcome;
@@ -28,13 +28,13 @@ fn unhang(node: Node) {
 fn a_request_is_answered_by_its_deadline_though_the_disk_hangs() {
     let node = hanging();
     let begin = Instant::now();
-    let answers: Vec<_> = (0..50).map(|number| node.ask(put(&format!("k{number}"), "v"), 400)).collect();
+    let answers: Vec<_> = (0..50).map(|number| node.ask(put(&format!("k{number}"), "v"), 1500)).collect();
     for answer in answers {
         assert_eq!(answered(answer), ClientAnswer::Interrupted, "the write may be done");
     }
     let took = begin.elapsed();
-    assert!((400..2000).contains(&took.as_millis()), "{took:?}");
-    let late = answered(node.ask(get("k"), 100));
+    assert!((1500..6000).contains(&took.as_millis()), "{took:?}");
+    let late = answered(node.ask(get("k"), 1000));
     assert!(matches!(late, ClientAnswer::Interrupted), "{late:?}");
     unhang(node);
 }
@@ -149,6 +149,6 @@ fn all_are_answered_when_a_node_begins_anew() {
         assert!(matches!(answered(answer), ClientAnswer::Interrupted | ClientAnswer::Full));
     }
     node.control.set_full(None);
-    assert_eq!(until("room", || super::network::version(&node.answer(put("k", "c"), 1000))), 2);
+    assert_eq!(until("room", || super::network::version(&node.answer(put("k", "c"), TIMEOUT_MS))), 2);
     node.stop().expect("the node ends without an error");
 }

@@ -18,6 +18,10 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
+/// The timeout of a request that must not run out of time, also on a loaded machine. A write that
+/// is repeated after its timeout may be applied twice.
+pub(crate) const TIMEOUT_MS: u32 = 8000;
+
 /// A message that left a node, and the value that the node's disk had at that moment.
 #[derive(Clone, Debug)]
 pub(crate) struct Sent {
@@ -181,7 +185,7 @@ impl Node {
 
     /// Writes a key, and repeats that until the write is acknowledged. Returns the version.
     pub(crate) fn put(&self, key: &str, val: &str) -> u64 {
-        until("a write", || version(&self.answer(put(key, val), 1000)))
+        until("a write", || version(&self.answer(put(key, val), TIMEOUT_MS)))
     }
 }
 

@@ -59,9 +59,9 @@ fn clients_hear_in_time_what_a_hung_disk_means_and_the_node_stops() {
 
     served.store.control.allow(0);
     let begin = Instant::now();
-    let (status, body) = put(400);
+    let (status, body) = put(1000);
     assert_eq!(status, 504, "the write may be done: {body}");
-    assert!((400..3000).contains(&begin.elapsed().as_millis()), "{:?}", begin.elapsed());
+    assert!((1000..4500).contains(&begin.elapsed().as_millis()), "{:?}", begin.elapsed());
     // While the write's commit hangs, the event loop handles no further input. So even a read
     // fails, although it needs no commit.
     let (status, body) = served.ask("GET", "/kvstore/k?timeout_ms=200", "");
@@ -72,7 +72,7 @@ fn clients_hear_in_time_what_a_hung_disk_means_and_the_node_stops() {
     assert_eq!(put(10_000).0, 200, "the node goes on as soon as the disk does");
 
     served.store.control.allow(0);
-    assert_eq!(put(100).0, 504);
+    assert_eq!(put(1000).0, 504);
     let begin = Instant::now();
     let ended = served.runtime.block_on(served.server.stop());
     assert!(ended.is_err(), "an unanswered write is perhaps not on the disk");

@@ -1,6 +1,7 @@
 //! The examples of `docs/clients.md` do what the page says.
 
 use super::{finished, python, urls};
+use crate::background::until_registered;
 use paxos_harness::{Cluster, kv, program, send_signal, text, until, wait};
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -24,9 +25,7 @@ fn without_slot(line: &str) -> String {
 #[test]
 fn the_commands_print_what_the_page_says() {
     let (cluster, other) = (Cluster::started(3, &[]), Cluster::started(1, &[]));
-    until("all nodes to be ready", || {
-        (0..3).all(|node| cluster.get(node, "k").is_some_and(|k| k.status == 200)).then_some(())
-    });
+    until_registered(&cluster);
     until("a leader", || other.get(0, "k").filter(|answer| answer.status == 200));
     let programs = program("kv").parent().expect("a directory").display().to_string();
     let path = format!("{programs}:{}", std::env::var("PATH").unwrap_or_default());

@@ -77,16 +77,22 @@ impl Attacked {
     }
 
     /// How many lines of a node's log contain `words`.
-    pub(crate) fn lines(&self, node: usize, words: &str) -> u64 {
+    fn lines(&self, node: usize, words: &str) -> u64 {
         self.log(node).lines().filter(|line| line.contains(words)).count() as u64
     }
 
     /// Asserts that `node` has logged dropping input for `reason`: at least once, and at most once
     /// per `QUIET_SECONDS`.
     pub(crate) fn said_once(&self, node: usize, reason: &str) {
-        let lines = self.lines(node, &format!("reason=\"{reason}\""));
+        self.logged_once(node, &format!("reason=\"{reason}\""));
+    }
+
+    /// The same for the lines that contain `words`.
+    pub(crate) fn logged_once(&self, node: usize, words: &str) {
+        // A thread of its own writes the log, so a line may follow its counter.
+        let lines = until(words, || Some(self.lines(node, words)).filter(|lines| *lines > 0));
         let most = 1 + self.begun.elapsed().as_secs() / QUIET_SECONDS;
-        assert!((1..=most).contains(&lines), "{reason:?} was logged {lines} times:\n{}", self.log(node));
+        assert!(lines <= most, "{words} was logged {lines} times:\n{}", self.log(node));
     }
 
     /// How many files and sockets a node has open.

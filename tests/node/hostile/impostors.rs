@@ -148,7 +148,7 @@ fn a_store_that_cannot_be_pinned_is_refused_and_said_once() {
     }
     attacked.drops(0, "store", 101);
     attacked.said_once(0, "store");
-    assert_eq!(attacked.lines(0, "cannot pin"), 1, "one line in each interval");
+    attacked.logged_once(0, "cannot pin");
     std::fs::rename(moved, attacked.cluster.data(0)).expect("the directory can be moved");
     // A datagram may arrive only now, and pin a store of node 1.
     assert!(introduce(attacked.rpc[0], &hello(2, 0, 7)).1.is_ok());

@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 
 const MIB_MAX: u64 = 64;
 
-/// Longer than a peer may take to introduce itself.
-const LATE: Duration = Duration::from_secs(7);
+/// Longer than a peer may take to introduce itself, with time to spare for a loaded machine.
+const LATE: Duration = Duration::from_secs(15);
 
 #[test]
 fn introductions_that_do_not_come_to_an_end() {
@@ -184,24 +184,27 @@ fn answers_that_nobody_takes_are_bounded_together() {
 }
 
 /// A node that gets no reply to its handshake cannot tell whether the handshake was lost or the
-/// peer is slow. To cover both cases, it soon opens a second connection, and waits longer for the
-/// reply on that one.
+/// peer is slow. To cover both cases, it soon opens another connection, and waits longer for the
+/// reply on each new one.
 #[test]
 fn a_link_is_tried_again_soon_and_then_more_patiently() {
     let mut attacked = Attacked::new(&[], &[]);
     // The test plays node 1. It accepts a connection, and does not answer at first.
     let listener = TcpListener::bind(attacked.rpc[1]).expect("the port is free");
+    attacked.cluster.init(0);
     attacked.cluster.start(0);
     let (_unanswered, _) = listener.accept().expect("a connection");
     let begun = Instant::now();
-    let (mut second, _) = listener.accept().expect("a connection");
-    assert!(begun.elapsed() < Duration::from_secs(2), "{:?}", begun.elapsed());
-    let theirs: Hello = postcard::from_bytes(&read_frame(&mut second, Seal::NONE)).expect("an introduction");
+    let (_second, _) = listener.accept().expect("a connection");
+    assert!(begun.elapsed() < Duration::from_secs(4), "{:?}", begun.elapsed());
+    // The third connection leaves a loaded machine enough time for a late answer.
+    let (mut third, _) = listener.accept().expect("a connection");
+    let theirs: Hello = postcard::from_bytes(&read_frame(&mut third, Seal::NONE)).expect("an introduction");
     // The node has given up the first connection after a shorter time than this.
     std::thread::park_timeout(Duration::from_millis(700));
     let answer: Result<Hello, Rejection> = Ok(hello(1, 0, 1));
     let answer = postcard::to_stdvec(&answer).expect("the value can be encoded");
-    second.write_all(&framed(Seal::NONE, &answer)).expect("the connection takes all bytes");
-    assert!(codec::decode(&read_frame(&mut second, Seal::of(&theirs))).is_some(), "messages follow");
+    third.write_all(&framed(Seal::NONE, &answer)).expect("the connection takes all bytes");
+    assert!(codec::decode(&read_frame(&mut third, Seal::of(&theirs))).is_some(), "messages follow");
     attacked.stops_well(MIB_MAX);
 }

@@ -92,7 +92,7 @@ fn what_is_malformed_is_said() {
         refused(&answer, 400, &["timeout_ms", bad, "600000"]);
     }
     for path in ["/healthz", "/readyz", "/metrics", "/status"] {
-        assert_eq!(ask(&cluster, "GET", &format!("{path}?timeout_ms=500"), None).status, 200, "{path}");
+        assert_eq!(ask(&cluster, "GET", &format!("{path}?timeout_ms=15000"), None).status, 200, "{path}");
         refused(&ask(&cluster, "GET", &format!("{path}?verbose=1"), None), 400, &["\"verbose\"", "timeout_ms"]);
         refused(&ask(&cluster, "GET", &format!("{path}?timeout_ms=x"), None), 400, &["timeout_ms", "\"x\""]);
     }

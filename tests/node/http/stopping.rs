@@ -1,7 +1,8 @@
 //! What a node tells its operator, and how it stops.
 
 use super::{ask, one, refused};
-use paxos_harness::{Answer, Cluster, answer, raw, until};
+use crate::background::until_registered;
+use paxos_harness::{Answer, Cluster, answer, until};
 use serde_json::json;
 use std::io::Write;
 use std::net::TcpStream;
@@ -38,19 +39,17 @@ fn a_signal_stops_the_node_which_finishes_what_is_open() {
         cluster.put(0, "k", "a", Some(1)).expect("an answer");
         let address = cluster.stores[0].clone();
         let begin = Instant::now();
-        let (waiting, kept) = std::thread::scope(|scope| {
-            let wait = scope
-                .spawn(|| raw(&address, b"GET /kvstore/k?wait_ver_gt=1&timeout_ms=60000 HTTP/1.1\r\nhost: x\r\n\r\n"));
-            // An idle connection must not delay the stop.
-            let kept = TcpStream::connect(&address).expect("the node listens");
-            until("the wait to begin", || {
-                let metrics = cluster.ask(0, "GET", "/metrics", None)?;
-                metrics.body.as_str()?.contains("paxos_http_connections 3").then_some(())
-            });
-            assert!(cluster.end(0, signal).success(), "{signal}");
-            (wait.join().expect("the client does not panic"), kept)
+        let mut waiting = TcpStream::connect(&address).expect("the node listens");
+        let request = b"GET /kvstore/k?wait_ver_gt=1&timeout_ms=60000 HTTP/1.1\r\nhost: x\r\n\r\n";
+        waiting.write_all(request).expect("the connection takes all bytes");
+        // An idle connection must not delay the stop.
+        let kept = TcpStream::connect(&address).expect("the node listens");
+        until("the wait to begin", || {
+            let metrics = cluster.ask(0, "GET", "/metrics", None)?;
+            metrics.body.as_str()?.contains("paxos_http_connections 3").then_some(())
         });
-        refused(&waiting.expect("an answer"), 503, &["stops"]);
+        assert!(cluster.end(0, signal).success(), "{signal}");
+        refused(&answer(waiting).expect("an answer"), 503, &["stops"]);
         assert!(begin.elapsed() < Duration::from_secs(10), "{:?}", begin.elapsed());
         assert!(TcpStream::connect(&address).is_err(), "nobody listens");
         drop(kept);
@@ -65,6 +64,7 @@ fn what_is_open_at_a_stop_is_refused_if_it_is_a_read_and_unknown_if_it_is_a_writ
     // is current. Without a recent confirmation, node 0 would neither propose nor forward the write
     // below. Then nodes 1 and 2 hang, so that nothing can be decided.
     let mut cluster = Cluster::started(3, &[]);
+    until_registered(&cluster);
     until("the node to serve", || cluster.put(0, "k", "a", None).filter(|answer| answer.status == 200));
     cluster.ask(0, "GET", "/readyz", None).expect("an answer");
     cluster.hang(1);

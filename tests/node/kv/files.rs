@@ -1,5 +1,6 @@
 //! Values, backups and restores through files, pipes and the standard streams.
 
+use crate::background::until_idle;
 use paxos_harness::{Cluster, kv, program, text, until};
 use serde_json::json;
 use std::fs;
@@ -60,6 +61,7 @@ fn a_value_comes_back_byte_for_byte() {
 fn a_backup_is_private_and_goes_through_pipes() {
     let cluster = Cluster::started(1, &[]);
     let (store, directory) = (&cluster.stores[0], cluster.directory.path());
+    until_idle(store);
     until("a write", || cluster.put(0, "k", "v", Some(7)).filter(|told| matches!(told.status, 200 | 409)));
     shell(store, directory, "umask 000; $kv backup file");
     let whole = fs::read_to_string(directory.join("file")).expect("a backup");
