@@ -111,12 +111,10 @@ pub(super) fn scopes() -> Vec<Scope> {
             )
         },
         // Node 0 is cut off from nodes 1 and 2, which elect node 1. Node 0 still acts as leader,
-        // and node 3 still follows it. Node 0 then learns from node 3 that its proposals were
-        // decided under the leadership of node 1.
+        // and node 3 still follows it.
         Scope {
             default: false,
             elections: vec![0, 2, 0, 0],
-            timers: Timers { resend: true, ..CORE },
             losses: Losses::FirstApart,
             slots: 6,
             ..begun(
@@ -131,6 +129,25 @@ pub(super) fn scopes() -> Vec<Scope> {
                     acts(1, 2, vec![name(RAISED, &[3], &[])]),
                     acts(1, 4, vec![write(2, "b")]),
                 ],
+            )
+        },
+        // Node 0 hears no vote for its change, and node 1 takes that over. Node 0 still acts as
+        // leader, and learns from node 3 that its proposal was decided.
+        Scope {
+            default: false,
+            timers: Timers { resend: true, ..CORE },
+            losses: Losses::FirstApart,
+            slots: 6,
+            ..begun(
+                "members-of-a-deposed-leader",
+                "A deposed leader learns from the new member that its change was decided, and both leaders propose.",
+                narrow(),
+                (&[0, 1, 2], &[3], &[]),
+                vec![(
+                    earlier(&[3], &[]),
+                    vec![Play::AdmitUnheard(CLIENT + 1, vec![0]), Play::FireWithout(1, Timer::Election, vec![0, 3])],
+                )],
+                vec![acts(0, 3, vec![write(1, "a")])],
             )
         },
         Scope {
@@ -323,12 +340,10 @@ pub(super) fn scopes() -> Vec<Scope> {
         },
         Scope {
             elections: vec![2, 0],
-            slots: 10,
-            timers: Timers { resend: true, ..CORE },
             progress: vec![Links::among(&[0, 1])],
             ..begun(
                 "node-joins",
-                "A node that knows nobody is added as a learner, catches up, and becomes a voter.",
+                "A node that knows nobody is added as a learner, catches up, and is promoted.",
                 narrow(),
                 (&[0], &[], &[1]),
                 vec![],
