@@ -22,7 +22,7 @@ use crate::tls::{self, Tls};
 use crate::transport::codec::{Hello, PROTOCOL};
 use crate::transport::pins::Pins;
 use crate::transport::{self, AddressBook, Network, Own, Roster, tcp, udp};
-use paxos_model::identity::{History, Origin};
+use paxos_model::identity::Opened;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::registration::{Promotion, Registration};
 use paxos_model::replica::settings::Settings as CommonSettings;
@@ -42,8 +42,6 @@ const HAND_OVER_TIMEOUT: Duration = Duration::from_millis(200);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The most messages of peers that wait for the node loop, and the most requests of clients.
 const INPUTS_MAX: usize = 16 * 1024;
-/// A larger store has data, and is not read a second time to find that out.
-const BLANK_BYTES_MAX: u64 = 1 << 20;
 
 /// Who a node is, and in which cluster.
 pub struct NodeIdentity {
@@ -92,14 +90,8 @@ pub fn open_store<M: Hosted>(
                 pins => (pins?, false),
             },
         };
-        let may_be_blank = store.usage().used < BLANK_BYTES_MAX;
-        let stored = may_be_blank.then(|| store.load()).transpose().map_err(|error| error.to_string())?;
-        let stored = stored.map(Option::unwrap_or_default);
-        let history = stored.as_deref().map_or(History::Voted, History::of_stored);
-        let is_blank = history == History::Blank;
-        let origin = if is_blank && !joins { Origin::Implicit } else { Origin::Existing };
-        let is_marked = is_blank && stored.is_some_and(|stored| !stored.accepted.is_empty());
-        pins.adopt((number, store.identity().store), origin, history, is_marked)?;
+        let stored = store.outline().map_err(|error| error.to_string())?;
+        pins.adopt((number, store.identity().store), Opened::of(&stored, joins))?;
         if is_edited && !pins.has_met_majority_of(nodes) {
             return Err(format!(
                 "the configuration has {nodes} nodes, and this node has never met most of them: the members of a cluster cannot be \

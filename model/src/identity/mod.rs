@@ -5,24 +5,30 @@
 //! talks and whether it votes and serves. Like the replica it is pure: the runtime supplies the
 //! facts, and carries out the results.
 //!
-//! | rule | file |
-//! |---|---|
-//! | A node *pins* the store of each peer, and refuses any other store under that number. | `admission.rs` |
-//! | A node that learns that it holds another store's number is *fenced*: it stops voting and serving. | `fencing.rs` |
-//! | A new store takes the place of a lost one only above a *floor* in the log. | `replacement.rs` |
-//! | Each start of a store is a *run*. A copy of a store lacks the later runs of the original. | `runs.rs` |
-//! | A new store listens for evidence before it founds a cluster, or never founds one. | `participation.rs` |
+//! - `opening.rs`: a store without a record gets one, with its [`Origin`].
+//! - `participation.rs`: a new store listens for evidence before it founds a cluster, or never
+//!   founds one.
+//! - `admission.rs`: a node *pins* the store of each peer, and refuses any other store under that
+//!   number.
+//! - `fencing.rs`: a node that learns that it holds another store's number is *fenced*. It stops
+//!   voting and serving.
+//! - `replacement.rs`: a new store takes the place of a lost one only above a *floor* in the log.
+//! - `runs.rs`: each start of a store is a *run*. A copy lacks the later runs of the original.
+//! - `calling.rs`: copies that were all given new addresses do not call the old ones.
 //!
 //! # What the runtime does
 //!
-//! 1. At each start it calls [`Identity::start`].
+//! 1. At each start it calls [`Record::adopt`], [`Identity::start`] and [`Calling::start`]. It
+//!    calls an address that only the log has if [`Calling::calls`] says so.
 //! 2. In a handshake the caller sends [`Identity::greet`]. The callee passes that to
 //!    [`Identity::meet`], and answers with the verdict and its own greeting. The caller passes both
 //!    to [`Identity::answered`]. Messages flow only if neither side refuses.
 //! 3. When the replica's [`View`] changes, it calls [`Identity::observe`]. After any change it asks
 //!    [`Identity::admit`] again for each open connection.
 //! 4. It hands the replica only the inputs that [`Identity::participation`] takes.
-//! 5. It syncs a changed [`Record`] before it sends a greeting or admits a peer.
+//! 5. It syncs a changed [`Record`] before it sends a greeting. It refuses a peer until that peer's
+//!    store and floor, and its own floor, are synced. For the sync of a peer's runs it waits 250 ms
+//!    at most, so that a full or hanging disk does not cut it off.
 //!
 //! # What cannot be detected
 //!
@@ -30,21 +36,26 @@
 //!
 //! - An empty store that may found by itself looks like a first start until it hears a witness.
 //! - An old copy looks like the original to a node that has met no later run. So does a copy that
-//!   was taken while the node ran, unless the original answers.
+//!   was taken while the node ran, unless the original answers. A node that crashes before it has
+//!   synced a peer's run has not met that run.
 //!
 //! `spec/README.md` states the guarantees and their assumptions exactly.
 
 mod admission;
+mod calling;
 mod fencing;
 mod greeting;
+mod opening;
 mod participation;
 mod replacement;
 mod runs;
 mod view;
 
 pub use admission::{Holder, Pin, Refusal};
+pub use calling::{ABANDONED_MAX, Abandoned, Addresses, Calling};
 pub use fencing::Fence;
 pub use greeting::{Contact, Greeting, Known, Testimony};
+pub use opening::Opened;
 pub use participation::Participation;
 pub use replacement::{Step, is_pair};
 pub use runs::Runs;

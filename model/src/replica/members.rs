@@ -151,6 +151,10 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Returns whether every learner that `members` would promote to voter has caught up with this
     /// leader. Sends an `AskLevel` to each one that has not yet reported so, to ask for its
     /// progress.
+    ///
+    /// A node that is no learner here may be one by a change that this leader has not applied. The
+    /// leader drops its queue when it applies that change. So it can propose the promotion only
+    /// within a window of the change, where that is not complete and the promotion is refused.
     pub(super) fn have_caught_up(&mut self, members: &[(Id, MemberRole)]) -> bool {
         let Role::Leading(leader) = &self.state.role else { return false };
         let present = self.all_configurations().latest().1.clone();

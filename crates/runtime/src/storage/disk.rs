@@ -103,6 +103,15 @@ impl<M: Hosted> DiskStore<M> {
         self.lmdb.names_members()
     }
 
+    /// The stored value; or only its first undecided slot in LMDB, if that is above 0. Such a store
+    /// may be too large to be read twice at a start.
+    pub(crate) fn outline(&mut self) -> Result<StoredOf<M>, OpenError> {
+        match self.lmdb.decided()? {
+            0 => Ok(self.load()?.unwrap_or_default()),
+            decided => Ok(Durable { decided, ..Durable::default() }.into()),
+        }
+    }
+
     /// Whether the store would still be less than 90% full after a journal record of `record`
     /// bytes. If not, the commit goes to LMDB, which reports its exact usage. The usage of journal
     /// records can only be estimated, and that is not accurate enough near the limit.

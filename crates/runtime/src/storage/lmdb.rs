@@ -138,6 +138,13 @@ impl<M: Hosted> LmdbStore<M> {
         tables.names_members(&txn).map_err(|why| OpenError::Damaged(self.path.clone(), why))
     }
 
+    /// The first undecided slot.
+    pub(super) fn decided(&self) -> Result<u64, OpenError> {
+        let Environment { env, tables } = self.environment()?;
+        let txn = env.read_txn().map_err(|error| OpenError::from_lmdb(&self.path, error))?;
+        tables.decided::<M>(&txn).map_err(|why| OpenError::Damaged(self.path.clone(), why))
+    }
+
     pub(super) fn identity(&self) -> Identity {
         self.identity.clone()
     }

@@ -214,6 +214,11 @@ impl Tables {
         marks.map(Some).map_err(|why| format!("its marks: {why}"))
     }
 
+    /// The first undecided slot.
+    pub(super) fn decided<M: Hosted>(&self, txn: &RoTxn<'_, WithoutTls>) -> Result<Slot, String> {
+        Ok(self.read_marks::<M>(txn)?.map_or(0, |marks| marks.decided))
+    }
+
     /// The settings in the snapshot, and in the one that is arriving.
     fn read_settings(&self, txn: &RoTxn<'_, WithoutTls>) -> Result<SettingsRecord, String> {
         let Some(record) = self.meta.get(txn, SETTINGS).map_err(text)? else { return Ok(SettingsRecord::default()) };

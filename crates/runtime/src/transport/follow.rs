@@ -1,12 +1,11 @@
 //! Keeps the transport in step with the members that the log names.
 
 use super::address_book::AddressBook;
-use super::moved::{self, ABANDONED_MAX, Abandoned, Moved};
 use super::peer_queue::PeerQueues;
 use super::pins::{Pins, RECORD_FILE};
 use crate::node::Common;
 use crate::telemetry::log_throttle;
-use paxos_model::identity::History;
+use paxos_model::identity::{Abandoned, Calling};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,34 +53,24 @@ pub(crate) async fn follow_log(
 fn abandon_addresses(book: &AddressBook, pins: &Pins, stored: &Common) {
     let mut file = book.addresses.clone();
     file.insert(book.me.from, pins.roster.own_address());
-    let is_blank = pins.apply(|_, view| view.history == History::Blank);
+    let replica = (pins.apply(|_, view| view.history), stored.settings.as_deref());
     let saved = pins.save_with(|content| {
-        let moved = moved::since_last_start(book.me.from, &file, &content.addresses, stored.settings.as_deref());
-        if let Moved::All(abandoned) = &moved {
+        let saved = (&mut content.addresses, &mut content.abandoned);
+        let (calling, have_all_moved) = Calling::start((book.me.from, file), saved, replica);
+        if have_all_moved {
             tracing::warn!(
                 "all nodes have new addresses, so this node may be a copy and does not call the old ones. To move one node at a time, \
                  keep the present addresses of the others in its configuration. Start a node that has joined with --peer"
             );
-            content.abandoned.extend(abandoned);
         }
-        content.abandoned.retain(|(node, old)| file.get(node).is_none_or(|address| moved::digest(address) != *old));
-        content.addresses = file;
-        pins.roster.known.send_modify(|known| {
-            known.abandoned.clone_from(&content.abandoned);
-            known.awaits_call = moved == Moved::Unknown;
-            known.abandons_with_peers = known.awaits_call || is_blank;
-        });
+        pins.roster.known.send_modify(|known| known.calling = calling);
     });
     warn_unless(saved);
 }
 
 /// Abandons the addresses that an admitted peer has `abandoned`, if this node cannot tell by itself.
 pub(super) fn abandon_with_peer(abandoned: &Abandoned, pins: &Pins) {
-    let is_news = pins.roster.known.send_if_modified(|known| {
-        let is_news = known.abandons_with_peers && known.abandoned.len() < ABANDONED_MAX;
-        is_news && abandoned.iter().filter(|address| known.abandoned.insert(**address)).count() > 0
-    });
-    if is_news {
+    if pins.roster.known.send_if_modified(|known| known.calling.follow(abandoned)) {
         warn_unless(pins.save_with(|content| content.abandoned.extend(abandoned)));
     }
 }
@@ -106,7 +95,7 @@ pub(crate) async fn follow_store(pins: Arc<Pins>) {
                 listened = listened.saturating_add(INTERVAL);
                 if listened == LISTEN_TIME {
                     pins.apply(|identity, _| identity.listened());
-                    pins.roster.known.send_if_modified(|known| std::mem::take(&mut known.awaits_call));
+                    pins.roster.known.send_if_modified(|known| known.calling.listened());
                 }
             }
         }

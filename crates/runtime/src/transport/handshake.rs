@@ -13,12 +13,11 @@
 //! evidence.
 
 use super::codec::Hello;
-use super::moved::Abandoned;
 use super::pins::id;
 use super::rejection::Rejection;
 use super::roster::Told;
 use super::versions::Versions;
-use paxos_model::identity::{Greeting, Refusal, Testimony};
+use paxos_model::identity::{Abandoned, Greeting, Refusal, Testimony};
 use paxos_model::replica::registration::TEXT_MAX;
 use serde::{Deserialize, Serialize};
 
@@ -30,7 +29,7 @@ pub(super) struct Addendum {
     pub(super) is_probe: bool,
     /// In an answer: why the caller is refused.
     pub(super) refusal: Option<Refusal>,
-    /// The addresses that the sender does not call: see `moved.rs`.
+    /// The addresses that the sender does not call: see [`paxos_model::identity::Calling`].
     pub(super) abandoned: Abandoned,
 }
 

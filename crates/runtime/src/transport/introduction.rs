@@ -10,7 +10,6 @@ use super::codec::{Hello, PROTOCOL};
 use super::explanation;
 use super::follow::abandon_with_peer;
 use super::handshake::{Addendum, Handshake};
-use super::moved::ABANDONED_MAX;
 use super::pins::{Pins, id};
 use super::refused_stores::Reason;
 use super::rejection::Rejection;
@@ -53,7 +52,7 @@ impl AddressBook {
     pub(super) fn handshake(&self, peer: u64, contact: Contact, pins: &Pins) -> Handshake {
         pins.name(self.me.from, self.me.store);
         let greeting = pins.apply_in(self.me.nodes, |identity, view| identity.greet(id(peer), contact, view));
-        let abandoned = pins.roster.known.borrow().abandoned.iter().take(ABANDONED_MAX).copied().collect();
+        let abandoned = pins.roster.known.borrow().calling.told();
         Handshake {
             hello: Hello { to: peer, ..self.me.clone() },
             versions: Versions::OWN,

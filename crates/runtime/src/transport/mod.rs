@@ -27,7 +27,6 @@ mod explanation;
 mod follow;
 mod handshake;
 mod introduction;
-mod moved;
 mod network;
 mod peer_queue;
 mod pin_files;

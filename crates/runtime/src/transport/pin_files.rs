@@ -8,12 +8,11 @@
 //! Losing `peers.json` would disable the checks. So each file has a checksum, and a missing
 //! `peers.json` is an error unless the store has never been used.
 
-use super::moved::Abandoned;
 use super::pins::{FILE, RECORD_FILE, id};
 use crate::storage::identity::StoreId;
 use crate::util::private_files::NewFile;
 use crate::util::strict_json::{Object, present};
-use paxos_model::identity::{Holder, Origin, Pin, Record};
+use paxos_model::identity::{Abandoned, Holder, Origin, Pin, Record};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs;
@@ -75,7 +74,7 @@ pub(super) struct Content {
     pub(super) record: Record,
     /// The addresses that the configuration had at the last start, this node's included.
     pub(super) addresses: BTreeMap<u64, String>,
-    /// See `moved.rs`.
+    /// See [`paxos_model::identity::Calling`].
     pub(super) abandoned: Abandoned,
 }
 

@@ -13,7 +13,7 @@ use crate::node::Admission;
 use crate::storage::identity::StoreId;
 use crate::telemetry::log_throttle;
 use crate::tls::Tls;
-use paxos_model::identity::{Contact, Fence, Greeting, History, Holder, Identity, Origin, Pin, Record, Refusal, View};
+use paxos_model::identity::{Contact, Fence, Greeting, History, Holder, Identity, Opened, Pin, Record, Refusal, View};
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::io;
@@ -149,28 +149,13 @@ impl Pins {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Says whose pins these are. A store that has no record gets one with this `origin`, and keeps
-    /// the pins. `is_marked` says whether it has the founder's mark.
+    /// Says whose pins these are. A store that has no record gets one.
     #[allow(clippy::disallowed_methods, reason = "the time only says which of two clusters yields")]
-    pub(crate) fn adopt(
-        &self,
-        (node, store): (u64, StoreId),
-        origin: Origin,
-        history: History,
-        is_marked: bool,
-    ) -> Result<(), String> {
-        let mut state = self.lock();
+    pub(crate) fn adopt(&self, (node, store): (u64, StoreId), opened: Opened) -> Result<(), String> {
+        let (mut state, history) = (self.lock(), opened.history());
         (state.node, state.history) = (node, history);
-        state.edit(|record| {
-            if record.store != store.0 {
-                let now = SystemTime::UNIX_EPOCH.elapsed().map_or(1, |time| time.as_millis() as u64);
-                let is_new = history == History::Blank;
-                let pins = std::mem::take(&mut record.pins);
-                *record = Record::new(store.0, origin, is_marked, if is_new { now } else { 0 });
-                // Its log may have the store that it has replaced, or was recovered from.
-                (record.pins, record.is_admitted_by_release) = (pins, !is_new);
-            }
-        });
+        let now = SystemTime::UNIX_EPOCH.elapsed().map_or(1, |time| time.as_millis() as u64);
+        state.edit(|record| record.adopt(store.0, opened, now));
         let is_new = history == History::Blank && state.saved.record.store != store.0;
         drop(state);
         // A store with data must start on a full disk, too.
@@ -432,6 +417,7 @@ impl Pins {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use paxos_model::replica::durable::Durable;
     use std::fs;
 
     const WITHOUT_CHECKSUM: &str = r#"{"nodes": 3, "stores": {"1": 338953138925153547590470800371487866880, "2": 7}}"#;
@@ -511,7 +497,7 @@ mod tests {
     fn the_record_survives_a_restart_and_is_refused_if_it_is_altered() {
         let directory = tempfile::tempdir().unwrap();
         let pins = Pins::open(Some(directory.path()), 3, false).unwrap();
-        pins.adopt((0, StoreId(5)), Origin::Implicit, History::Blank, true).unwrap();
+        pins.adopt((0, StoreId(5)), Opened::of(&Durable::<crate::Machine>::of_founder(5), false)).unwrap();
         assert!(pins.admit(1, StoreId(u128::MAX / 3)) && pins.expect_new(1).unwrap());
         let record = pins.lock().identity.record().clone();
         assert_eq!(*open(directory.path()).unwrap().lock().identity.record(), record);

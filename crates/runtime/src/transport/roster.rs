@@ -8,10 +8,10 @@
 //! preferred until the local log catches up. The peer's other known addresses are fallbacks.
 
 use super::address_book::AddressBook;
-use super::moved::{self, Abandoned};
 use super::pins::id;
 use crate::config::split;
 use crate::node::Common;
+use paxos_model::identity::Calling;
 use paxos_model::replica::ballot::Slot;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -27,12 +27,8 @@ pub(super) struct Known {
     pub(super) log: Common,
     /// The addresses that peers told of themselves.
     told: BTreeMap<u64, ToldAddress>,
-    /// The addresses in the log that are not called: see `moved.rs`.
-    pub(super) abandoned: Abandoned,
-    /// Whether this node takes those of its peers, too.
-    pub(super) abandons_with_peers: bool,
-    /// Whether it calls no address of the log yet.
-    pub(super) awaits_call: bool,
+    /// Which addresses in the log are called.
+    pub(super) calling: Calling,
 }
 
 /// The address that a peer told of itself.
@@ -219,9 +215,7 @@ impl Known {
     /// All addresses at which a node may be reached, the likeliest first.
     fn all_addresses(&self, node: u64, book: &AddressBook) -> Vec<String> {
         let told = self.told.get(&node).map(|told| told.address.clone());
-        let is_called =
-            |address: &String| !self.awaits_call && !self.abandoned.contains(&(node, moved::digest(address)));
-        let registered = self.registered(node).filter(is_called);
+        let registered = self.registered(node).filter(|address| self.calling.calls(node, address));
         let known = [self.told_lately(node), registered, book.addresses.get(&node).cloned(), told];
         let mut all: Vec<String> = Vec::new();
         for address in known.into_iter().flatten() {

@@ -66,12 +66,7 @@ fn draw(random: &mut Random, hosts: usize, file: usize) -> Vec<Action> {
             0..10 => Action::Write(random.pick(&group), group),
             10..15 => Action::Read(random.pick(&group), group),
             15..19 => Action::Chore(group),
-            // Not `Chores`, which demands that they end: a node that was told that the leader is
-            // lost waits for another leader.
-            19..23 => {
-                actions.extend(vec![Action::Chore(group.clone()); 6]);
-                Action::Run(group)
-            }
+            19..23 => Action::Chores(group),
             23..26 => Action::Restart(host),
             26 => Action::Meet(group),
             27 | 28 if host != other => Action::Call(host, other),

@@ -57,6 +57,8 @@ pub enum Action {
     Arrive,
     /// A host of the group does the next chore.
     Chore(Vec<usize>),
+    /// The same, and the connections break with the first answer, as in [`Action::WriteAndBreak`].
+    ChoreAndBreak(Vec<usize>),
     /// The hosts of the group do chores until none is left that they can do.
     Chores(Vec<usize>),
     /// `node replace` at the first host, for the number of the second. The first one restarts.
@@ -98,6 +100,9 @@ impl fmt::Display for Action {
             Action::Hold(group) => write!(f, "{}; a client writes there; messages to others are held", runs(group)),
             Action::Arrive => write!(f, "the held messages arrive"),
             Action::Chore(group) => write!(f, "{}; one does its next chore", runs(group)),
+            Action::ChoreAndBreak(group) => {
+                write!(f, "{}; one does its next chore; the connections break with the answer", runs(group))
+            }
             Action::Chores(group) => write!(f, "{}; they do their chores", runs(group)),
             Action::Replace(host, lost) => write!(f, "`node replace` at host {host} for host {lost}"),
             Action::ForceReplace(host, lost) => {

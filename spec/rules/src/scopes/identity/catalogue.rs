@@ -1,8 +1,8 @@
 //! The scopes of identity. A group is written as its hosts, the candidate first.
 
 use super::action::Action::{
-    self, Add, Arrive, Call, Chore, Chores, Empty, ForceReplace, Hold, Image, Listen, Meet, Raise, Read, Remove,
-    Replace, Restart, Restore, Run, Stop, Upgrade, Write, WriteAndBreak,
+    self, Add, Arrive, Call, Chore, ChoreAndBreak, Chores, Empty, ForceReplace, Hold, Image, Listen, Meet, Raise, Read,
+    Remove, Replace, Restart, Restore, Run, Stop, Upgrade, Write, WriteAndBreak,
 };
 use super::action::Founding::{self, Implicit, Init, RequireInit};
 use super::judge::{
@@ -25,15 +25,28 @@ pub fn scopes() -> Vec<IdentityScope> {
         replaced_at_level_1(),
         replaced_store_returns(),
         declared_lost_in_error(),
+        leader_declared_lost(),
+        replaced_during_demotion(),
         first_node_replaced(),
         replaced_in_a_pair(),
         replaced_by_a_blank_store(),
         both_of_a_pair_lost(),
+        pair_lost_in_turn(
+            "pair-lost-after-a-vote",
+            "One of two nodes is replaced, and then the other.",
+            Chores(g("01")),
+        ),
+        pair_lost_in_turn(
+            "pair-lost-before-a-vote",
+            "As pair-lost-after-a-vote, where the first new store has only caught up.",
+            Run(g("10")),
+        ),
         replaced_after_growth(),
         replaced_by_force(),
         replaced_among_five(),
         copies(),
         copies_of_all(),
+        cluster_cloned(),
         removed_node_returns(),
         removed_from_a_pair(),
         removed_nodes_found(),
@@ -181,6 +194,27 @@ fn declared_lost_in_error() -> IdentityScope {
     }
 }
 
+fn leader_declared_lost() -> IdentityScope {
+    let description = "A node refuses the leader, which it was told is lost. The leader stays, and must be admitted.";
+    let actions = vec![Chore(g("120")), Restart(0), Restart(2), write("12"), Raise(g("12"))];
+    let script: [&[Action]; 2] = [&founded("012", Implicit), &[write("102"), Replace(0, 1)]];
+    IdentityScope {
+        moves: vec![(3, actions)],
+        recovering: g("012"),
+        ..scope("leader-declared-lost", description, Seat::cluster(3, 3, false), &script)
+    }
+}
+
+fn replaced_during_demotion() -> IdentityScope {
+    let description = "With the shipped horizon, connections break while a lost store's demotion is not complete.";
+    let lost = [Chores(g("012")), Empty(1, Implicit), Replace(0, 1), Chore(g("021"))];
+    IdentityScope {
+        moves: vec![(3, vec![ChoreAndBreak(g("021"))]), (1, vec![Run(g("021")), Chores(g("021"))])],
+        witnesses: vec![NEW_STORE_VOTES],
+        ..scope("replaced-during-demotion", description, Seat::cluster(3, 3, true), &[&founded("012", Implicit), &lost])
+    }
+}
+
 fn first_node_replaced() -> IdentityScope {
     let description = "The node from which a cluster has grown is replaced. By its file it is a quorum by itself.";
     let lost = [Empty(0, Implicit), Replace(1, 0)];
@@ -273,6 +307,16 @@ fn both_of_a_pair_lost() -> IdentityScope {
     }
 }
 
+/// The new store of host 1 catches up in an idle cluster. The last step before the search is `last`.
+fn pair_lost_in_turn(name: &'static str, description: &'static str, last: Action) -> IdentityScope {
+    let script = [Run(g("10")), Empty(1, RequireInit), Replace(0, 1), Run(g("01")), last, Empty(0, RequireInit)];
+    IdentityScope {
+        moves: vec![(2, vec![Restart(1), Call(1, 0), Replace(1, 0), write("10")])],
+        recovering: g("10"),
+        ..scope(name, description, Seat::cluster(2, 2, false), &[&founded("01", Implicit), &script])
+    }
+}
+
 fn replaced_after_growth() -> IdentityScope {
     let description = "A cluster grows from two nodes to three, and a node that lags is told of a lost disk.";
     let script = [Add(2, g("01")), Empty(2, Implicit), Run(g("012")), Chore(g("012"))];
@@ -342,6 +386,22 @@ fn copies_of_all() -> IdentityScope {
         moves: vec![(3, vec![write("23"), write("21"), write("10"), read("0123"), Restore(0, 0), Meet(g("04"))])],
         witnesses: vec![COPY_FENCED, WRITE_ANSWERED],
         ..scope("all-disks-copied", description, seats, &script)
+    }
+}
+
+fn cluster_cloned() -> IdentityScope {
+    let description = "Hot copies of all hosts get new addresses. Their logs have the old ones, and one has no file.";
+    let mut seats = Seat::cluster(3, 2, false);
+    seats.extend(seats.clone().into_iter().map(|seat| Seat { addresses: vec![3, 4, 5], ..seat }));
+    let cloned = [Image(0), Image(1), Image(2), Restore(0, 3), Restore(1, 4), Restore(2, 5), Call(3, 5), Listen];
+    IdentityScope {
+        moves: vec![
+            (1, vec![write("12"), write("02"), write("345")]),
+            (2, vec![Restore(2, 5), Restart(5), Restart(4)]),
+            (1, vec![read("04"), read("15"), read("345")]),
+        ],
+        witnesses: vec![WRITE_ANSWERED],
+        ..scope("cluster-cloned", description, seats, &[&raised("01"), &joined("012"), &cloned])
     }
 }
 

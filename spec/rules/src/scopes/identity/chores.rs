@@ -5,10 +5,10 @@ use super::meeting::Meeting;
 use super::recovery::EVERY_MEMBER_VOTES;
 use super::world::{ActOf, change_of_members};
 use paxos_model::identity::{Step, StoreNumber};
-use paxos_model::replica::Role;
 use paxos_model::replica::configuration::Role as MemberRole;
 use paxos_model::replica::message::Act;
 use paxos_model::replica::registration::{Promotion, Registration};
+use paxos_model::replica::{Role, Timer};
 use stateright::actor::Id;
 
 /// More chores than this in a row never end.
@@ -25,6 +25,16 @@ impl Meeting<'_> {
             self.connect();
         }
         self.world.findings.require(EVERY_MEMBER_VOTES, false, || "the hosts never finish their chores".into());
+    }
+
+    /// See [`super::Action::ChoreAndBreak`].
+    pub(super) fn do_chore_and_break(&mut self) {
+        self.breaks = true;
+        // A candidate asks again before the chore, which it would else hand on to nobody.
+        if let Some(&candidate) = self.group.first() {
+            self.fire(candidate, &Timer::Resend);
+        }
+        self.do_chore();
     }
 
     /// Returns whether some host has got something done.
@@ -65,7 +75,7 @@ impl Meeting<'_> {
         let (view, identity) = (self.world.view(host), &self.world.hosts[host].process().identity);
         let owes = identity.owes_vote(&view)
             || self.group.iter().any(|peer| identity.owes_save(self.world.node(*peer), &view));
-        (owes || identity.owes_vote(&view)) && self.submit(host, SAVE) && self.world.view(host).stored > view.stored
+        owes && self.submit(host, SAVE) && self.world.view(host).stored > view.stored
     }
 
     fn register(&mut self, host: usize) -> bool {
@@ -80,7 +90,7 @@ impl Meeting<'_> {
         if known.store == store || !identity.may_register(&view) {
             return false;
         }
-        let registration = Registration { store, ..known }.into();
+        let registration = Registration { store, rpc: host.to_string().into(), ..known }.into();
         self.submit(host, Act::Register { based_on: settings.since, node, registration })
             || self.world.view(host).settings != view.settings
     }

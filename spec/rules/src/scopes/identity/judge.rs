@@ -9,6 +9,7 @@ use super::world::World;
 use crate::properties::participants::Msg;
 use paxos_model::kv::Answer;
 use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::configuration::Role;
 use paxos_model::replica::message::{Act, Message, Operation};
 use paxos_model::replica::settings::Settings;
 use stateright::actor::Id;
@@ -96,12 +97,38 @@ impl World {
                 format!("host {host} admits the copy at host {peer}, and has met the original since, or hears it")
             });
         }
-        if is_copy {
+        if is_copy && !self.is_kept_apart(peer, host) {
             self.give_up(host);
+        }
+        if self.past(host).is_old_copy && self.past(peer).is_old_copy && self.seat(peer).file > 1 {
+            self.past_mut(host).has_met_copy = true;
         }
         let settings = self.hosts[host].state().executor.settings.as_ref();
         if settings.map_or(usize::from(node) < self.seat(host).file, |settings| settings.has_had(node)) {
             self.past_mut(host).met.insert(node, meeting);
+        }
+    }
+
+    /// Whether the operator has done what keeps `copy` from calling `host`: their files have no
+    /// address in common, and the copy can tell that all nodes have moved.
+    fn is_kept_apart(&self, copy: usize, host: usize) -> bool {
+        let is_shared = |address: &usize| self.seat(host).addresses.contains(address);
+        !self.seat(copy).addresses.iter().any(is_shared) && !self.past(copy).is_lone_copy
+    }
+
+    /// `host` votes in `slot`. A candidate may hold a lost store's promise for each slot before its
+    /// demotion rules. It takes a window of three slots to choose a second value with that promise,
+    /// so the vote itself is judged.
+    fn judge_vote(&mut self, host: usize, slot: Slot) {
+        let (node, site) = (self.node(host), self.site(host));
+        let needs_demotion = self.is_judged(host) && !site.forced.contains(&node);
+        if let Some(&(lost, ruling)) = site.demoted.get(&node).filter(|_| needs_demotion) {
+            let holds = self.past(host).store <= lost || slot >= ruling;
+            self.findings.require(LOST_VOTER_STAYS_OUT, holds, || {
+                format!(
+                    "host {host} votes in slot {slot}, where the lost store counts: its demotion rules from {ruling}"
+                )
+            });
         }
     }
 
@@ -113,7 +140,8 @@ impl World {
         if !takes_part(message) {
             return;
         }
-        if matches!(message, Message::Accepted { .. }) {
+        if let Message::Accepted { slot, .. } = message {
+            self.judge_vote(host, *slot);
             self.findings.voters.insert(host);
             self.past_mut(host).has_voted = true;
         }
@@ -175,11 +203,16 @@ impl World {
             }
             (Some(_), None) if carries_log(message) => {
                 let is_foreign = matches!(lineage, Some(Lineage::Site(site)) if site != self.seat(to).site);
+                let is_copied = sender.is_old_copy;
                 let past = self.past_mut(to);
                 past.lineage = lineage;
                 past.has_gone_ahead |= past.is_successor && !past.has_heard && !past.is_admitted;
                 if is_foreign {
                     self.give_up(from);
+                }
+                // An empty store cannot tell an old copy from the original.
+                if is_copied {
+                    self.give_up(to);
                 }
             }
             (None, None) => self.past_mut(to).is_impostor |= is_impostor,
@@ -231,6 +264,12 @@ impl World {
             for node in (0..settings.next_number).map(Id::from) {
                 if !settings.latest().members.contains_key(&node) {
                     site.removed.entry(node).or_insert(settings.complete_at());
+                }
+                let has_voted = site.settings.as_ref().is_some_and(|old| old.latest().is_voter(node));
+                let store = settings.registration(node).and_then(|known| u64::from_str_radix(&known.store, 16).ok());
+                let is_demoted = has_voted && settings.latest().members.get(&node) == Some(&Role::Learner);
+                if let Some(store) = store.filter(|_| is_demoted) {
+                    site.demoted.insert(node, (store, settings.configurations.latest().0));
                 }
             }
             site.settings = Some(Arc::clone(settings));

@@ -60,7 +60,7 @@ pub(super) struct Meeting<'a> {
     flushes: BTreeSet<usize>,
     answer: Option<OutcomeOf<Audit>>,
     /// Whether the connections break with the answer.
-    breaks: bool,
+    pub(super) breaks: bool,
 }
 
 impl<'a> Meeting<'a> {
@@ -100,7 +100,7 @@ impl<'a> Meeting<'a> {
     }
 
     /// A node calls the addresses of the members that it knows, and those of the peers that it has
-    /// admitted. One that joins calls all.
+    /// admitted. One that joins calls all. An address is in the node's file, or in its log.
     fn may_call(&self, caller: usize, callee: usize) -> bool {
         let is_open = self.links.iter().any(|[from, to]| (from.host, to.host) == (caller, callee));
         if is_open || self.is_broken() || !self.group.contains(&caller) || !self.group.contains(&callee) {
@@ -108,8 +108,13 @@ impl<'a> Meeting<'a> {
         }
         let (node, view) = (self.world.node(callee), self.world.view(caller));
         let is_known = view.standing(node, false) == Standing::Member || view.file == 0 && view.settings.is_none();
-        node != self.world.node(caller)
-            && (is_known && self.is_at_its_address(caller, callee) || self.admitted.contains(&(caller, callee)))
+        let is_called_by_log = || {
+            let in_log = view.settings.as_ref().and_then(|settings| settings.registration(node));
+            let calling = &self.world.hosts[caller].process().calling;
+            in_log.is_some_and(|at| at.rpc.parse() == Ok(callee) && calling.calls(usize::from(node) as u64, &at.rpc))
+        };
+        let has_address = is_known && (self.is_at_its_address(caller, callee) || is_called_by_log());
+        node != self.world.node(caller) && (has_address || self.admitted.contains(&(caller, callee)))
     }
 
     fn is_broken(&self) -> bool {
@@ -171,6 +176,10 @@ impl<'a> Meeting<'a> {
         match own {
             Ok(()) => {
                 self.admitted.insert((host, peer));
+                let told = self.world.hosts[peer].process().calling.told();
+                if self.world.hosts[host].process_mut().calling.follow(&told) {
+                    self.world.hosts[host].disk_mut().abandoned.extend(told);
+                }
                 self.world.judge_admission(host, peer, &peers);
             }
             Err(Refusal::NotAdmittedYet) => _ = self.waiting.insert((host, greeting.node, greeting.store)),
@@ -208,7 +217,7 @@ impl<'a> Meeting<'a> {
         }
     }
 
-    fn fire(&mut self, host: usize, timer: &Timer) {
+    pub(super) fn fire(&mut self, host: usize, timer: &Timer) {
         if self.participation(host).takes_timer(timer, self.world.hosts[host].state().executor.applied) {
             self.handle(host, None, timer);
         }

@@ -49,6 +49,10 @@ pub(super) struct Past {
     pub(super) has_voted: bool,
     /// Whether it was copied while its node ran, or its store has started elsewhere since.
     pub(super) is_old_copy: bool,
+    /// Whether it is a copy that has admitted another copy, whose file names peers.
+    pub(super) has_met_copy: bool,
+    /// Whether it is a copy whose file names no peer, and has stopped listening before that.
+    pub(super) is_lone_copy: bool,
     pub(super) lineage: Option<Lineage>,
     pub(super) runs: Vec<u64>,
     /// The store and the run that it last admitted for each member.
@@ -68,12 +72,17 @@ pub(super) struct Site {
     pub(super) answered: BTreeSet<u8>,
     /// For each removed number, the slot at which its removal is complete.
     pub(super) removed: BTreeMap<Id, Slot>,
+    /// For each number that was demoted, its registered store then, and the slot from which the
+    /// demotion rules.
+    pub(super) demoted: BTreeMap<Id, (u64, Slot)>,
     /// The latest store of each number.
     pub(super) stores: BTreeMap<Id, u64>,
     /// For each number that has had several stores, the runs that have gone on since the latest was
     /// made.
     pub(super) running_at_loss: BTreeMap<Id, BTreeSet<u64>>,
     pub(super) declared_lost: BTreeSet<Id>,
+    /// The numbers whose successor some node was told to admit without a quorum.
+    pub(super) forced: BTreeSet<Id>,
     pub(super) is_given_up: bool,
 }
 
@@ -146,6 +155,8 @@ impl World {
             is_beside_release: false,
             has_voted: false,
             is_old_copy: false,
+            has_met_copy: false,
+            is_lone_copy: false,
             lineage: None,
             runs: Vec::new(),
             met: BTreeMap::new(),
@@ -173,8 +184,10 @@ impl World {
     }
 
     pub(super) fn note_listened(&mut self, host: usize) {
+        let names_peers = self.seat(host).file > 1;
         let past = self.past_mut(host);
         past.has_gone_ahead |= past.is_successor && !past.has_heard;
+        past.is_lone_copy |= past.is_old_copy && !names_peers && !past.has_met_copy;
     }
 
     pub(super) fn note_declared(&mut self, host: usize, lost: Id, accepts_lost_writes: bool, at_once: bool) {
@@ -184,9 +197,11 @@ impl World {
         let (past, decided) = (self.past(host), self.hosts[host].disk().durable.decided);
         let is_unaware = !past.is_admitted && !past.has_heard && past.founding != Some(Founding::RequireInit);
         let looks_whole = at_once && past.is_successor && (is_unaware || !past.has_voted && decided > 0);
+        let is_replaced = at_once && self.site(host).stores[&self.node(host)] != past.store;
         let site = self.site_mut(host);
+        site.forced.extend(at_once.then_some(lost));
         site.declared_lost.insert(lost);
-        site.is_given_up |= accepts_lost_writes || looks_whole;
+        site.is_given_up |= accepts_lost_writes || looks_whole || is_replaced;
     }
 
     /// A store that leads, and has taken part in no log, begins one.

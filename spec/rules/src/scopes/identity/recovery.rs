@@ -3,6 +3,7 @@
 use super::action::Action;
 use super::judge::Findings;
 use super::world::World;
+use paxos_model::replica::Role;
 
 pub(super) const EVERY_MEMBER_VOTES: &str = "every-member-votes";
 /// How often the operator looks at the cluster. A node that is being replaced refuses the command.
@@ -35,7 +36,13 @@ impl World {
         // One host stays the leader: an election would make the others save, and so hide a wedge.
         let mut group = hosts.to_vec();
         let is_awaited = |peer| hosts.iter().any(|host| world.past(*host).told.contains_key(&world.node(peer)));
-        group.sort_by_key(|host| world.past(*host).is_successor || is_awaited(*host));
+        // A store that was declared lost in error goes on leading.
+        let leads = |host: usize| matches!(world.hosts[host].state().role, Role::Leading(_));
+        group.sort_by_key(|host| match is_awaited(*host) {
+            true if leads(*host) => 0,
+            false if !world.past(*host).is_successor => 1,
+            true | false => 2,
+        });
         let completes = (0..ROUNDS).any(|_| {
             for (host, peer) in hosts.iter().flat_map(|host| hosts.iter().map(move |peer| (*host, *peer))) {
                 if host != peer && world.must_be_told(host, peer, &begun) {

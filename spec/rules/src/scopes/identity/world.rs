@@ -6,7 +6,9 @@ use super::meeting::{Held, Meeting};
 use super::past::{Judge, Past};
 use crate::properties::audit::{Audit, Tagged};
 use crate::properties::effect::digest;
-use paxos_model::identity::{History, Identity, Origin, Record, StoreNumber, View, is_pair};
+use paxos_model::identity::{
+    Abandoned, Addresses, Calling, History, Identity, Opened, Origin, Record, StoreNumber, View, is_pair,
+};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::{Configuration, Role};
 use paxos_model::replica::durable::Durable;
@@ -56,6 +58,9 @@ pub(super) struct Disk {
     pub(super) durable: Arc<Durable<Audit>>,
     /// The record as of the last crash. A process saves each change at once, and has the latest.
     record: Record,
+    /// The addresses of the last start.
+    addresses: Addresses,
+    pub(super) abandoned: Abandoned,
     pub(super) past: Past,
 }
 
@@ -65,6 +70,7 @@ pub(super) struct Process {
     /// `None` only while a handler runs.
     pub(super) state: Option<State<Audit>>,
     pub(super) identity: Identity,
+    pub(super) calling: Calling,
     /// For each new store that waits here, the slot of a read that began after it came.
     pub(super) barriers: BTreeMap<StoreNumber, Slot>,
 }
@@ -168,6 +174,7 @@ impl World {
             Action::Hold(group) => Meeting::hold(self, group),
             Action::Arrive => Meeting::of(self, &[]).let_arrive(),
             Action::Chore(group) => _ = Meeting::connected(self, group).do_chore(),
+            Action::ChoreAndBreak(group) => Meeting::connected(self, group).do_chore_and_break(),
             Action::Chores(group) => Meeting::connected(self, group).do_chores(),
             Action::Replace(host, lost) => self.declare_lost(*host, self.node(*lost), false),
             Action::ForceReplace(host, lost) => self.declare_lost(*host, self.node(*lost), true),
@@ -209,18 +216,20 @@ impl World {
         let is_marked = seat.is_marked && !is_release && !joins;
         let past = self.note_new_store(host, founding);
         let (store, created) = (past.store.into(), past.store);
-        let origin = if is_release || joins { Origin::Existing } else { Origin::Implicit };
-        let mut record = Record::new(store, origin, is_marked, if is_release { 0 } else { created });
+        let durable = if is_marked { Durable::of_founder(created << 40) } else { Durable::of_new_store(created << 40) };
+        // An earlier release keeps only pins. Any other node begins with the record of no store.
+        let mut record = Record::new(if is_release { store } else { 0 }, Origin::Existing, false, 0);
+        record.adopt(store, Opened::of(&durable, joins), created);
         record.cluster = cluster.filter(|_| joins);
         match founding {
             Founding::Implicit => {}
             Founding::RequireInit => record.require_init(History::Blank),
             Founding::Init => _ = record.init(false),
         }
-        let durable = if is_marked { Durable::of_founder(created << 40) } else { Durable::of_new_store(created << 40) };
+        let (addresses, abandoned) = Default::default();
         let at = &mut self.hosts[host];
         at.stop();
-        if let Some(lost) = at.disk.replace(Disk { durable: Arc::new(durable), record, past }) {
+        if let Some(lost) = at.disk.replace(Disk { durable: Arc::new(durable), record, addresses, abandoned, past }) {
             at.image = Some(Arc::new(lost));
         }
         self.start(host);
@@ -236,11 +245,21 @@ impl World {
         let run = 1000 * host as u64 + self.hosts[host].starts;
         self.note_start(host, run);
         let state = self.replica_from_disk(host);
+        let calling = self.start_calling(host, &state);
         let (node, at) = (self.node(host), &mut self.hosts[host]);
         let identity = Identity::start(node, at.disk().record.clone(), (!at.is_release).then_some(run));
-        at.process = Some(Process { state: Some(state), identity, barriers: BTreeMap::new() });
+        at.process = Some(Process { state: Some(state), identity, calling, barriers: BTreeMap::new() });
         let view = self.view(host);
         self.hosts[host].process_mut().identity.observe(&view);
+    }
+
+    fn start_calling(&mut self, host: usize, state: &State<Audit>) -> Calling {
+        let (seat, disk) = (&self.seats[host].0, self.hosts[host].disk_mut());
+        let listed = seat.addresses.iter().copied().enumerate().take(seat.file).chain([(seat.node, host)]);
+        let file = listed.map(|(node, address)| (node as u64, address.to_string())).collect();
+        let view = View::of(seat.file, state, &disk.durable);
+        let saved = (&mut disk.addresses, &mut disk.abandoned);
+        Calling::start((seat.node as u64, file), saved, (view.history, view.settings.as_deref())).0
     }
 
     fn replica_from_disk(&self, host: usize) -> State<Audit> {
@@ -267,9 +286,11 @@ impl World {
     fn upgrade(&mut self, host: usize) {
         if std::mem::take(&mut self.hosts[host].is_release) {
             self.hosts[host].stop();
-            if let Some(Disk { durable, record, .. }) = &mut self.hosts[host].disk {
-                // An earlier release does not note whether its store has replaced another one.
-                record.is_admitted_by_release = History::of_stored(durable) != History::Blank;
+            let joins = self.seat(host).file == 0;
+            if let Some(Disk { durable, record, past, .. }) = &mut self.hosts[host].disk {
+                // The directory has pins, and no record.
+                let store = std::mem::take(&mut record.store);
+                record.adopt(store, Opened::of(durable, joins), past.store);
             }
             self.start(host);
         }
@@ -279,6 +300,7 @@ impl World {
         for host in 0..self.hosts.len() {
             if self.is_up(host) {
                 self.hosts[host].process_mut().identity.listened();
+                self.hosts[host].process_mut().calling.listened();
                 self.note_listened(host);
             }
         }

@@ -9,6 +9,7 @@ mod admission;
 mod facts;
 mod fencing;
 mod replacement;
+mod starting;
 
 use super::probe::{Broken, Tally, applied, configuration, naming};
 use super::standalone::Alone;
@@ -54,6 +55,8 @@ struct Case {
     peer: Greeting,
     told: Testimony,
     is_release: bool,
+    /// The addresses with which node 0 has started.
+    files: &'static [&'static str],
 }
 
 impl Case {
@@ -72,7 +75,7 @@ impl Case {
         record.pins.insert(1.into(), Pin::new(Holder::Met(PEER)));
         let mut peer = Identity::start(1.into(), other, None).greet(0.into(), Contact::default(), &view);
         let told = peer.testimony.take().expect("this release gives testimony");
-        Case { record, view, contact: Contact::default(), peer, told, is_release: false }
+        Case { record, view, contact: Contact::default(), peer, told, is_release: false, files: &[] }
     }
 
     /// Node 0 has applied slots at level 0 only.
@@ -217,5 +220,6 @@ fn explore(tally: &Tally) -> Result<(), Broken> {
     fencing::cases(&tables);
     replacement::cases(&tables);
     facts::cases(&tables);
+    starting::cases(&tables);
     tables.broken.into_inner().map_or(Ok(()), Err)
 }

@@ -1,0 +1,98 @@
+//! Keeps the copies of a cluster from calling the original.
+//!
+//! A copy's log has the original's addresses. If a node starts with a new address for itself *and*
+//! for each peer in its configuration, the whole cluster has moved or was copied. The node then
+//! *abandons* the old addresses: it calls one only if its configuration or the peer names it.
+//!
+//! Two kinds of node cannot tell by themselves: a new member, and a node that has moved and whose
+//! configuration names no peer. They take the abandoned addresses from the peers that call them,
+//! and the latter waits for such a call before it calls the addresses in its log.
+
+use super::History;
+use crate::replica::settings::Settings;
+use stateright::actor::Id;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The address of each node number.
+pub type Addresses = BTreeMap<u64, String>;
+/// Node numbers, each with a digest of an address.
+pub type Abandoned = BTreeSet<(u64, u32)>;
+
+/// So many abandoned addresses fit into a handshake.
+pub const ABANDONED_MAX: usize = 128;
+
+/// Which of the addresses in its log a node calls.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Calling {
+    abandoned: Abandoned,
+    /// Whether the node abandons what its peers have abandoned.
+    follows_peers: bool,
+    /// Whether it calls no address of the log yet.
+    awaits_call: bool,
+}
+
+impl Calling {
+    /// Node `own` starts with the addresses of `file`, and has the settings `log`. Updates what the
+    /// node must save: the addresses of its `last` start, and the `abandoned` ones. Also returns
+    /// whether all nodes have moved.
+    pub fn start(
+        (own, file): (u64, Addresses),
+        (last, abandoned): (&mut Addresses, &mut Abandoned),
+        (history, log): (History, Option<&Settings>),
+    ) -> (Calling, bool) {
+        let registered = log.into_iter().flat_map(|settings| &settings.registered);
+        let in_log: Addresses = registered
+            .filter(|(_, known)| !known.rpc.is_empty())
+            .map(|(node, known)| (usize::from(*node) as u64, known.rpc.to_string()))
+            .collect();
+        let is_new = |node: &u64| {
+            let before = last.get(node).or(in_log.get(node));
+            before.is_some() && before != file.get(node) && in_log.get(node) != file.get(node)
+        };
+        // A member that was removed may have kept its line in the file.
+        let is_member = |node: u64| log.is_none_or(|log| log.latest().members.contains_key(&Id::from(node as usize)));
+        let mut peers = file.keys().filter(|node| **node != own && is_member(**node)).peekable();
+        let awaits_call = is_new(&own) && peers.peek().is_none();
+        let have_all_moved = is_new(&own) && !awaits_call && peers.all(is_new);
+        if have_all_moved {
+            abandoned.extend(in_log.iter().chain(&*last).map(|(node, address)| (*node, digest(address))));
+        }
+        abandoned.retain(|(node, old)| file.get(node).is_none_or(|address| digest(address) != *old));
+        // A restart must not end the wait.
+        if !awaits_call {
+            *last = file;
+        }
+        let follows_peers = awaits_call || history == History::Blank;
+        (Calling { abandoned: abandoned.clone(), follows_peers, awaits_call }, have_all_moved)
+    }
+
+    /// Whether the node calls `node` at the `address` that its log has.
+    pub fn calls(&self, node: u64, address: &str) -> bool {
+        !self.awaits_call && !self.abandoned.contains(&(node, digest(address)))
+    }
+
+    /// What the node tells its peers in a handshake.
+    pub fn told(&self) -> Abandoned {
+        self.abandoned.iter().take(ABANDONED_MAX).copied().collect()
+    }
+
+    /// Takes what an admitted peer has `told`. Returns whether the node abandons more addresses,
+    /// which it must then save.
+    pub fn follow(&mut self, told: &Abandoned) -> bool {
+        let before = self.abandoned.len();
+        if self.follows_peers && before < ABANDONED_MAX {
+            self.abandoned.extend(told);
+        }
+        self.abandoned.len() > before
+    }
+
+    /// This run has lasted longer than peers take to call. Returns whether that ends a wait.
+    pub fn listened(&mut self) -> bool {
+        std::mem::take(&mut self.awaits_call)
+    }
+}
+
+/// The hash FNV-1a. Handshakes and records have it, so it must not change.
+fn digest(address: &str) -> u32 {
+    address.bytes().fold(0x811c_9dc5, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))
+}

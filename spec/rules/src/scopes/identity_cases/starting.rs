@@ -1,0 +1,96 @@
+//! What a node makes of its store and of its addresses when it starts.
+
+use super::{Case, OTHER, OWN, Tables};
+use crate::properties::audit::Audit;
+use paxos_model::identity::Origin::{Existing, Implicit};
+use paxos_model::identity::{ABANDONED_MAX, Abandoned, Addresses, Calling, Opened};
+use paxos_model::replica::durable::Durable;
+use paxos_model::replica::registration::Registration;
+
+pub(super) fn cases(tables: &Tables<'_>) {
+    records(tables);
+    moves(tables);
+    peers(tables);
+}
+
+fn records(tables: &Tables<'_>) {
+    let t = tables.ask("the origin, the time, the mark, whether a release has admitted it, and the pins", |c| {
+        let marked = if c.told.begins_at_level_1 { Durable::<Audit>::of_founder(1) } else { Durable::default() };
+        let (stored, mut record) = (Durable { decided: c.view.stored, ..marked }, c.record.clone());
+        record.adopt(OWN, Opened::of(&stored, c.view.file == 0), 70);
+        (record.origin, record.created, record.begins_at_level_1, record.is_admitted_by_release, record.pins.len())
+    });
+    t.is("the store has a record", (Implicit, 50, true, false, 1));
+    let t = t.given(|c| c.record.store = OTHER);
+    t.is("it has data, and no record", (Existing, 0, false, true, 1));
+    let t = t.given(|c| _ = c.blank());
+    t.is("it has the founder's mark", (Implicit, 70, true, false, 1));
+    let t = t.given(|c| c.told.begins_at_level_1 = false);
+    t.is("it is empty", (Implicit, 70, false, false, 1));
+    t.case("its node joins", |c| c.view.file = 0, (Existing, 70, false, false, 1));
+}
+
+/// Node 0 starts with each of `files` in turn. A letter is an address, and its position the node.
+fn started(case: &Case, files: &[&str]) -> (Calling, bool) {
+    let (mut last, mut abandoned) = Default::default();
+    let start = |file: &&str| {
+        let file: Addresses = (0..).zip(file.chars().map(String::from)).collect();
+        Calling::start((0, file), (&mut last, &mut abandoned), (case.view.history, case.view.settings.as_deref()))
+    };
+    let mut starts: Vec<_> = files.iter().map(start).collect();
+    starts.pop().unwrap_or_default()
+}
+
+/// Those of the addresses `abc` that the node calls.
+fn called(calling: &Calling) -> String {
+    (0..).zip("abc".chars()).filter(|(node, at)| calling.calls(*node, &at.to_string())).map(|(_, at)| at).collect()
+}
+
+fn register(case: &mut Case, addresses: [&str; 3]) {
+    let known = |(node, rpc): (usize, &str)| (node.into(), Registration { rpc: rpc.into(), ..Registration::default() });
+    case.settings().registered = (0..).zip(addresses).map(known).collect();
+}
+
+fn moves(tables: &Tables<'_>) {
+    let t = tables.ask("the old addresses that are called, and whether all nodes have moved", |c| {
+        let (calling, have_all_moved) = started(c, c.files);
+        (called(&calling), have_all_moved)
+    });
+    let stays = || ("abc".to_string(), false);
+    let files: [&[&str]; 5] = [&["xyz"], &["abc", "abc"], &["abc", "xbc"], &["abc", "ayz"], &["abc", "xyc"]];
+    for files in files {
+        t.case("not all nodes have moved", |c| c.files = files, stays());
+    }
+    t.case("all have", |c| c.files = &["abc", "xyz"], (String::new(), true));
+    t.case("the node restarts", |c| c.files = &["abc", "xyz", "xyz"], (String::new(), false));
+    t.case("a peer moves back", |c| c.files = &["abc", "xyz", "xbz"], ("b".into(), false));
+    t.case("the file names no peer", |c| c.files = &["a", "a"], stays());
+    t.case("and the node has moved", |c| c.files = &["a", "x"], (String::new(), false));
+    t.case("and restarts", |c| c.files = &["a", "x", "x"], (String::new(), false));
+    t.case("only a removed node stays", |c| c.members(&[0, 1], &[]).files = &["abc", "xyc"], ("c".into(), true));
+    t.case("at level 0", |c| c.at_level_0().files = &["abc", "xyz"], (String::new(), true));
+    let first = t.given(|c| c.files = &["xy"]);
+    first.case("only the log has the old addresses", |c| register(c, ["a", "b", "c"]), (String::new(), true));
+    first.case("it has empty ones", |c| register(c, [""; 3]), stays());
+    let moved = t.given(|c| c.files = &["abc", "xyz"]);
+    moved.case("the log has the new address of a peer", |c| register(c, ["a", "y", "c"]), stays());
+}
+
+fn peers(tables: &Tables<'_>) {
+    let t = tables.ask("whether a peer's addresses are news, twice; whether a wait ends; what is then called", |c| {
+        let (mut calling, told) = (started(c, c.files).0, started(c, &["ab", "xy"]).0.told());
+        ([calling.follow(&told), calling.follow(&told)], calling.listened(), called(&calling))
+    });
+    t.case("the node has not moved", |c| c.files = &["a"], ([false; 2], false, "abc".into()));
+    t.case("it is new", |c| c.blank().files = &["x"], ([true, false], false, "c".into()));
+    t.case("it has moved, and knows no peer", |c| c.files = &["a", "x"], ([true, false], true, "c".into()));
+
+    let t = tables.ask("whether a new node takes two more addresses, and how many it tells", |c| {
+        let addresses = |node, count| (0..count).map(|digest| (node, digest)).collect::<Abandoned>();
+        let mut calling = started(c.clone().blank(), &["a"]).0;
+        calling.follow(&addresses(1, c.view.applied as u32));
+        (calling.follow(&addresses(2, 2)), calling.told().len())
+    });
+    t.case("it has room for one", |c| c.view.applied = ABANDONED_MAX as u64 - 1, (true, ABANDONED_MAX));
+    t.case("it has none", |c| c.view.applied = ABANDONED_MAX as u64, (false, ABANDONED_MAX));
+}
