@@ -307,7 +307,7 @@ fn both_of_a_pair_lost() -> IdentityScope {
     }
 }
 
-/// The new store of host 1 catches up in an idle cluster. The last step before the search is `last`.
+/// The new store of host 1 catches up in an idle cluster. After `last`, host 0 loses its disk.
 fn pair_lost_in_turn(name: &'static str, description: &'static str, last: Action) -> IdentityScope {
     let script = [Run(g("10")), Empty(1, RequireInit), Replace(0, 1), Run(g("01")), last, Empty(0, RequireInit)];
     IdentityScope {
