@@ -155,8 +155,10 @@ impl Sources<'_> {
             if let Ok(Some(found)) = only_place(hunk, &others, 0) {
                 return Ok(found);
             }
-            // Ignore more and more of the lines around the change.
-            for files in [&own, &others] {
+            // Ignore more and more of the lines around the change. Nothing but these lines tells
+            // the place of a hunk that only adds, and two of them fit in many a file by chance.
+            let removes = hunk.lines.iter().any(|(kind, _)| *kind == diff::Kind::Removed);
+            for files in [&own].into_iter().chain(removes.then_some(&others)) {
                 for dropped in 1..=CONTEXT {
                     if let Some(found) = only_place(hunk, files, dropped)? {
                         return Ok(found);

@@ -133,6 +133,14 @@ fn a_hunk_follows_code_that_moved_to_another_file_of_the_crate() {
 }
 
 #[test]
+fn a_hunk_that_only_adds_goes_to_another_file_only_with_all_its_context() {
+    let patch = hunk("a.rs", 2, "     a();\n     b();\n+    added();\n     c();\n     d();\n");
+    let own = ("a.rs", "fn f() {\n    a();\n    b();\n    new();\n    c();\n    d();\n}\n");
+    let why = applied(&[own, ("b.rs", "fn g() {\n    b();\n    c();\n}\n")], &patch).unwrap_err();
+    assert!(why.contains("fits nowhere"), "{why}");
+}
+
+#[test]
 fn names_of_the_first_release_stand_for_the_present_ones() {
     let present = "use super::coverage::CoveragePoint;\nfn f() {\n    self.gateway.place();\n}\n";
     let patch = hunk("replica/gateway.rs", 2, " fn f() {\n-    self.gateway.place();\n+    Mark::NotAMember.hit();\n");
