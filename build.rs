@@ -7,20 +7,13 @@
 
 #[cfg(feature = "checked")]
 fn judged() -> paxos_digest::protocol::Judged {
-    use paxos_digest::{MODEL, protocol};
-    use std::env;
-    use std::path::{Path, PathBuf};
+    use paxos_digest::protocol;
 
-    // The build scripts of the model's packages tell where their sources lie.
-    let directory = |variable| PathBuf::from(env::var_os(variable).unwrap_or_default());
-    let packages = [(MODEL[0].0, directory("DEP_PAXOS_MODEL_ROOT")), (MODEL[1].0, directory("DEP_PAXOS_MODEL_STEP"))];
-    for input in packages.iter().map(|(_, directory)| directory.as_path()).chain([Path::new(protocol::RECORD)]) {
-        println!("cargo::rerun-if-changed={}", input.display());
-    }
+    println!("cargo::rerun-if-changed={}", protocol::RECORD);
     // The manifest of the workspace, which says more about the model's dependencies.
     println!("cargo::rerun-if-changed=Cargo.toml");
     println!("cargo::rerun-if-env-changed=RUSTC");
-    protocol::judge(&packages, Path::new(protocol::RECORD), env::var_os("RUSTC"))
+    protocol::judge(&protocol::watched_packages(), protocol::RECORD.as_ref(), std::env::var_os("RUSTC"))
 }
 
 /// How many scopes have passed according to the record, and how many there are.

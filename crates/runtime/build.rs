@@ -3,15 +3,10 @@
 
 #[cfg(feature = "checked")]
 fn digest() -> Option<String> {
-    use paxos_digest::{MODEL, protocol};
-    use std::env::var_os;
+    use paxos_digest::{compiler, protocol};
 
-    let directory = |variable| std::path::PathBuf::from(var_os(variable).unwrap_or_default());
-    let packages = [(MODEL[0].0, directory("DEP_PAXOS_MODEL_ROOT")), (MODEL[1].0, directory("DEP_PAXOS_MODEL_STEP"))];
-    for (_, directory) in &packages {
-        println!("cargo::rerun-if-changed={}", directory.display());
-    }
-    protocol::protocol(&packages, &paxos_digest::compiler(var_os("RUSTC")).ok()?).ok()
+    let packages = protocol::watched_packages();
+    protocol::protocol(&packages, &compiler(std::env::var_os("RUSTC")).ok()?).ok()
 }
 
 #[cfg(not(feature = "checked"))]

@@ -12,7 +12,7 @@
 //! they also vary between builds. Their only relevant setting is overflow checks, which the program
 //! detects by itself.
 
-use super::{Parts, compiler, sha256, sources, toml_file};
+use super::{MODEL, Parts, compiler, sha256, sources, toml_file};
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs;
@@ -57,6 +57,17 @@ pub fn scopes(record: &Path) -> Option<Scopes> {
 /// A record that can't be read is `null`, which matches no protocol.
 fn read(record: &Path) -> serde_json::Value {
     serde_json::from_str(&fs::read_to_string(record).unwrap_or_default()).unwrap_or_default()
+}
+
+/// The protocol's packages by name and directory, for the build script of a package that depends on
+/// the model. Also tells cargo to run that script again when they change.
+pub fn watched_packages() -> [(&'static str, PathBuf); 2] {
+    // The build scripts of the model's packages export the directories of their sources.
+    [(MODEL[0].0, "DEP_PAXOS_MODEL_ROOT"), (MODEL[1].0, "DEP_PAXOS_MODEL_STEP")].map(|(name, variable)| {
+        let directory = PathBuf::from(std::env::var_os(variable).unwrap_or_default());
+        println!("cargo::rerun-if-changed={}", directory.display());
+        (name, directory)
+    })
 }
 
 /// Computes the digest of the protocol's `packages`, given by name and directory, and compares it
@@ -157,7 +168,7 @@ fn dependency(directory: &Path, name: &str, declared: &Value) -> Result<Table, S
     // A manifest refers to our own packages by `path` inside the workspace and by `version` outside
     // it. Drop both keys, so that the digest is the same in either case. Dropping the version hides
     // no change to the two protocol crates, because the digest covers their sources.
-    if super::MODEL.iter().any(|(own, _)| *own == name) || name == "compiler-flags" {
+    if MODEL.iter().any(|(own, _)| *own == name) || name == "compiler-flags" {
         table.retain(|key, _| key != "path" && key != "version");
     }
     Ok(table)
