@@ -239,7 +239,8 @@ impl Service {
                         let why = "a change of the members is not complete; give the command again";
                         return Err(Error::write_unknown(why));
                     }
-                    // Its peers tell a node that its removal is complete, and send it no more entries.
+                    // Its peers tell a node that its removal is complete, and send it no more
+                    // entries.
                     if self.is_removed() {
                         let own = id(self.about.node);
                         if desired == Desired::Gone(own) {

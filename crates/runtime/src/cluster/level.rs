@@ -29,9 +29,9 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Returns whether the node with the directory `data` starts for the first time. If so, and if new
 /// clusters start above level 0, saves the founder's mark in `store`.
 ///
-/// Call this before [`pins::Pins::open`]. Every release creates the file of the pins at its first start,
-/// so a store beside that file is never marked, even if it is empty. A crash before the file exists
-/// leaves a first start.
+/// Call this before [`pins::Pins::open`]. Every release creates the file of the pins at its first
+/// start, so a store beside that file is never marked, even if it is empty. A crash before the file
+/// exists leaves a first start.
 pub(crate) fn prepare_store<M: Hosted>(store: &mut impl Store<M>, data: &Path, level: u32) -> Result<bool, String> {
     let file = data.join(pins::FILE);
     if file.try_exists().map_err(|error| format!("{} cannot be read: {error}", file.display()))? {

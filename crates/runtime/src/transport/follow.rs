@@ -68,7 +68,7 @@ fn abandon_addresses(book: &AddressBook, pins: &Pins, stored: &Common) {
     warn_unless(saved);
 }
 
-/// Abandons the addresses that an admitted peer has `abandoned`, if this node cannot tell by itself.
+/// Abandons the addresses that an admitted peer has `abandoned`, if this node cannot tell alone.
 pub(super) fn abandon_with_peer(abandoned: &Abandoned, pins: &Pins) {
     if pins.roster.known.send_if_modified(|known| known.calling.follow(abandoned)) {
         warn_unless(pins.save_with(|content| content.abandoned.extend(abandoned)));

@@ -66,7 +66,8 @@ impl AddressBook {
         }
     }
 
-    /// Checks all of a `Hello` but its store. `knows_cluster` says whether the peer has a cluster ID.
+    /// Checks all of a `Hello` but its store. `knows_cluster` says whether the peer has a cluster
+    /// ID.
     pub(super) fn check_names(&self, hello: &Hello, knows_cluster: bool, pins: &Pins) -> Result<(), Rejection> {
         if hello.protocol != PROTOCOL {
             return Err(Rejection::Protocol(hello.protocol));
@@ -174,7 +175,8 @@ impl AddressBook {
 }
 
 impl Pins {
-    /// Carries out the `verdict` on `peer`: tells the operator, and the task that admits new stores.
+    /// Carries out the `verdict` on `peer`: tells the operator, and the task that admits new
+    /// stores.
     pub(super) fn conclude(&self, peer: &Greeting, verdict: Result<(), Refusal>) -> Result<(), Refused> {
         let node = usize::from(peer.node) as u64;
         if peer.testimony.as_ref().is_some_and(|told| told.floor > 0) {

@@ -12,7 +12,8 @@ use stateright::actor::Id;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// How long a peer may take to accept a connection, and again to answer. It allows for one lost SYN.
+/// How long a peer may take to accept a connection, and again to answer. It allows for one lost
+/// SYN.
 const PROBE_TIME: Duration = Duration::from_millis(1500);
 
 async fn probe(node: u64, address: String, book: &AddressBook, pins: &Pins) -> Result<Handshake, String> {

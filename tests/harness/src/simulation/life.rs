@@ -420,7 +420,8 @@ impl Life {
                 }
             }
         }
-        // The decision that raises the level is saved lazily, so a crash right after it takes it back.
+        // The decision that raises the level is saved lazily, so a crash right after it takes it
+        // back.
         let node = &mut self.nodes[id];
         if std::mem::replace(&mut node.level, status.level) < status.level
             && node.record.is_some()

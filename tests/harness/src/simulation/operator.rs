@@ -77,7 +77,7 @@ impl Life {
         (self.nodes[id].record, self.nodes[id].level) = (Some(record), 0);
     }
 
-    /// Ends the process of a node, which then starts with another disk. Returns the one that it had.
+    /// Ends the process of a node, which then starts with another disk. Returns its old disk.
     fn exchange(&mut self, id: usize, directory: Directory, health: Health) -> Result<Directory, String> {
         self.crash(id, Written::Nothing)?;
         let before = self.nodes[id].directory();
