@@ -85,6 +85,8 @@ pub struct ReplicaDriver<M: Hosted = Machine> {
     /// What the store holds.
     stored: StoredOf<M>,
     participation: Participation,
+    /// See [`ReplicaDriver::take_progress`].
+    has_progressed: bool,
 }
 
 enum Step<M: Hosted> {
@@ -125,6 +127,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             router,
             stored: StoredOf::<M>::default(),
             participation: Participation::default(),
+            has_progressed: true,
         };
         driver.start_replica(&stored, now);
         driver
@@ -134,6 +137,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     fn start_replica(&mut self, stored: &Option<StoredOf<M>>, now: Instant) {
         self.timers.clear();
         self.stored = stored.clone().unwrap_or_default();
+        self.has_progressed = true;
         let mut out = Out::new();
         let state = self.replica.on_start(self.id, stored, &mut out);
         if let Some(trace) = self.router.trace() {
@@ -170,7 +174,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// no room for what the step would save, undoes the step, drops the input and returns false.
     fn step(&mut self, step: Step<M>, now: Instant) -> bool {
         let state = self.state.take().expect("the state is back after every step");
-        let followed = state.following;
+        let (followed, applied) = (state.following, state.executor.applied);
         let before = self.space.is_full().then(|| state.clone());
         let mut cow = Cow::Owned(state);
         let mut out = Out::new();
@@ -191,6 +195,8 @@ impl<M: Hosted> ReplicaDriver<M> {
         if let Some((trace, input)) = traced {
             trace.step(input, &out, &state);
         }
+        // Until a slot is applied, the view also tells whether the replica has voted.
+        self.has_progressed |= applied == 0 || state.executor.applied != applied;
         let waits = !state.gateway.writes.is_empty() || !state.gateway.reads.is_empty();
         let asks_again = waits && state.following.is_some() && state.following != followed;
         self.state = Some(state);
@@ -234,6 +240,11 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// What the rules of identity read of the replica.
     pub fn view(&self) -> identity::View {
         identity::View::of(self.replica.configurations.at(0).members.len(), self.state(), &self.stored)
+    }
+
+    /// Whether the applied state or the [`view`](Self::view) may have changed since the last call.
+    pub(super) fn take_progress(&mut self) -> bool {
+        std::mem::take(&mut self.has_progressed)
     }
 
     /// Hands a message to the replica, unless this node does not take part in it.
@@ -383,6 +394,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             Report::Committed(to_self, stored, usage) => {
                 self.to_self.extend(to_self);
                 self.stored = stored.clone();
+                self.has_progressed = true;
                 self.space.committed(stored, usage);
             }
             Report::Full { why, failed, stored } => {

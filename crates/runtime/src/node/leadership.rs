@@ -103,6 +103,12 @@ impl Leadership {
         self.restarted = true;
     }
 
+    /// Notes that this node takes no part at `now`. That time does not count as time without a
+    /// leader.
+    pub(super) fn pause(&mut self, now: Instant) {
+        self.since = now;
+    }
+
     /// Whether this node expects messages from every live peer. That holds for a leader and for a
     /// node without a leader. A follower hears only from its leader.
     pub(super) fn hears_all(&self) -> bool {

@@ -21,7 +21,7 @@ use crate::storage::identity::Identity;
 use crate::storage::{CommitError, OpenError, Store, Usage};
 use crate::telemetry::trace::Trace;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, never, select};
-use paxos_model::identity::View;
+use paxos_model::identity::{Participation, View};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::Configurations;
 use paxos_model::replica::settings::Settings as CommonSettings;
@@ -136,6 +136,8 @@ pub(crate) fn start_boxed<M: Hosted>(
             publish_permissions,
             publish_view,
             admission,
+            admitted: Admission::default(),
+            status: Status::default(),
             leadership,
             contact,
             differences,
@@ -216,6 +218,9 @@ struct ActorThread<M: Hosted> {
     publish_permissions: watch::Sender<Option<PermissionsRecord>>,
     publish_view: watch::Sender<View>,
     admission: watch::Receiver<Admission>,
+    /// Copies of what `admission` and `publish` hold, which the loop reads without a lock.
+    admitted: Admission,
+    status: Status,
     leadership: Leadership,
     contact: PeerContact,
     differences: DifferenceLog,
@@ -223,8 +228,11 @@ struct ActorThread<M: Hosted> {
 
 impl<M: Hosted> ActorThread<M> {
     fn run(&mut self) -> Ended {
+        self.follow_admission();
         loop {
-            self.follow_admission();
+            if self.admission.has_changed().unwrap_or(false) {
+                self.follow_admission();
+            }
             while let Ok(report) = self.reports.try_recv() {
                 self.take_report(report)?;
             }
@@ -254,8 +262,8 @@ impl<M: Hosted> ActorThread<M> {
     }
 
     fn follow_admission(&mut self) {
-        let participation = self.admission.borrow().participation;
-        self.driver.set_participation(participation);
+        self.admitted = self.admission.borrow_and_update().clone();
+        self.driver.set_participation(self.admitted.participation);
     }
 
     /// Whether there is an input that no signal will announce again.
@@ -306,21 +314,28 @@ impl<M: Hosted> ActorThread<M> {
 
     /// Gives the disk thread its next order, if it is idle and there is one.
     fn order_disk(&mut self) {
-        // Answers leave from here on: see `NodeHandle::permissions`.
+        if self.driver.take_progress() {
+            self.publish_progress();
+        }
+        if let Some(order) = self.driver.next_order(now()) {
+            self.orders.send(order).expect("the disk thread lives as long as this one");
+        }
+    }
+
+    /// Publishes what other threads must know before the outputs of the latest steps leave.
+    fn publish_progress(&mut self) {
+        // Answers depend on these: see `NodeHandle::permissions`.
         let permissions = self.driver.applied().machine.permissions();
         if self.publish_permissions.borrow().as_ref().is_none_or(|(version, _)| *version != permissions.0) {
             self.publish_permissions.send_replace(Some(permissions));
         }
-        // So do votes and new ballots, and the rules of identity must know of them first.
+        // The rules of identity must know of votes and new ballots before a peer does.
         let view = self.driver.view();
         self.publish_view.send_if_modified(|known| {
             *known = view;
             false
         });
         self.publish_common();
-        if let Some(order) = self.driver.next_order(now()) {
-            self.orders.send(order).expect("the disk thread lives as long as this one");
-        }
     }
 
     /// Sleeps until there is something to do. Returns false when the node is told to stop.
@@ -384,6 +399,12 @@ impl<M: Hosted> ActorThread<M> {
     /// Logs a change of the leader, and peers that have fallen silent.
     fn log_changes(&mut self) {
         let now = now();
+        // A fenced node hears nobody, which says nothing about the leader or the peers.
+        if self.admitted.participation == Participation::Excluded {
+            self.leadership.pause(now);
+            self.contact.look(false, now);
+            return;
+        }
         self.leadership.observe(self.driver.leadership(), now);
         self.contact.look(self.leadership.hears_all(), now);
     }
@@ -409,19 +430,16 @@ impl<M: Hosted> ActorThread<M> {
     /// from that of a majority, returns the slot at which the states were compared.
     fn publish_status(&mut self) -> Option<Slot> {
         let mut node = self.driver.status();
-        node.removed |= self.admission.borrow().is_removed;
+        node.removed |= self.admitted.is_removed;
         let differs = node.differs;
-        if node.removed && !self.publish.borrow().removed {
+        if node.removed && !self.status.removed {
             tracing::warn!("this node was removed from the cluster, and can be switched off");
             self.clients.interrupt_admitted();
         }
-        self.publish.send_if_modified(|known| {
-            let changed = *known != node;
-            if changed {
-                *known = node;
-            }
-            changed
-        });
+        if node != self.status {
+            self.status = node.clone();
+            self.publish.send_replace(node);
+        }
         differs
     }
 }

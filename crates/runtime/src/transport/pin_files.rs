@@ -149,6 +149,14 @@ impl Files {
         Ok(content)
     }
 
+    /// The number of nodes in the configuration file of this directory's node; 0 if it has joined.
+    pub(super) fn read_nodes(&self) -> Result<u64, String> {
+        let file = self.directory.join(FILE);
+        let path = file.display();
+        let bytes = fs::read(&file).map_err(|error| format!("{path} cannot be read: {error}"))?;
+        Ok(Peers::read(&bytes).map_err(|why| format!("{path} is damaged: {why}. {REMEDY}"))?.nodes)
+    }
+
     /// `None` for a store that only earlier releases have used.
     pub(super) fn read_record(&self) -> Result<Option<Content>, String> {
         let file = self.directory.join(RECORD_FILE);

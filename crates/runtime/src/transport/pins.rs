@@ -16,6 +16,7 @@ use crate::tls::Tls;
 use paxos_model::identity::{Contact, Fence, Greeting, History, Holder, Identity, Opened, Pin, Record, Refusal, View};
 use stateright::actor::Id;
 use std::collections::BTreeMap;
+use std::fmt;
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -106,6 +107,12 @@ pub struct Pins {
 /// Why the node with the data in `directory` is fenced, if it is. The node may run.
 pub fn fence_in(directory: &Path) -> Result<Option<String>, String> {
     Ok(Files::new(directory).read_record()?.and_then(|content| content.record.fence).map(explanation::of_fence))
+}
+
+/// Whether the node with the data in `directory` has joined its cluster, and so is in no file.
+#[doc(hidden)]
+pub fn has_joined_in(directory: &Path) -> Result<bool, String> {
+    Ok(Files::new(directory).read_nodes()? == 0)
 }
 
 impl Pins {
@@ -271,6 +278,16 @@ impl Pins {
             }
             std::mem::replace(known, admission.clone()) != admission || has_changed
         });
+    }
+
+    /// Counts and logs input that was dropped for `reason`. A fenced node refuses every call of its
+    /// peers, and only counts these, so that they do not bury the line with the remedy.
+    pub(super) fn note_dropped(&self, reason: &'static str, why: fmt::Arguments<'_>) {
+        if reason == "recipient" && self.admission.borrow().fenced.is_some() {
+            log_throttle::count_dropped(reason);
+        } else {
+            log_throttle::dropped(reason, why);
+        }
     }
 
     /// Writes and syncs the files, if the record has changed.

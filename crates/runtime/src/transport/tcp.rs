@@ -276,10 +276,11 @@ pub async fn listen<M: Hosted>(
             connections.next += 1;
             let number = connections.next;
             let task = tokio::spawn(async move {
-                if let Some(fault) = receive(stream, from, number, &weak).await {
-                    dropped(fault.0, format_args!("a connection from {from}: {}", fault.1));
-                }
+                let fault = receive(stream, from, number, &weak).await;
                 if let Some(listening) = weak.upgrade() {
+                    if let Some((reason, why)) = fault {
+                        listening.pins.note_dropped(reason, format_args!("a connection from {from}: {why}"));
+                    }
                     listening.connections(|connections| connections.ended(number));
                 }
             });

@@ -114,7 +114,7 @@ pub async fn listen<M: Hosted>(socket: Arc<UdpSocket>, book: Arc<AddressBook>, p
             }
         };
         if let Err((reason, why)) = take(&buffer[..length], &book, &pins, &node) {
-            dropped(reason, format_args!("a datagram from {from}: {why}"));
+            pins.note_dropped(reason, format_args!("a datagram from {from}: {why}"));
         }
     }
 }
