@@ -157,6 +157,22 @@ fn a_node_that_requires_init_founds_only_after_it_and_not_again_after_a_loss() {
 }
 
 #[test]
+fn a_fenced_node_does_not_blame_the_quorum_or_its_peers() {
+    let mut cluster = three(&[]);
+    wipe(&mut cluster, 0);
+    cluster.start(0);
+    until("the calls of its peers", || {
+        metric(&cluster, 0, "paxos_dropped_total{reason=\"recipient\"}").filter(|calls| *calls >= 2.0)
+    });
+    // After 3 s without a leader, a healthy node logs that it has no quorum and silent peers.
+    until("the node to have run for 5 s", || (cluster.status(0)?["uptime_seconds"].as_u64()? >= 5).then_some(()));
+    assert!(cluster.terminate(0).success());
+    let log = fs::read_to_string(cluster.log(0)).expect("a log");
+    let (_, later) = log.split_once("this node is fenced").expect("the fence is logged");
+    assert!(["quorum", "silent", "reason=\"recipient\""].iter().all(|words| !later.contains(words)), "{log}");
+}
+
+#[test]
 fn the_founder_of_a_cluster_that_grew_is_fenced_on_an_empty_disk_until_it_is_replaced() {
     let mut cluster = grown(1);
     write(&cluster, 0, "answered");
@@ -430,6 +446,41 @@ fn a_node_that_joined_is_replaced_under_its_number() {
     cluster.start(0);
     are_healthy(&cluster, &[0, 1, 2], "answered");
     until_whole(&cluster, 3);
+}
+
+#[test]
+fn the_founder_is_replaced_at_a_node_that_joined() {
+    for count in [2, 3] {
+        let mut cluster = Cluster::started(1, &[]);
+        until_whole(&cluster, 1);
+        for _ in 1..count {
+            add(&mut cluster, &["add"]);
+            wait(&cluster);
+        }
+        until_whole(&cluster, count);
+        [0, 1, 1].into_iter().for_each(|node| write(&cluster, node, "answered"));
+        let replace = |cluster: &Cluster, arguments: &[&str], status: i32, words: &str| {
+            let output = cluster.node(&[&["--log-level=error", "replace"], arguments].concat());
+            let said = text(&[output.stdout, output.stderr].concat());
+            assert!(output.status.code() == Some(status) && said.contains(words), "{arguments:?}: {said}");
+        };
+        replace(&cluster, &["data/node1", "1", "0"], 1, "in use");
+        cluster.kill(1);
+        replace(&cluster, &["data/node1", "1", "0"], 1, "still has the store");
+        cluster.kill(0);
+        replace(&cluster, &["data0", "0", "1"], 1, "name that file");
+        fs::remove_dir_all(cluster.data(0)).expect("the disk can be lost");
+        replace(&cluster, &["config.json", "1", "0"], 1, "name its data directory");
+        replace(&cluster, &["data/node1", "2", "0"], 1, "the data of node 1");
+        replace(&cluster, &["data/node1", "1", "3"], 1, "no member 3");
+        replace(&cluster, &["data/node1", "1", "0", "--config", "config.json"], 0, "will take the next store");
+        cluster.start(1);
+        cluster.start_with(0, &["--require-init"]);
+        are_healthy(&cluster, &[0, 1], "answered");
+        until_whole(&cluster, count);
+        write(&cluster, 0, "later");
+        are_healthy(&cluster, &[1], "later");
+    }
 }
 
 #[test]

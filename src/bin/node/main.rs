@@ -144,8 +144,9 @@ enum Task {
     /// Lets a node accept a peer that comes with a new store. Run this while the node is stopped.
     /// At feature level 0, run it for every node that refuses the peer.
     Replace {
-        /// The configuration file.
-        config: PathBuf,
+        /// The configuration file; or the data directory of a node that joined without one.
+        #[arg(value_name = "CONFIG")]
+        from: PathBuf,
         /// The node that is to accept the peer, counted from 0.
         index: usize,
         /// The peer that has a new store, counted from 0.
@@ -153,6 +154,9 @@ enum Task {
         /// Replaces the peer even if writes that were answered may be lost for good.
         #[arg(long)]
         accept_lost_writes: bool,
+        /// With a data directory: the file that the node's `node join --config` names.
+        #[arg(long, value_name = "FILE")]
+        config: Option<PathBuf>,
     },
     /// Starts a node that was added to a running cluster. `kv member add` prints this command, and
     /// the same command starts the node again later.
@@ -248,8 +252,8 @@ fn run(cli: Cli) -> Result<(), String> {
     }
     match cli.command {
         Some(Task::Init { config, index, force }) => init::init(&config, index, force, cli.allowed),
-        Some(Task::Replace { config, index, peer, accept_lost_writes }) => {
-            replace::replace(&config, index, peer, accept_lost_writes)
+        Some(Task::Replace { from, index, peer, accept_lost_writes, config }) => {
+            replace::replace((&from, config.as_deref()), index, peer, accept_lost_writes)
         }
         Some(Task::Recover { from, index, into, accept_lost_writes }) => {
             recover::Recovery { from, index, into, accept_lost_writes }.run()

@@ -7,31 +7,71 @@
 
 use super::output::print_line;
 use super::serve::{Seat, open_store};
-use paxos::config::Config;
-use paxos::replacement;
-use paxos::storage::Store;
+use paxos::config::{Config, Listen, NodeConfig};
+use paxos::replacement::StoppedNode;
+use paxos::storage::{Store, identity_in};
+use paxos::transport::pins::has_joined_in;
 use std::path::Path;
 
-/// Makes node `index` of the configuration in `file` expect a new store of `peer`. With
+/// The configuration of node `index`, whose data directory is `data`. `options` is the file that
+/// its `node join` command names.
+fn of_joined(data: &Path, index: usize, options: Option<&Path>) -> Result<Config, String> {
+    let path = data.display();
+    let identity = identity_in(data).map_err(|error| format!("{path}: {error}"))?;
+    if identity.node != index as u64 {
+        return Err(format!("{path} has the data of node {}, not of node {index}", identity.node));
+    }
+    if !has_joined_in(data)? {
+        return Err(format!("node {index} is a node of a configuration file: name that file in place of {path}"));
+    }
+    // The command listens nowhere, and takes the addresses of all nodes from the log.
+    let [rpc, store] = ["127.0.0.1:1", "127.0.0.1:2"].map(str::to_owned);
+    let own = NodeConfig { data: data.into(), rpc, store, transport: None };
+    let options = options.map_or_else(|| Ok(Config::default()), Config::read);
+    options
+        .and_then(|options| options.of_joining(identity.cluster, own, Listen::default()))
+        .map_err(|error| error.to_string())
+}
+
+/// Makes node `index` expect a new store of `peer`. `from` is the configuration file, or the data
+/// directory of a node that has joined; such a node has its `options` in a file of their own. With
 /// `accept_lost_writes`, the node accepts that store even if acknowledged writes may be lost.
-pub(crate) fn replace(file: &Path, index: usize, peer: usize, accept_lost_writes: bool) -> Result<(), String> {
-    let config = Config::read(file).map_err(|error| error.to_string())?;
-    let data = &config.node(index).map_err(|error| error.to_string())?.data;
-    let in_file = config.node(peer).map(drop).map_err(|error| error.to_string());
+pub(crate) fn replace(
+    (from, options): (&Path, Option<&Path>),
+    index: usize,
+    peer: usize,
+    accept_lost_writes: bool,
+) -> Result<(), String> {
+    let has_joined = from.is_dir();
+    let (config, seat) = if has_joined {
+        (of_joined(from, index, options)?, Seat::Joins(index as u64, 0))
+    } else if options.is_some() {
+        return Err(format!("--config goes with a data directory, and {} is none", from.display()));
+    } else {
+        (Config::read(from).map_err(|error| error.to_string())?, Seat::InFile(index))
+    };
+    let own = config.node(seat.index()).map_err(|error| {
+        format!("{error}. If node {index} has joined later, name its data directory in place of the file")
+    })?;
+    let (data, field) = (&own.data, config.field(seat.index(), "data"));
+    let in_file = match has_joined {
+        true => Err(format!("node {index} knows no member {peer}")),
+        false => config.node(peer).map(drop).map_err(|error| error.to_string()),
+    };
     if peer == index {
         return Err(format!("node {peer} is told about its peers, not about itself"));
     }
     if !data.is_dir() {
         in_file?;
-        return Err(format!("{}: there is no directory {}", config.field(index, "data"), data.display()));
+        return Err(format!("{field}: there is no directory {}", data.display()));
     }
     // A running node would not notice that it should expect a new store. Opening the node's own
     // store fails if the node is running, and keeps the node from starting during this command.
-    let (mut store, pins) = open_store(&config, Seat::InFile(index), true)?;
-    let stored = store.load().map_err(|error| format!("{}: {error}", config.field(index, "data")))?;
-    let is_member = |node: &u64| replacement::is_member(&config, index, *node, stored.as_ref());
+    let (mut store, pins) = open_store(&config, seat, true)?;
+    let stored = store.load().map_err(|error| format!("{field}: {error}"))?;
+    let node = StoppedNode::new(&config, (index, has_joined), stored.as_ref());
     // A peer that joined is in the log only.
-    if in_file.is_err() && !is_member(&(peer as u64)) {
+    if in_file.is_err() && !node.is_member(peer as u64) {
         return in_file;
     }
     if !accept_lost_writes && !pins.is_whole(stored.as_ref().map_or(0, |stored| stored.decided)) {
@@ -43,11 +83,11 @@ pub(crate) fn replace(file: &Path, index: usize, peer: usize, accept_lost_writes
     if let Some(known) = pins.known(peer as u64)
         && !accept_lost_writes
     {
-        let checked = match pins.expected().filter(is_member).find(|other| *other != peer as u64) {
+        let checked = match pins.expected().find(|other| *other != peer as u64 && node.is_member(*other)) {
             Some(other) => {
                 Err(format!("node {other} was replaced as well, and is not back yet. Wait until it is ready"))
             }
-            None => replacement::check(&config, index, peer, known, stored.as_ref()),
+            None => node.check(peer, known),
         };
         checked.map_err(|why| {
             format!(
@@ -56,7 +96,7 @@ pub(crate) fn replace(file: &Path, index: usize, peer: usize, accept_lost_writes
             )
         })?;
     }
-    let is_safe = replacement::is_pair(&config, index, peer, stored.as_ref());
+    let is_safe = node.is_pair(peer);
     let known = if accept_lost_writes || is_safe { pins.forget(peer as u64) } else { pins.expect_new(peer as u64) };
     match known {
         Ok(true) => print_line(format_args!("node {index} will take the next store that node {peer} comes with")),

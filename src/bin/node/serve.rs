@@ -52,7 +52,7 @@ pub(crate) enum Seat {
 
 impl Seat {
     /// The index of the node's options in the configuration.
-    fn index(self) -> usize {
+    pub(crate) fn index(self) -> usize {
         match self {
             Seat::InFile(index) => index,
             Seat::Joins(..) => 0,

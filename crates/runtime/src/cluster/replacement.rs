@@ -5,7 +5,7 @@
 //! before it may vote. It also has the checks with which the command refuses a hopeless attempt.
 
 use crate::cluster::maintenance::{submit, submit_apart};
-use crate::config::Config;
+use crate::config::{Config, NodeConfig};
 use crate::machine::Hosted;
 use crate::node::{ClientAnswer, NodeHandle};
 use crate::storage::identity::StoreId;
@@ -158,29 +158,8 @@ fn get_by(
     Ok((answer.status().as_u16(), body.map_err(|error| format!("its answer is not that of a node: {error}"))?))
 }
 
-/// The replica of the stopped node `index`, started from `stored`.
-fn started(config: &Config, index: usize, stored: Option<&Stored>) -> (Replica<Machine>, State<Machine>) {
-    let replica = Replica::new(Configuration::of_voters(config.nodes.len()), config.options());
-    let state = replica.on_start(Id::from(index), &stored.cloned(), &mut Out::new());
-    (replica, state)
-}
-
-/// Whether the stopped node `index` has every answered write, since it and `peer` are the only
-/// voters. `stored` is the node's durable state.
-pub fn is_pair(config: &Config, index: usize, peer: usize, stored: Option<&Stored>) -> bool {
-    let (replica, state) = started(config, index, stored);
-    identity::is_pair(&replica, &state, index.into(), peer.into())
-}
-
-/// Whether `node` is a member, as far as the stopped node `index` has `stored` that.
-pub fn is_member(config: &Config, index: usize, node: u64, stored: Option<&Stored>) -> bool {
-    let (replica, state) = started(config, index, stored);
-    state.executor.configurations(&replica.configurations).latest().1.members.contains_key(&Id::from(node as usize))
-}
-
-/// Checks that it is safe to tell the stopped node `index` that `peer` has a new store. `stored` is
-/// the node's durable state, and `known` is the ID of the peer's old store. An error names the
-/// violated rule and the remedy.
+/// Checks that it is safe to tell the stopped node `index` that `peer` has a new store: see
+/// [`StoppedNode::check`]. `stored` is the node's durable state.
 pub fn check(
     config: &Config,
     index: usize,
@@ -188,43 +167,93 @@ pub fn check(
     known: StoreId,
     stored: Option<&Stored>,
 ) -> Result<(), String> {
-    let decided = stored.map_or(0, |stored| stored.decided);
-    let (replica, state) = started(config, index, stored);
-    let members = state.executor.configurations(&replica.configurations).latest().1;
-    if !members.members.contains_key(&Id::from(peer)) {
-        return Err(format!("node {peer} was removed, and comes back under a new number: see `kv member add`"));
+    StoppedNode::new(config, (index, false), stored).check(peer, known)
+}
+
+/// What a stopped node knows of its cluster, from a replay of its stored log.
+#[doc(hidden)]
+pub struct StoppedNode<'a> {
+    config: &'a Config,
+    /// The members of the configuration file; none if the node has joined.
+    file: &'a [NodeConfig],
+    number: usize,
+    /// The store holds the decision of every slot below this one.
+    decided: Slot,
+    replica: Replica<Machine>,
+    state: State<Machine>,
+}
+
+impl<'a> StoppedNode<'a> {
+    /// Replays `stored`, the durable state of node `number`. For a node that `has_joined`, the
+    /// nodes of `config` do not count.
+    pub fn new(config: &'a Config, (number, has_joined): (usize, bool), stored: Option<&Stored>) -> Self {
+        let file = if has_joined { &[] } else { &config.nodes[..] };
+        let replica = Replica::new(Configuration::of_voters(file.len()), config.options());
+        let state = replica.on_start(Id::from(number), &stored.cloned(), &mut Out::new());
+        StoppedNode { config, file, number, decided: stored.map_or(0, |stored| stored.decided), replica, state }
     }
-    let address_of = |node: usize| {
-        let registered = state.executor.settings.as_ref().and_then(|settings| settings.registration(node.into()));
-        let registered = registered.map(|known| known.http.to_string()).filter(|address| !address.is_empty());
-        config.nodes.get(node).map(|of_file| of_file.store.clone()).or(registered).unwrap_or_default()
-    };
-    let token = state.executor.machine.token_of_nodes();
-    let asker = &Asker { tls: tls::of_node(config, index)?.map(Arc::new), token };
-    if ask(&address_of(peer), "/status", asker)
-        .is_ok_and(|status| status["store"] == known.to_string() && status["fenced"].is_null())
-    {
-        return Err(format!("node {peer} runs, and still has the store that it always had"));
+
+    fn members(&self) -> &Configuration {
+        self.state.executor.configurations(&self.replica.configurations).latest().1
     }
-    let others: Vec<usize> = members.voters().map(usize::from).filter(|other| ![index, peer].contains(other)).collect();
-    for other in &others {
-        let address = &address_of(*other);
-        let status = ask(address, "/status", asker).map_err(|why| {
+
+    /// Whether `node` is a member.
+    pub fn is_member(&self, node: u64) -> bool {
+        self.members().members.contains_key(&Id::from(node as usize))
+    }
+
+    /// Whether this node has every answered write, since it and `peer` are the only voters.
+    pub fn is_pair(&self, peer: usize) -> bool {
+        identity::is_pair(&self.replica, &self.state, self.number.into(), peer.into())
+    }
+
+    /// The addresses of `node` for peers and for clients. The file goes before the log.
+    fn addresses(&self, node: usize) -> (String, String) {
+        let in_file = self.file.get(node).map(|known| (known.rpc.clone(), known.store.clone()));
+        let in_log = self.state.executor.settings.as_ref().and_then(|settings| settings.registration(node.into()));
+        in_file.or(in_log.map(|known| (known.rpc.to_string(), known.http.to_string()))).unwrap_or_default()
+    }
+
+    /// Checks that it is safe to tell this node that `peer` has a new store. `known` is the ID of
+    /// the peer's old store. An error names the violated rule and the remedy.
+    pub fn check(&self, peer: usize, known: StoreId) -> Result<(), String> {
+        let (index, decided, members) = (self.number, self.decided, self.members());
+        if !self.is_member(peer as u64) {
+            return Err(format!("node {peer} was removed, and comes back under a new number: see `kv member add`"));
+        }
+        let address_of = |node: usize| self.addresses(node).1;
+        let open = |options| tls::open(self.config, options, index as u64, &self.addresses(index).0);
+        let tls = self.config.tls.as_ref().map(open);
+        let token = self.state.executor.machine.token_of_nodes();
+        let asker = &Asker { tls: tls.transpose()?.map(Arc::new), token };
+        if ask(&address_of(peer), "/status", asker)
+            .is_ok_and(|status| status["store"] == known.to_string() && status["fenced"].is_null())
+        {
+            return Err(format!("node {peer} runs, and still has the store that it always had"));
+        }
+        let others: Vec<usize> =
+            members.voters().map(usize::from).filter(|other| ![index, peer].contains(other)).collect();
+        for other in &others {
+            let address = &address_of(*other);
+            let status = ask(address, "/status", asker).map_err(|why| {
             format!("node {other} does not answer at {address} ({why}), and may be the only one that has some writes. Start it first")
         })?;
-        if let Some(why) = status["fenced"].as_str() {
-            return Err(format!("node {other} is fenced, so no majority can admit a new store: {why}"));
+            if let Some(why) = status["fenced"].as_str() {
+                return Err(format!("node {other} is fenced, so no majority can admit a new store: {why}"));
+            }
+            let catch_up =
+                format!("start node {index}, wait until /readyz answers 200 at node {other}, and stop it again");
+            // Check that `other` is up to date. Its `/readyz` needs a quorum, but this node is
+            // stopped and `peer` has lost its store. So ask `/readyz` only if the remaining nodes
+            // form a majority. Otherwise, require that `other` is at most `window` decided slots
+            // behind this node.
+            if others.len() > members.voters().count() / 2 {
+                is_up_to_date(address, asker)
+                    .map_err(|why| format!("node {other} is not ready ({why}): {catch_up}"))?;
+            } else if status["decided"].as_u64().unwrap_or(0).saturating_add(self.config.window) < decided {
+                return Err(format!("node {other} lacks writes that node {index} has: {catch_up}"));
+            }
         }
-        let catch_up = format!("start node {index}, wait until /readyz answers 200 at node {other}, and stop it again");
-        // Check that `other` is up to date. Its `/readyz` needs a quorum, but node `index` is
-        // stopped and `peer` has lost its store. So ask `/readyz` only if the remaining nodes form
-        // a majority. Otherwise, require that `other` is at most `config.window` decided slots
-        // behind node `index`.
-        if others.len() > members.voters().count() / 2 {
-            is_up_to_date(address, asker).map_err(|why| format!("node {other} is not ready ({why}): {catch_up}"))?;
-        } else if status["decided"].as_u64().unwrap_or(0).saturating_add(config.window) < decided {
-            return Err(format!("node {other} lacks writes that node {index} has: {catch_up}"));
-        }
+        Ok(())
     }
-    Ok(())
 }

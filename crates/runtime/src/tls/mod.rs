@@ -262,12 +262,6 @@ impl Tls {
     }
 }
 
-/// The certificates of node `index` of a configuration, if it has any.
-pub(crate) fn of_node(config: &Config, index: usize) -> Result<Option<Tls>, String> {
-    let (Some(options), Some(own)) = (&config.tls, config.nodes.get(index)) else { return Ok(None) };
-    open(config, options, index as u64, &own.rpc).map(Some)
-}
-
 /// The certificates of node `number`, which others reach at `address`.
 pub(crate) fn open(config: &Config, options: &TlsOptions, number: u64, address: &str) -> Result<Tls, String> {
     let host = split(address).map_or("", |(host, _)| host).to_owned();

@@ -100,7 +100,7 @@ impl fmt::Display for Rejection {
             Rejection::Store(node) => write!(
                 f,
                 "node {node} has another store than before: its disk was wiped, swapped or not mounted. If it was replaced, \
-                 `kv member replace {node} HOST:PORT` gives it a new number. Or, if both nodes are in the configuration file, stop the one that \
+                 `kv member replace {node} HOST:PORT` gives it a new number. Or stop the node that \
                  refuses it, run `node replace` there, and start that node again. It then admits the store as soon as nothing can be lost"
             ),
         }
