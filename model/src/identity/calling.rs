@@ -86,6 +86,17 @@ impl Calling {
         self.abandoned.len() > before
     }
 
+    /// The admitted peer `node` says that it is at `address`, where it may have moved back. Returns
+    /// whether the node had abandoned that address, which it must then save.
+    pub fn met_at(&mut self, node: u64, address: &str) -> bool {
+        self.abandoned.remove(&(node, digest(address)))
+    }
+
+    /// All that the node must save after [`Calling::follow`] or [`Calling::met_at`].
+    pub fn abandoned(&self) -> &Abandoned {
+        &self.abandoned
+    }
+
     /// This run has lasted longer than peers take to call. Returns whether that ends a wait.
     pub fn listened(&mut self) -> bool {
         std::mem::take(&mut self.awaits_call)

@@ -78,6 +78,8 @@ pub(super) struct Probe<'a> {
     situation: &'a str,
     inputs: Vec<Input<Msg, Timer>>,
     pub(super) will_flush: bool,
+    /// The first undecided slot in the last value that it has saved.
+    pub(super) saved: Option<Slot>,
     pub(super) state: State<Audit>,
 }
 
@@ -91,7 +93,7 @@ impl<'a> Probe<'a> {
         situation: &'a str,
     ) -> Self {
         let state = started(replica, node, snapshot);
-        Probe { tally, replica, node, situation, inputs: Vec::new(), will_flush: false, state }
+        Probe { tally, replica, node, situation, inputs: Vec::new(), will_flush: false, saved: None, state }
     }
 
     fn take(&mut self, input: Input<Msg, Timer>) -> Sends {
@@ -107,7 +109,8 @@ impl<'a> Probe<'a> {
                 Output::Send(dst, message) => sends.push((dst.into(), message)),
                 Output::SetTimer(Timer::Flush, _) => self.will_flush = true,
                 Output::CancelTimer(Timer::Flush) => self.will_flush = false,
-                Output::SetTimer(..) | Output::CancelTimer(_) | Output::Save(_) | Output::ChooseRandom(..) => {}
+                Output::Save(stored) => self.saved = Some(stored.decided),
+                Output::SetTimer(..) | Output::CancelTimer(_) | Output::ChooseRandom(..) => {}
             }
         }
         sends

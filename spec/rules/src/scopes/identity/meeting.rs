@@ -177,8 +177,11 @@ impl<'a> Meeting<'a> {
             Ok(()) => {
                 self.admitted.insert((host, peer));
                 let told = self.world.hosts[peer].process().calling.told();
-                if self.world.hosts[host].process_mut().calling.follow(&told) {
-                    self.world.hosts[host].disk_mut().abandoned.extend(told);
+                let node = usize::from(self.world.node(peer)) as u64;
+                let calling = &mut self.world.hosts[host].process_mut().calling;
+                if calling.follow(&told) | calling.met_at(node, &peer.to_string()) {
+                    let abandoned = calling.abandoned().clone();
+                    self.world.hosts[host].disk_mut().abandoned = abandoned;
                 }
                 self.world.judge_admission(host, peer, &peers);
             }

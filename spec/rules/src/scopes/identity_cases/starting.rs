@@ -85,6 +85,13 @@ fn peers(tables: &Tables<'_>) {
     t.case("it is new", |c| c.blank().files = &["x"], ([true, false], false, "c".into()));
     t.case("it has moved, and knows no peer", |c| c.files = &["a", "x"], ([true, false], true, "c".into()));
 
+    let t = tables.ask("whether node 1 is met at an abandoned address; what is then called, and saved", |c| {
+        let mut calling = started(c, &["abc", "xyz"]).0;
+        (calling.met_at(1, c.files[0]), called(&calling), calling.abandoned().len())
+    });
+    t.case("it has moved back", |c| c.files = &["b"], (true, "b".into(), 2));
+    t.case("it is where another node was", |c| c.files = &["c"], (false, String::new(), 3));
+
     let t = tables.ask("whether a new node takes two more addresses, and how many it tells", |c| {
         let addresses = |node, count| (0..count).map(|digest| (node, digest)).collect::<Abandoned>();
         let mut calling = started(c.clone().blank(), &["a"]).0;

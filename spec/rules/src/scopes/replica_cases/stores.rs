@@ -20,6 +20,7 @@ use std::sync::Arc;
 
 pub(super) fn cases(cluster: &Cluster<'_>) -> Result<(), Broken> {
     founders(cluster)?;
+    learners(cluster)?;
     comparisons(cluster)?;
     ranges(cluster)?;
     recovery(cluster)?;
@@ -51,6 +52,17 @@ fn founders(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let sends = voter.deliver(1, Message::Promise { ballot, first: 0, votes: Vec::new() });
     let again = Message::Accept { ballot, slot: 0, entry };
     voter.expect("whether it proposes what it has voted for", has(&sends, |sent| *sent == again), true)
+}
+
+fn learners(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    for (node, slots, saved) in [(3, 1, Some(1)), (3, 0, None), (2, 1, None)] {
+        let mut replica = cluster.start(node, Executor::default(), "node 3 is a learner, and node 2 a voter");
+        replica.deliver(0, Message::Decided { from: 0, entries: vec![Entry::Noop; slots] });
+        replica.expect("the decisions that it saves at once", replica.saved, None)?;
+        replica.fire(Timer::Resend);
+        replica.expect("the decisions that it has saved after a resend tick", replica.saved, saved)?;
+    }
+    Ok(())
 }
 
 fn comparisons(cluster: &Cluster<'_>) -> Result<(), Broken> {
