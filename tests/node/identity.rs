@@ -308,6 +308,24 @@ fn copies_of_all_hosts_at_new_addresses_leave_the_original_alone() {
 }
 
 #[test]
+fn a_lost_disk_is_replaced_although_the_file_has_the_old_address_of_another_node() {
+    let mut cluster = three(&[]);
+    let (old, new) = (file(&cluster)["nodes"][1]["store"].clone(), cluster.address());
+    cluster.kill(1);
+    edit(&cluster, |config| config["nodes"][1]["store"] = json!(new));
+    cluster.start(1);
+    until("the new address", || {
+        cluster.ask(0, "GET", "/members", None).filter(|told| told.body["members"][1]["http"] == new)
+    });
+    // With this vote, node 0 has saved the new address.
+    write(&cluster, 0, "after the move");
+    edit(&cluster, |config| config["nodes"][1]["store"] = old);
+    wipe(&mut cluster, 2);
+    cluster.kill(0);
+    succeed(&cluster, "replace", &["0", "2"]);
+}
+
+#[test]
 fn a_member_that_is_added_to_copies_does_not_call_the_original() {
     let (mut live, mut copies) = (three(&[]), Cluster::new(3, &[]));
     write(&live, 0, "real");

@@ -83,6 +83,7 @@ pub(crate) fn replace(
     if let Some(known) = pins.known(peer as u64)
         && !accept_lost_writes
     {
+        node.check_is_lost(peer, known).map_err(|why| format!("node {peer} is not replaced: {why}"))?;
         let checked = match pins.expected().find(|other| *other != peer as u64 && node.is_member(*other)) {
             Some(other) => {
                 Err(format!("node {other} was replaced as well, and is not back yet. Wait until it is ready"))

@@ -207,11 +207,43 @@ impl<'a> StoppedNode<'a> {
         identity::is_pair(&self.replica, &self.state, self.number.into(), peer.into())
     }
 
-    /// The addresses of `node` for peers and for clients. The file goes before the log.
-    fn addresses(&self, node: usize) -> (String, String) {
+    /// The addresses of `node` for peers and for clients: those in the file, then those in the log.
+    fn addresses(&self, node: usize) -> impl Iterator<Item = (String, String)> {
         let in_file = self.file.get(node).map(|known| (known.rpc.clone(), known.store.clone()));
         let in_log = self.state.executor.settings.as_ref().and_then(|settings| settings.registration(node.into()));
-        in_file.or(in_log.map(|known| (known.rpc.to_string(), known.http.to_string()))).unwrap_or_default()
+        let in_log = in_log.map(|known| (known.rpc.to_string(), known.http.to_string()));
+        let in_log = in_log.filter(|addresses| in_file.as_ref().is_none_or(|listed| listed.1 != addresses.1));
+        in_file.into_iter().chain(in_log)
+    }
+
+    /// The first address at which `node` answers, and its status. A file may keep the old address
+    /// of a node that has moved.
+    fn find(&self, node: usize, asker: &Asker) -> Result<(String, Value), String> {
+        let mut tried = Vec::new();
+        for (_, address) in self.addresses(node) {
+            match ask(&address, "/status", asker) {
+                Ok(status) => return Ok((address, status)),
+                Err(why) => tried.push(format!("{address} ({why})")),
+            }
+        }
+        Err(if tried.is_empty() { "any known address".into() } else { tried.join(" or at ") })
+    }
+
+    fn asker(&self) -> Result<Asker, String> {
+        let (address, _) = self.addresses(self.number).next().unwrap_or_default();
+        let open = |options| tls::open(self.config, options, self.number as u64, &address);
+        let tls = self.config.tls.as_ref().map(open).transpose()?.map(Arc::new);
+        Ok(Asker { tls, token: self.state.executor.machine.token_of_nodes() })
+    }
+
+    /// Fails if `peer` runs on the store `known`, so that there is nothing to replace.
+    pub fn check_is_lost(&self, peer: usize, known: StoreId) -> Result<(), String> {
+        match self.find(peer, &self.asker()?) {
+            Ok((_, status)) if status["store"] == known.to_string() && status["fenced"].is_null() => {
+                Err(format!("node {peer} runs, and still has the store that it always had"))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Checks that it is safe to tell this node that `peer` has a new store. `known` is the ID of
@@ -221,23 +253,15 @@ impl<'a> StoppedNode<'a> {
         if !self.is_member(peer as u64) {
             return Err(format!("node {peer} was removed, and comes back under a new number: see `kv member add`"));
         }
-        let address_of = |node: usize| self.addresses(node).1;
-        let open = |options| tls::open(self.config, options, index as u64, &self.addresses(index).0);
-        let tls = self.config.tls.as_ref().map(open);
-        let token = self.state.executor.machine.token_of_nodes();
-        let asker = &Asker { tls: tls.transpose()?.map(Arc::new), token };
-        if ask(&address_of(peer), "/status", asker)
-            .is_ok_and(|status| status["store"] == known.to_string() && status["fenced"].is_null())
-        {
-            return Err(format!("node {peer} runs, and still has the store that it always had"));
-        }
+        self.check_is_lost(peer, known)?;
+        let asker = &self.asker()?;
         let others: Vec<usize> =
             members.voters().map(usize::from).filter(|other| ![index, peer].contains(other)).collect();
         for other in &others {
-            let address = &address_of(*other);
-            let status = ask(address, "/status", asker).map_err(|why| {
-            format!("node {other} does not answer at {address} ({why}), and may be the only one that has some writes. Start it first")
-        })?;
+            let (address, status) = self.find(*other, asker).map_err(|tried| {
+                let why = "and may be the only one that has some writes";
+                format!("node {other} does not answer at {tried}, {why}. Start it first")
+            })?;
             if let Some(why) = status["fenced"].as_str() {
                 return Err(format!("node {other} is fenced, so no majority can admit a new store: {why}"));
             }
@@ -248,7 +272,7 @@ impl<'a> StoppedNode<'a> {
             // form a majority. Otherwise, require that `other` is at most `window` decided slots
             // behind this node.
             if others.len() > members.voters().count() / 2 {
-                is_up_to_date(address, asker)
+                is_up_to_date(&address, asker)
                     .map_err(|why| format!("node {other} is not ready ({why}): {catch_up}"))?;
             } else if status["decided"].as_u64().unwrap_or(0).saturating_add(self.config.window) < decided {
                 return Err(format!("node {other} lacks writes that node {index} has: {catch_up}"));

@@ -35,6 +35,7 @@ use crate::{Machine, Stored, StoredOf};
 use paxos_model::replica::configuration::Configurations;
 use paxos_model::replica::durable::Durable;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// After a commit has found no room, compaction applies the log to the snapshot in steps. A step
 /// that follows a successful one is twice as large, and at least this many bytes.
@@ -51,6 +52,8 @@ pub struct DiskStore<M: Hosted = Machine> {
     /// The replica's last committed durable state, from LMDB and the journal together. `None`
     /// before the first load or commit.
     committed: Option<StoredOf<M>>,
+    /// The value that the last call of `commit` was given, if that call succeeded.
+    last_given: Option<StoredOf<M>>,
     /// How many bytes of LMDB the records of the journal will take, at most. This is an estimate.
     journal_usage: u64,
     /// None if the store keeps the log as the replica saved it.
@@ -85,6 +88,7 @@ impl<M: Hosted> DiskStore<M> {
             journal,
             unread_records: Some(records),
             committed: None,
+            last_given: None,
             journal_usage,
             compaction: None,
             is_unsettled: false,
@@ -318,7 +322,12 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
         if let Some(why) = &self.failed {
             return Err(CommitError::Failed(format!("nothing is committed after a failed commit: {why}")));
         }
+        // A learner saves on each resend tick, also if it has learned nothing.
+        if self.last_given.as_ref().is_some_and(|last| Arc::ptr_eq(last, value)) {
+            return Ok(());
+        }
         let committed = if self.is_unsettled { Err(self.settle()) } else { self.write(value) };
+        self.last_given = committed.is_ok().then(|| value.clone());
         if let (Ok(()), Some(compaction)) = (&committed, &mut self.compaction) {
             compaction.set_saved(Some(value.clone()));
         }
@@ -413,7 +422,16 @@ impl DiskStore {
 mod tests {
     use super::super::tests::{open, value};
     use super::*;
-    use std::sync::Arc;
+
+    #[test]
+    fn a_value_that_was_just_committed_is_not_written_again() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut store = open(directory.path());
+        let saved: Stored = Arc::new(value(2, 1));
+        store.commit(&saved).expect("there is room");
+        store.journal.lose_disk();
+        assert_eq!(store.commit(&saved), Ok(()));
+    }
 
     #[test]
     fn nothing_is_committed_after_a_commit_that_failed() {

@@ -7,8 +7,8 @@ pub(super) fn of_exclusion(record: &Record, node: u64) -> Option<String> {
     let awaits = || {
         format!(
             "its store is empty, and --require-init keeps it from founding a cluster. If this is its first start, stop it and run `node \
-             init CONFIG {node}`. If its disk is not mounted, mount it. If the disk is lost, run `kv member replace {node} HOST:PORT`, \
-             or `node replace` at a peer"
+             init CONFIG {node}`. If its disk is not mounted, mount it. If the disk is lost, stop it, empty its data directory, and run \
+             `kv member replace {node} HOST:PORT`, or `node replace` at a peer"
         )
     };
     record.fence.map(of_fence).or_else(|| (record.origin == Origin::Awaiting).then(awaits))
@@ -17,19 +17,19 @@ pub(super) fn of_exclusion(record: &Record, node: u64) -> Option<String> {
 pub(super) fn of_fence(fence: Fence) -> String {
     match fence {
         Fence::OtherStore { witness, .. } => format!(
-            "node {} knows another store under its number. If its disk is not mounted, mount it. If the disk is lost, see that the data \
-             directory is empty, and run `kv member replace`, or `node replace` at a peer",
+            "node {} knows another store under its number. If its disk is not mounted, mount it. If the disk is lost, stop this node, \
+             empty its data directory, and run `kv member replace`, or `node replace` at a peer",
             usize::from(witness)
         ),
         Fence::SecondCluster { witness } => format!(
             "it has founded a second cluster on an empty directory, and node {} of the first one knows another store under its number. \
-             Empty its data directory, and replace the node as one that lost its disk. To keep the second cluster instead, switch the \
+             Stop it, empty its data directory, and replace it as a node that lost its disk. To keep the second cluster instead, switch the \
              first one off, stop this node, and run `node init --force`",
             usize::from(witness)
         ),
         Fence::Copy { witness } => format!(
             "it runs on a copy of its data directory, and node {} has met the original since the copy was taken. Use the original. If \
-             that is lost, empty this directory, and replace the node as one that lost its disk. If most nodes are such copies, run \
+             that is lost, stop this node, empty this directory, and replace the node as one that lost its disk. If most nodes are such copies, run \
              `node recover`. A directory that has lost its identity.json looks like a copy, too",
             usize::from(witness)
         ),

@@ -68,10 +68,12 @@ fn abandon_addresses(book: &AddressBook, pins: &Pins, stored: &Common) {
     warn_unless(saved);
 }
 
-/// Abandons the addresses that an admitted peer has `abandoned`, if this node cannot tell alone.
-pub(super) fn abandon_with_peer(abandoned: &Abandoned, pins: &Pins) {
-    if pins.roster.known.send_if_modified(|known| known.calling.follow(abandoned)) {
-        warn_unless(pins.save_with(|content| content.abandoned.extend(abandoned)));
+/// Abandons the addresses that the admitted peer `node` has `abandoned`, if this node cannot tell by
+/// itself. The peer's own `address` is called in any case.
+pub(super) fn abandon_with_peer((node, address): (u64, &str), abandoned: &Abandoned, pins: &Pins) {
+    let known = &pins.roster.known;
+    if known.send_if_modified(|known| known.calling.follow(abandoned) | known.calling.met_at(node, address)) {
+        warn_unless(pins.save_with(|content| content.abandoned.clone_from(known.borrow().calling.abandoned())));
     }
 }
 

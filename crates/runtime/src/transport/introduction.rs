@@ -113,7 +113,9 @@ impl AddressBook {
             // An earlier run of the peer may still be connected.
             pins.admission.send_modify(|_| ());
         }
-        peer.addendum.iter().for_each(|addendum| abandon_with_peer(&addendum.abandoned, pins));
+        peer.addendum
+            .iter()
+            .for_each(|addendum| abandon_with_peer((hello.from, &told.address), &addendum.abandoned, pins));
         pins.roster.told(hello.from, told, self);
         if *versions != Versions::RELEASED {
             pins.versions.note_snapshot_every_max(hello.from, told.snapshot_every_max);
