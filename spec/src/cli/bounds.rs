@@ -33,7 +33,12 @@ fn read(file: &Path) -> Result<Bounds, String> {
     if length > FILE_MAX {
         return Err(format!("it has {length} bytes, and bounds take at most {FILE_MAX}"));
     }
-    parse(&text_file::read(file)?)
+    let bounds = parse(&text_file::read(file)?)?;
+    // A file that was saved empty by mistake must not pass as the default scope.
+    if bounds == Bounds::default() {
+        return Err("it has no bounds: write one NAME = VALUE per line, as in `replicas = 3`".into());
+    }
+    Ok(bounds)
 }
 
 /// Parses bounds from `text`, which has one `option = value` per line. A `#` begins a comment.
@@ -129,6 +134,10 @@ mod tests {
         let utf16: Vec<u8> = [0xfeff].into_iter().chain(text.encode_utf16()).flat_map(u16::to_le_bytes).collect();
         fs::write(file.path(), &utf16).unwrap();
         assert_eq!(read(file.path()), Ok(expected));
+        for empty in ["", "\u{feff}\r\n", "# replicas = 4\n"] {
+            fs::write(file.path(), empty).unwrap();
+            assert!(read(file.path()).is_err_and(|error| error.contains("no bounds")), "{empty:?}");
+        }
         for (text, why) in [
             ("slots", "line 1: it must be NAME = VALUE"),
             ("\nslots = many", "line 2: "),
