@@ -10,7 +10,8 @@
 //! {"entries":1,"checksum":"f9830a5f"}
 //! ```
 //!
-//! The checksum is the CRC-32 of all lines before the last.
+//! The checksum is the CRC-32 of all lines before the last. Editors and shells add and remove blank
+//! lines, and white space at the ends of lines, so the reader ignores both.
 
 use crc32fast::Hasher;
 use paxos_model::kv::{Entry, FLOOR_MAX, StoreKey, VERSION_MAX};
@@ -134,19 +135,26 @@ enum Line {
     End(End),
 }
 
-/// Reads the next line with its line break. None if the input ends before a line break, or if the
-/// line is too long.
-fn read_line(input: &mut impl BufRead) -> Result<Option<Vec<u8>>, String> {
+/// Reads the next line that is not blank, without white space around it. Also returns whether it
+/// ends with a line break: the last line need not, and one that is too long does not.
+fn read_line(input: &mut impl BufRead) -> Result<Option<(Vec<u8>, bool)>, String> {
     let mut line = Vec::new();
-    let limit = LINE_MAX as u64;
-    input.take(limit).read_until(b'\n', &mut line).map_err(|error| format!("cannot be read: {error}"))?;
-    Ok(line.ends_with(b"\n").then_some(line))
+    while line.trim_ascii().is_empty() {
+        line.clear();
+        let read = input.take(LINE_MAX as u64).read_until(b'\n', &mut line);
+        if read.map_err(|error| format!("cannot be read: {error}"))? == 0 {
+            return Ok(None);
+        }
+    }
+    Ok(Some((line.trim_ascii().to_vec(), line.ends_with(b"\n"))))
 }
 
 impl<R: BufRead> Entries<R> {
     /// Reads the first line of a backup.
     pub fn new(mut input: R) -> Result<Self, String> {
-        let first = read_line(&mut input)?.ok_or("is no backup: it has no first line")?;
+        let Some((first, true)) = read_line(&mut input)? else {
+            return Err("is no backup: it has no first line".into());
+        };
         let head: Head = serde_json::from_slice(&first).map_err(|error| format!("is no backup: {error}"))?;
         if head.format != FORMAT {
             return Err(format!("has the format {}, and this binary reads {FORMAT}", head.format));
@@ -156,19 +164,23 @@ impl<R: BufRead> Entries<R> {
         }
         let mut hasher = Hasher::new();
         hasher.update(&first);
+        hasher.update(b"\n");
         Ok(Entries { head, input, hasher, read: 0, ended: false })
     }
 
     fn read(&mut self) -> Result<Option<Entry>, String> {
         let after = self.read;
-        let bytes = read_line(&mut self.input)?.ok_or(format!("is truncated after {after} entries"))?;
+        let truncated = || format!("is truncated after {after} entries");
+        let (bytes, has_line_break) = read_line(&mut self.input)?.ok_or_else(truncated)?;
         match serde_json::from_slice(&bytes) {
+            Ok(Line::Entry(_)) | Err(_) if !has_line_break => Err(truncated()),
             Ok(Line::Entry(entry)) => {
                 let fits = (1..=KEY_MAX).contains(&entry.key.len()) && entry.val.len() <= VALUE_MAX;
                 if !fits || !(1..=VERSION_MAX).contains(&entry.ver) {
                     return Err(format!("is damaged: no store can hold the entry after the first {after}"));
                 }
                 self.hasher.update(&bytes);
+                self.hasher.update(b"\n");
                 self.read += 1;
                 Ok(Some(entry))
             }
@@ -180,8 +192,7 @@ impl<R: BufRead> Entries<R> {
                         end.entries, end.checksum, counted.entries, counted.checksum
                     ));
                 }
-                let more = self.input.fill_buf().map_err(|error| format!("cannot be read: {error}"))?;
-                if more.is_empty() { Ok(None) } else { Err("is damaged: something follows its end".into()) }
+                read_line(&mut self.input)?.map_or(Ok(None), |_| Err("is damaged: something follows its end".into()))
             }
             Err(error) => Err(format!("is damaged after {after} entries: {error}")),
         }
@@ -257,7 +268,8 @@ mod tests {
         machine.apply(&Command::Write { puts: vec![put("a", 3), put("b", 9)], atomic: false });
         let bytes: Vec<u8> = Parts::new("c", 9, machine).flatten().collect();
         assert_eq!(read(&bytes).unwrap().1.len(), 2);
-        for length in 0..bytes.len() {
+        // The last byte is a line break, without which the backup is whole.
+        for length in 0..bytes.len() - 1 {
             assert!(read(&bytes[..length]).is_err(), "of {length} bytes");
         }
         for at in 0..bytes.len() {
@@ -267,8 +279,14 @@ mod tests {
                 assert!(read(&altered).is_err(), "bit {bit} of byte {at}");
             }
         }
-        assert!(read(&[&bytes[..], b"\n"].concat()).unwrap_err().contains("follows"));
+        for more in [&b"x"[..], b"\n\n{}\n", &bytes] {
+            assert!(read(&[&bytes[..], more].concat()).unwrap_err().contains("follows"));
+        }
         let text = String::from_utf8(bytes).unwrap();
+        for saved in [text.trim_end().into(), format!("{text}\n \r\n\t"), format!("\n{}", text.replace('\n', " \n\n"))]
+        {
+            assert_eq!(read(saved.as_bytes()), read(text.as_bytes()), "{saved:?}");
+        }
         assert!(read(text.replace("\"format\":1", "\"format\":2").as_bytes()).unwrap_err().contains("format"));
         let floor = format!("\"floor\":{}", FLOOR_MAX + 1);
         assert!(read(text.replace("\"floor\":0", &floor).as_bytes()).unwrap_err().contains("floor"));

@@ -95,7 +95,7 @@ fn a_restored_backup_answers_as_the_original_does() {
     let bad = directory.path().join("bad");
     for (what, bytes) in [
         ("no first line", Vec::new()),
-        ("truncated", before[..before.len() - 1].to_vec()),
+        ("truncated", before[..before.len() - 2].to_vec()),
         ("truncated", before[..before.len() / 2].to_vec()),
         ("damaged", String::from_utf8(before.clone()).expect("text").replacen("val 77", "val 78", 1).into_bytes()),
         ("damaged", [&before[..], b"{}\n"].concat()),
