@@ -105,7 +105,10 @@ impl Certs {
             print_line(format_args!(
                 "Copy to each host its own node files, ca.pem and revoked.pem. Add this to {file}:"
             ));
-            if text_file::read(&self.config).is_ok_and(|text| text.trim_start().starts_with('[')) {
+            // A pipe cannot be read again: a named one would wait for another writer.
+            if self.config.is_file()
+                && text_file::read(&self.config).is_ok_and(|text| text.trim_start().starts_with('['))
+            {
                 print_line(format_args!(
                     r#"  (it is a list of nodes: write {{"nodes": LIST, "tls": ...}} in its place)"#
                 ));
