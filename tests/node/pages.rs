@@ -290,7 +290,9 @@ fn every_command_of_a_page_is_one_that_the_programs_take() {
                         help = helps.of(name, Some(&format!("{subcommand} {last}")));
                     }
                 }
-                for option in arguments.iter().filter_map(|word| word.split('=').next()) {
+                for option in
+                    arguments.iter().take_while(|word| **word != "--").filter_map(|word| word.split('=').next())
+                {
                     let is_known = !option.starts_with("--") || words(&help, "-").any(|word| word == option);
                     assert!(is_known, "{}: `{line}`: {name} has no {option}", page.file);
                 }

@@ -72,6 +72,7 @@ pub(crate) struct Cli {
 const EXAMPLES: &str = "\
 Examples:
   kv put greeting hello            writes a key
+  kv put -- flags -Xmx2g           writes data that begins with a dash
   kv get --raw greeting            prints its value, and nothing else
   kv put page --file index.html    writes what is in a file
   kv keys --prefix user/           lists keys
@@ -141,9 +142,10 @@ pub(crate) enum Task {
         #[arg(long)]
         table: bool,
     },
-    /// Prints the entry of a key now, and again whenever its version rises.
+    /// Prints the entry of a key now, and again whenever it changes.
     ///
     /// If a node stops, the command continues at another endpoint. If no node answers, it waits.
+    /// If the cluster was restored or rebuilt, it says so and prints the present entry.
     Watch {
         /// The key.
         #[arg(value_parser = NonEmptyStringValueParser::new())]

@@ -3,6 +3,8 @@
 //! Each write is sent in a session of its own. So `kv` can send a write again, to another node, and
 //! it is still carried out once.
 
+#[path = "../shared/arguments.rs"]
+mod arguments;
 mod backup;
 mod cli;
 mod cluster;
@@ -15,7 +17,6 @@ mod user;
 mod value;
 mod watch;
 
-use clap::Parser;
 use cli::{Cli, ConfigTask, LeaderTask, Task, UpgradeTask};
 use paxos_client::answer::{self, Failure};
 use paxos_client::nodes::{Client, encode, with};
@@ -25,7 +26,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 pub(crate) fn main() -> ExitCode {
-    let cli = Cli::parse();
+    let cli: Cli = arguments::parse();
     let done = cli.endpoints().map_err(Failure::Usage).and_then(|endpoints| {
         let credentials = cli.credentials(&endpoints).map_err(Failure::Usage)?;
         let client = Client::new(&endpoints, cli.timeout_ms, credentials);

@@ -6,6 +6,8 @@
 //! `signals.rs` handles signals. `log.rs` selects the messages to log, `output.rs` writes them, and
 //! `service_manager.rs` reports the node's status to systemd.
 
+#[path = "../shared/arguments.rs"]
+mod arguments;
 mod certs;
 mod init;
 mod log;
@@ -221,7 +223,7 @@ fn count_of_nodes(text: &str) -> Result<usize, String> {
 }
 
 pub(crate) fn main() -> ExitCode {
-    let cli = Cli::parse();
+    let cli: Cli = arguments::parse();
     if cli.command.is_some() && cli.config.is_some() {
         // Reject a configuration file before a subcommand. clap's `args_conflicts_with_subcommands`
         // would do that too, but it would also forbid the logging flags before a subcommand.
