@@ -32,14 +32,33 @@ from typing import Any, ClassVar, cast
 
 _ANSWER_MAX = 1 << 30  # The longest answer that is read, in bytes.
 _SHOWN = 200  # Bytes of a foreign answer that a message shows.
+_POLL = 2.5  # How long one node has for a read that waits for a change, in seconds.
+_VERSION_MAX = (1 << 53) - 1  # A key with this version keeps it when it is deleted.
+# The TLS alerts by which a server refuses a handshake, as OpenSSL's reasons end.
+_REFUSALS = (
+    "ALERT_ACCESS_DENIED",
+    "ALERT_BAD_CERTIFICATE",
+    "ALERT_CERTIFICATE_EXPIRED",
+    "ALERT_CERTIFICATE_REQUIRED",
+    "ALERT_CERTIFICATE_REVOKED",
+    "ALERT_CERTIFICATE_UNKNOWN",
+    "ALERT_DECRYPT_ERROR",
+    "ALERT_HANDSHAKE_FAILURE",
+    "ALERT_UNKNOWN_CA",
+    "ALERT_UNSUPPORTED_CERTIFICATE",
+)
 
 
 class OutcomeUnknown(Exception):
     """No node could say whether a write was done. It was done once, or not at all."""
 
 
+class ClusterRestored(Exception):
+    """The cluster of a watcher was restored or rebuilt, so what the watcher saw may be void."""
+
+
 class _NotSent(OSError):
-    """No connection was made, so no node got the request."""
+    """No node got the whole request."""
 
 
 class _SessionEnded(Exception):
@@ -207,6 +226,15 @@ class KVStoreDict:
             time.sleep(pause * random.random())
             pause = min(2 * pause, 0.1)
 
+    def watch(self, key: str) -> Iterator[tuple[Any, int]]:
+        """Yields the value and the version of a key now, and after each change.
+
+        Of several quick changes it may yield only the last. After the first entry it waits for as
+        long as no node answers. It raises `ClusterRestored` once if the cluster was restored or
+        rebuilt; the same iterator then goes on with the present entry.
+        """
+        return _Watch(self, key)
+
     def session(self) -> Session:
         """Returns a view of this dictionary in which retried writes are applied only once."""
         token, context = self._access.token, self._access.context
@@ -350,6 +378,53 @@ class Session(KVStoreDict):
         return status == 200
 
 
+class _Watch:
+    """Follows one key. Unlike a generator, it can go on after it has raised an exception."""
+
+    def __init__(self, store: KVStoreDict, key: str) -> None:
+        self._store = store
+        self._key = key
+        self._seen: dict[str, Any] | None = None  # The entry that was yielded last.
+        self._cluster: str | None = None  # The ID of the cluster, once a node has told it.
+
+    def __iter__(self) -> _Watch:
+        return self
+
+    def __next__(self) -> tuple[Any, int]:
+        store, seen = self._store, self._seen
+        while True:
+            request = _Request.of_key("GET", self._key)
+            if seen is None:
+                _, entry = store._request(request, store._until())
+                self._cluster = request.cluster
+                break
+            request.add_parameter(f"wait_ver_gt={seen['ver']}")
+            try:
+                _, entry = store._request(request, time.monotonic() + min(store.timeout, _POLL * len(store.addresses)))
+            except TimeoutError:
+                continue
+            if sign := self._contradiction(seen, entry, request.cluster):
+                self._seen = None
+                raise ClusterRestored(f"the cluster was restored or rebuilt: {sign}")
+            self._cluster = request.cluster or self._cluster  # A node of a release tells no ID.
+            if entry != seen:
+                break
+            time.sleep(0.02)  # A proxy may answer at once.
+        self._seen = entry
+        return store._value(entry["val"]), entry["ver"]
+
+    def _contradiction(self, seen: dict[str, Any], entry: dict[str, Any], cluster: str | None) -> str | None:
+        """Returns why `entry` cannot follow `seen` in one cluster. Both reads were linearizable."""
+        before, now = seen["ver"], entry["ver"]
+        if self._cluster and cluster and cluster != self._cluster:
+            return f"its ID was {self._cluster}, and is {cluster}"
+        if now < before:
+            return f"the version of the key fell from {before} to {now}"
+        if now == before and entry["val"] != seen["val"] and (now, entry["val"]) != (_VERSION_MAX, ""):
+            return f"version {now} of the key has another value"
+        return None
+
+
 class _Access:
     """The client's credentials, and the certificate authorities that it trusts."""
 
@@ -362,17 +437,19 @@ class _Access:
         self.token = token
         self.context = context
         self.headers = {} if token is None else {"authorization": f"Bearer {token}"}
-        self._direct: urllib.request.OpenerDirector | None = None
+        self.responding: set[str] = set()  # The addresses whose latest request got a response.
+        self._direct: dict[bool, urllib.request.OpenerDirector] = {}  # By whether it speaks TLS.
 
     def opener(self, address: str) -> urllib.request.OpenerDirector:
         """Returns what opens the address of a node."""
-        if self.context is None and address.startswith("https:"):
+        has_tls = address.startswith("https:")
+        if self.context is None and has_tls:
             self.context = ssl.create_default_context()
         if not _is_direct(address):
             return _opener(self.context, urllib.request.ProxyHandler())
-        if self._direct is None:
-            self._direct = _opener(self.context)
-        return self._direct
+        if has_tls not in self._direct:
+            self._direct[has_tls] = _opener(self.context)
+        return self._direct[has_tls]
 
 
 class _Request:
@@ -397,6 +474,7 @@ class _Request:
         self.lost = ""  # If an earlier session ended with this write in it: what the node said.
         self.writes = method != "GET" if writes is None else writes
         self.again = method == "GET" if again is None else again  # Whether it may be sent twice.
+        self.cluster: str | None = None  # The ID of the cluster, if the last answer told it.
 
     @classmethod
     def of_key(cls, method: str, key: str, body: dict[str, Any] | None = None, again: bool | None = None) -> _Request:
@@ -413,6 +491,12 @@ class _Request:
             request.path, request.released_path = f"/kvstore/?key={quoted}", request.path
         return request
 
+    def add_parameter(self, parameter: str) -> None:
+        """Adds `NAME=VALUE` to the path."""
+        self.path = _with(self.path, parameter)
+        if self.released_path is not None:
+            self.released_path = _with(self.released_path, parameter)
+
     def may_have_written(self, entry: dict[str, Any]) -> bool:
         """Returns whether this write may have been applied, given the key's current entry.
 
@@ -424,6 +508,13 @@ class _Request:
     def send(self, address: str, access: _Access, share: float) -> tuple[int, bytes]:
         """Sends the request to one node. Returns the status and the body of the answer."""
         until = time.monotonic() + share
+        if self.writes and address.startswith("https:") and address not in access.responding:
+            # A server that refuses the client's certificate may reset the connection, or the time
+            # may be up before its alert arrives. A read finds that out, and leaves nothing open.
+            try:
+                _Request("GET", "/healthz", bool).send(address, access, share)
+            except (OSError, http.client.HTTPException) as error:
+                raise _NotSent(str(error)) from error
         status, body = self._exchange(address, access, self.path, until)
         if self.released_path is not None and status in (400, 405):
             why = _own_error(_parse(body)) or ""
@@ -436,22 +527,38 @@ class _Request:
         # A node answers by `timeout_ms` or a little later. The grace is for that.
         grace = min(0.5, share / 4)
         timeout_ms = min(max(1, int((share - grace) * 1000)), 600_000)
-        url = f"{address}{path}{'&' if '?' in path else '?'}timeout_ms={timeout_ms}"
+        url = address + _with(path, f"timeout_ms={timeout_ms}")
         headers = {**access.headers, **self.headers}
         request = urllib.request.Request(url, data=self.body, headers=headers, method=self.method)
+        access.responding.discard(address)
         try:
             response = access.opener(address).open(request, timeout=share)
         except urllib.error.URLError as error:
-            if isinstance(error.reason, _NotSent):
-                raise error.reason from None
+            # urllib wraps the errors of connecting and sending, and none of receiving.
+            raise _NotSent(str(error.reason)) from error
+        except http.client.InvalidURL as error:
+            raise _NotSent(str(error)) from error
+        except ssl.SSLError as error:
+            # In TLS 1.3 a client sends its request before it learns that its certificate is
+            # refused. The server has not read that request.
+            if (getattr(error, "reason", None) or "").endswith(_REFUSALS):
+                raise _NotSent(f"no TLS connection: {error}") from error
             raise
         with response:
+            if response.status == 407 and request.has_proxy():
+                raise _NotSent("the proxy asks for a password (status 407)")
+            access.responding.add(address)
+            self.cluster = response.headers.get("paxos-cluster-id")
             body = bytearray()
             while part := response.read(1 << 16):
                 body += part
                 if len(body) > _ANSWER_MAX:
                     raise OSError(f"the answer is longer than {_ANSWER_MAX} bytes")
             return response.status, bytes(body)
+
+
+def _with(path: str, parameter: str) -> str:
+    return f"{path}{'&' if '?' in path else '?'}{parameter}"
 
 
 def _parse(body: bytes) -> Any:
@@ -495,7 +602,9 @@ def _is_direct(address: str) -> bool:
     """Whether a node is reached without the proxy that the environment names.
 
     No proxy can reach this machine's loopback addresses. `no_proxy` may also name networks, such as
-    10.0.0.0/8. urllib itself looks for names and addresses there.
+    10.0.0.0/8. urllib itself looks for names and addresses there. It takes the proxy from
+    `http_proxy` or `https_proxy`, also in capitals, but ignores `HTTP_PROXY` if `REQUEST_METHOD` is
+    set.
     """
     host = (urllib.parse.urlsplit(address).hostname or "").rstrip(".")
     try:
@@ -629,7 +738,11 @@ class _TlsConnection(_Connection):
         super().connect()
         name = self._tunnel_host or self.host  # type: ignore[attr-defined]
         if self._tunnel_host:  # type: ignore[attr-defined]
-            self._tunnel()  # type: ignore[attr-defined]
+            try:
+                self._tunnel()  # type: ignore[attr-defined]
+            except (OSError, http.client.HTTPException) as error:
+                self.close()
+                raise _NotSent(f"the proxy made no tunnel: {error}") from error
         # The context belongs to the caller, who may use it for other connections.
         usual = self._context.sslsocket_class
         self._context.sslsocket_class = _TlsSocket
@@ -666,6 +779,6 @@ def _opener(context: ssl.SSLContext | None, *more: urllib.request.BaseHandler) -
     """Returns what opens URLs. It returns answers with any status, and follows no redirect."""
     opener = urllib.request.OpenerDirector()
     encrypted = [] if context is None else [_TlsHandler(context)]
-    for handler in (*more, _Handler(), *encrypted):
+    for handler in (*more, _Handler(), *encrypted, urllib.request.UnknownHandler()):
         opener.add_handler(handler)
     return opener

@@ -98,6 +98,12 @@ impl Service {
         Ok(self.metrics.render())
     }
 
+    /// The ID by which a watcher tells this cluster from one that was rebuilt in its place. `None`
+    /// at feature level 0.
+    pub(crate) fn cluster_id(&self) -> Option<u64> {
+        self.node.common().borrow().settings.as_ref().map(|settings| settings.cluster_id)
+    }
+
     /// Returns the peers that currently refuse this node because its store is not the one that they
     /// expect. Once the cluster is at feature level 1 or higher, the log records each member's
     /// store. A peer whose own store is not recorded there was never started in this cluster, so it

@@ -1,7 +1,10 @@
 //! Tests clients written in other languages: the unchanged clients of the original Go
 //! implementation, and this project's own clients.
 
+mod arguments;
+mod not_sent;
 mod page;
+mod restores;
 mod rust;
 mod sessions;
 

@@ -29,17 +29,20 @@
 //! | What does an answer mean? | [`answer`] |
 //! | Which certificates does a client trust? | [`tls`], [`pem`] |
 //! | Why is there no answer? | [`no_answer`] |
+//! | How does a watcher notice a restore? | [`watch`] |
 
 #![forbid(unsafe_code)]
 
 pub mod answer;
 pub mod no_answer;
 pub mod nodes;
+mod not_sent;
 pub mod pem;
 mod proxies;
 mod session;
 mod store;
 pub mod tls;
+pub mod watch;
 
 pub use session::Session;
 pub use store::{Entry, Error, Options, Store, Watch};

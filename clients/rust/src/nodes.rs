@@ -7,10 +7,10 @@
 
 use crate::answer::{self, Failure, judge};
 use crate::no_answer::{self, InWords};
-use crate::proxies;
+use crate::{not_sent, proxies};
 use serde_json::Value;
 use std::io::Read;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
@@ -47,6 +47,16 @@ pub struct Endpoint {
     /// `http://HOST:PORT`, or the same with `https`.
     pub address: String,
     agent: Agent,
+    /// Whether the latest request got a response, which shows that TLS handshakes succeed.
+    responds: Arc<AtomicBool>,
+}
+
+/// A whole response.
+struct Received {
+    status: u16,
+    body: Value,
+    /// The ID of the cluster, if the node tells it.
+    cluster: Option<String>,
 }
 
 /// A request that any node can answer.
@@ -100,25 +110,49 @@ impl Endpoint {
         } else {
             built.timeout_connect(time).timeout_recv_response(time).timeout_per_read(Some(STREAM_PAUSE_MAX))
         };
-        self.agent.run(built.build()).map_err(|error| no_answer(&error, request))
+        let response = self.agent.run(built.build());
+        self.responds.store(response.is_ok(), Ordering::Relaxed);
+        response.map_err(|error| no_answer(&error, request))
     }
 
     /// Sends a request and reads the whole response.
-    fn exchange(&self, request: &Request, path: &str) -> Result<(u16, Value), Failure> {
+    fn exchange(&self, request: &Request, path: &str) -> Result<Received, Failure> {
         let mut response = self.begin(request, path, true)?;
         let bytes = response.body_mut().with_config().limit(RESPONSE_MAX).read_to_vec();
-        Ok((response.status().as_u16(), parse(&bytes.map_err(|error| no_answer(&error, request))?)))
+        let body = parse(&bytes.map_err(|error| no_answer(&error, request))?);
+        let cluster = response.headers().get("paxos-cluster-id").and_then(|id| id.to_str().ok()).map(str::to_owned);
+        Ok(Received { status: response.status().as_u16(), body, cluster })
     }
 
     /// Sends a request, and returns the body of the answer if the node carried out the request.
     pub fn ask(&self, request: &Request) -> Result<Value, Failure> {
-        let (mut status, mut body) = self.exchange(request, &request.path)?;
-        if let Some(path) = &request.released_path
-            && is_released(status, &body)
-        {
-            (status, body) = self.exchange(request, path)?;
+        self.ask_with_cluster(request).map(|(body, _)| body)
+    }
+
+    /// Like [`Endpoint::ask`], and also returns the ID of the cluster if the node tells it.
+    fn ask_with_cluster(&self, request: &Request) -> Result<(Value, Option<String>), Failure> {
+        if request.method != "GET" {
+            self.confirm_handshake(request)?;
         }
-        judge(status, body, request.expected)
+        let mut received = self.exchange(request, &request.path)?;
+        if let Some(path) = &request.released_path
+            && is_released(received.status, &received.body)
+        {
+            received = self.exchange(request, path)?;
+        }
+        Ok((judge(received.status, received.body, request.expected)?, received.cluster))
+    }
+
+    /// Sends a read ahead of the first write to an address with TLS. A server that refuses the
+    /// client's certificate may reset the connection before its alert is read. The write would
+    /// then look as if its answer was lost.
+    fn confirm_handshake(&self, write: &Request) -> Result<(), Failure> {
+        if !self.address.starts_with("https:") || self.responds.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let (path, headers, body) = ("/healthz".to_owned(), Vec::new(), String::new());
+        let read = Request { method: "GET", path, released_path: None, headers, body, ..*write };
+        self.exchange(&read, &read.path).map(|_| ()).map_err(Failure::without_effect)
     }
 }
 
@@ -134,15 +168,12 @@ fn parse(bytes: &[u8]) -> Value {
     serde_json::from_slice(bytes).unwrap_or_else(|_| Value::String(String::from_utf8_lossy(bytes).into_owned()))
 }
 
-/// The failure of a request that got no answer. Where no connection was made, nothing was done.
+/// The failure of a request that got no answer. One that reached no node was not done.
 fn no_answer(error: &ureq::Error, request: &Request) -> Failure {
-    let never_sent = match error {
-        ureq::Error::Io(error) => error.kind() == std::io::ErrorKind::ConnectionRefused,
-        ureq::Error::HostNotFound | ureq::Error::ConnectProxyFailed(_) | ureq::Error::InvalidProxyUrl => true,
-        _ => false,
-    };
-    let why = no_answer::in_words(error, request.time());
-    if never_sent { Failure::Refused(why) } else { Failure::Unknown(why) }
+    match not_sent::cause(error) {
+        Some(cause) => Failure::Refused(no_answer::in_words(cause, request.time())),
+        None => Failure::Unknown(no_answer::in_words(error, request.time())),
+    }
 }
 
 /// Percent-encodes text for a path or a parameter.
@@ -185,7 +216,7 @@ impl Client {
     pub fn new(endpoints: &[String], timeout_ms: u32, Credentials { token, tls }: Credentials) -> Client {
         // A redirect leads to something that is no node.
         let agent = || Agent::config_builder().http_status_as_error(false).max_redirects(0).tls_config(tls.clone());
-        let (direct, proxied) = (agent().proxy(None).build().into(), agent().build().into());
+        let (direct, proxied) = (not_sent::agent(agent().proxy(None).build()), not_sent::agent(agent().build()));
         let authorization = token.map(|token| format!("Bearer {token}"));
         let last_answered = AtomicUsize::new(0);
         let mut client = Client { endpoints: Vec::new(), last_answered, timeout_ms, authorization, direct, proxied };
@@ -203,7 +234,7 @@ impl Client {
     pub fn endpoint(&self, address: &str) -> Endpoint {
         let uri = address.parse::<Uri>().unwrap_or_default();
         let agent = if proxies::is_direct(uri.host().unwrap_or_default()) { &self.direct } else { &self.proxied };
-        Endpoint { address: address.to_owned(), agent: agent.clone() }
+        Endpoint { address: address.to_owned(), agent: agent.clone(), responds: Arc::default() }
     }
 
     /// A request without a body.
@@ -306,6 +337,14 @@ impl Client {
     /// Sends a long-polling read. The next node is asked only after the current one has failed.
     pub fn poll(&self, request: Request) -> Result<Value, Failure> {
         self.try_each(Effect::Harmless, Duration::MAX, move |endpoint| endpoint.ask(&request))
+            .map_err(Failure::without_effect)
+    }
+
+    /// Like [`Client::read`], or like [`Client::poll`] if the request `waits`. Also returns the ID
+    /// of the cluster if the node tells it.
+    pub(crate) fn read_with_cluster(&self, request: Request, waits: bool) -> Result<(Value, Option<String>), Failure> {
+        let patience = if waits { Duration::MAX } else { READ_PATIENCE };
+        self.try_each(Effect::Harmless, patience, move |endpoint| endpoint.ask_with_cluster(&request))
             .map_err(Failure::without_effect)
     }
 

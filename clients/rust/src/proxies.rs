@@ -1,5 +1,5 @@
-//! Decides whether to connect to a node directly or through the proxy that is set in `http_proxy`
-//! or `ALL_PROXY`.
+//! Decides whether to connect to a node directly or through a proxy. `ureq` takes the proxy from
+//! the first of `ALL_PROXY`, `HTTPS_PROXY` and `HTTP_PROXY`, each also in small letters.
 //!
 //! Those variables are meant for connections to other machines, so loopback addresses bypass the
 //! proxy. The proxy cannot reach this machine's loopback addresses, and the client would get the

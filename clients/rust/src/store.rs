@@ -4,6 +4,7 @@ use crate::answer::{self, Failure};
 use crate::nodes::{Client, Credentials, encode};
 use crate::session::Session;
 use crate::tls;
+use crate::watch::{Polled, Poller};
 use serde_json::{Value, json};
 use std::fmt;
 use std::path::PathBuf;
@@ -13,8 +14,6 @@ use std::time::Duration;
 
 /// The shortest and the longest pause of a watcher while no node answers.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
-/// How long a node may wait for a change before it answers, in milliseconds.
-const POLL_MS: u32 = 2000;
 
 /// The value of a key. An absent key has the empty value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -155,16 +154,17 @@ impl Store {
     /// Yields the key's current entry, and then the entry after each change. Rapid changes may be
     /// coalesced into the last one.
     pub fn watch(&self, key: &str) -> Watch {
-        Watch { store: self.clone(), key: key.into(), seen: None, has_ended: false }
+        Watch { store: self.clone(), poller: Poller::new(key), has_ended: false }
     }
 }
 
 /// Watches a key for changes. It survives node restarts, and ends after a permanent error.
+///
+/// If the cluster was restored or rebuilt, it yields one [`Error::NotDone`] that says so. It then
+/// goes on with the present entry, whose version may be lower.
 pub struct Watch {
     store: Store,
-    key: String,
-    /// The version that was seen last.
-    seen: Option<u64>,
+    poller: Poller,
     /// Whether a permanent error was yielded.
     has_ended: bool,
 }
@@ -179,18 +179,10 @@ impl Iterator for Watch {
         let client = &self.store.client;
         let mut pause = PAUSE.0;
         loop {
-            let mut request = client.key_request("GET", &self.key);
-            if let Some(seen) = self.seen {
-                request.add_parameter(&format!("wait_ver_gt={seen}"));
-                request.timeout_ms = client.timeout_ms.min(POLL_MS);
-            }
-            match client.poll(request).map(|body| Entry::of(&body)) {
-                Ok(entry) if self.seen.is_none_or(|seen| entry.ver > seen) => {
-                    self.seen = Some(entry.ver);
-                    return Some(Ok(entry));
-                }
-                // The time was up without a change.
-                Ok(_) => pause = PAUSE.0,
+            match self.poller.poll(client) {
+                Ok(Polled::Changed(entry)) => return Some(Ok(Entry::of(&entry))),
+                Ok(Polled::Restored(why)) => return Some(Err(Error::NotDone(why))),
+                Ok(Polled::Unchanged) => pause = PAUSE.0,
                 Err(Failure::Refused(_) | Failure::Unknown(_) | Failure::SessionLost(_)) => {
                     thread::park_timeout(pause);
                     pause = (2 * pause).min(PAUSE.1);

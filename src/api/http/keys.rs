@@ -45,7 +45,11 @@ pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) ->
     } else if condition.none_of.is_some_and(|versions| versions.include(&entry)) {
         Ok(response::not_modified(&entry))
     } else {
-        Ok(response::entry_of(200, &entry))
+        let mut response = response::entry_of(200, &entry);
+        if let Some(id) = service.cluster_id().and_then(|id| HeaderValue::try_from(format!("{id:x}")).ok()) {
+            response.headers_mut().insert("paxos-cluster-id", id);
+        }
+        Ok(response)
     }
 }
 

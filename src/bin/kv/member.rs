@@ -59,7 +59,7 @@ fn change(client: &Client, method: &'static str, path: &str, fields: Fields, how
     if !fields.is_empty() {
         request.body = Value::from(fields).to_string();
     }
-    let changed = client.repeat(request)?;
+    let changed = client.repeat(request).map_err(|why| if how.dry_run { why.without_effect() } else { why })?;
     output::print(&changed.to_string())?;
     if let Some(command) = changed["command"].as_str() {
         output::note(&format!("start the new node with: {command}"));

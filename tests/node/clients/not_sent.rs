@@ -1,0 +1,108 @@
+//! A request that reached no node is "not done" in all three clients, and not "unknown".
+
+use super::{finished, python};
+use crate::security::{certify, tls};
+use paxos_client::answer::Failure;
+use paxos_client::nodes::{Client, Credentials};
+use paxos_harness::{Cluster, program, text, until};
+use std::io::{Read, Write};
+use std::net::TcpListener;
+use std::process::Command;
+
+/// Starts a server that answers the first bytes of each connection with `answer`, and closes it.
+fn answering(answer: &'static str) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    let address = listener.local_addr().expect("it is bound").to_string();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let _ = stream.read(&mut [0; 4096]).and_then(|_| stream.write_all(answer.as_bytes()));
+        }
+    });
+    address
+}
+
+/// Removes the proxy variables, and sets those for `proxy` if there is one.
+fn with_proxy<'a>(command: &'a mut Command, proxy: Option<&str>) -> &'a mut Command {
+    for name in ["all_proxy", "http_proxy", "https_proxy", "no_proxy"] {
+        command.env_remove(name).env_remove(name.to_uppercase());
+    }
+    command
+        .envs(proxy.into_iter().flat_map(|at| ["http_proxy", "https_proxy"].map(|name| (name, format!("http://{at}")))))
+}
+
+/// Asserts that `kv` and Python call writes to `endpoint` not done. They trust the CA in the
+/// directory `ca`, and show the certificate of `user`.
+fn is_not_done(cluster: &Cluster, endpoint: &str, ca: &str, user: &str, proxy: Option<&str>) {
+    const SCRIPT: &str = "
+import ssl, sys, paxos_kv
+endpoint, ca, certificate, key = sys.argv[1:]
+context = ssl.create_default_context(cafile=ca)
+context.load_cert_chain(certificate, key)
+try:
+    paxos_kv.KVStoreDict(endpoint, timeout=0.3, context=context).put('k', 'v', 1)
+except Exception as error:
+    print(type(error).__name__)
+";
+    let (ca, certificate, key) = (format!("{ca}/ca.pem"), format!("{user}.pem"), format!("{user}.key"));
+    for words in ["member remove 0", "config set window=8"] {
+        let mut kv = Command::new(program("kv"));
+        kv.args(["--timeout-ms=1", "--endpoint", endpoint, "--ca", &ca, "--cert", &certificate, "--cert-key", &key]);
+        kv.args(words.split(' ')).current_dir(cluster.directory.path());
+        let output = with_proxy(&mut kv, proxy).output().expect("kv runs");
+        assert_eq!(output.status.code(), Some(1), "{words} at {endpoint}: {}", text(&output.stderr));
+    }
+    let mut python = python();
+    python.args(["-c", SCRIPT, endpoint, &ca, &certificate, &key]).current_dir(cluster.directory.path());
+    let output = with_proxy(&mut python, proxy).output().expect("there is python3");
+    assert_eq!(finished(&output), "TimeoutError\n", "at {endpoint} through {proxy:?}");
+}
+
+#[test]
+fn a_refused_handshake_is_not_done() {
+    let mut cluster = Cluster::new(1, &[("tls", tls("required", "required"))]);
+    certify(&cluster);
+    assert!(cluster.node(&["certs", "config.json", "--into", "other", "--user", "ada"]).status.success());
+    cluster.start(0);
+    let node = format!("https://{}", cluster.stores[0]);
+    let trusted = paxos_client::tls::of_files(Some(&cluster.directory.path().join("tls/ca.pem")), None);
+    let credentials = Credentials { token: None, tls: trusted.expect("a CA") };
+    let client = Client::new(std::slice::from_ref(&node), 5000, credentials);
+    until("the node to answer", || client.read(client.request("GET", "/healthz", |_| true)).ok());
+    is_not_done(&cluster, &node, "other", "tls/user-ada", None);
+    is_not_done(&cluster, &node, "tls", "other/user-ada", None);
+    is_not_done(&cluster, &node, "tls", "tls/user-gone", None);
+}
+
+#[test]
+fn a_failure_before_the_request_is_not_done() {
+    let cluster = Cluster::new(1, &[]);
+    certify(&cluster);
+    let silent = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    let silent_at = silent.local_addr().expect("it is bound").to_string();
+    let asks_for_password = answering("HTTP/1.1 407 X\r\ncontent-length: 0\r\n\r\n");
+    for server in [&silent_at, &answering(""), &asks_for_password] {
+        is_not_done(&cluster, &format!("https://{server}"), "tls", "tls/user-ada", None);
+        // Only the proxy is told this name.
+        is_not_done(&cluster, "https://node.invalid:1", "tls", "tls/user-ada", Some(server));
+    }
+    is_not_done(&cluster, "http://node.invalid:1", "tls", "tls/user-ada", Some(&asks_for_password));
+}
+
+#[test]
+fn a_connection_that_ends_after_the_request_is_unknown() {
+    let client = Client::new(&[format!("http://{}", answering(""))], 20_000, Credentials::default());
+    let written = client.write_in("7.0", 1, client.key_request("DELETE", "k"));
+    assert!(matches!(written, Err(Failure::Unknown(_))), "{written:?}");
+}
+
+#[test]
+fn python_takes_addresses_with_and_without_tls_together() {
+    const SCRIPT: &str = "
+import sys, paxos_kv
+print(paxos_kv.KVStoreDict(*sys.argv[1:], timeout=60)['k'])
+";
+    let cluster = Cluster::started(1, &[]);
+    let closes = answering("");
+    let addresses = [format!("http://{closes}"), format!("https://{closes}"), format!("http://{}", cluster.stores[0])];
+    assert_eq!(finished(&python().args(["-c", SCRIPT]).args(addresses).output().expect("there is python3")), "None\n");
+}
