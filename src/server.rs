@@ -118,7 +118,9 @@ impl Server {
             started: started(),
         };
         let (stop, stopped) = watch::channel(false);
-        let service = Service::new(node, about, metrics, config.request_timeout_ms, stopped).of_running(&running);
+        let mut service = Service::new(node, about, metrics, config.request_timeout_ms, stopped).of_running(&running);
+        service.takes_certificates =
+            config.tls.as_ref().is_some_and(|tls| tls.clients != TlsMode::Off && tls.client_ca.is_some());
         let is_encrypted = config.tls.as_ref().is_some_and(|tls| tls.clients == TlsMode::Required);
         let scheme = if is_encrypted { "https" } else { "http" };
         let address = clients.local_addr().map_err(|error| error.to_string())?;

@@ -4,13 +4,31 @@ use super::error::Error;
 use paxos_runtime::machine::PermissionsRecord;
 use paxos_runtime::machine::users::Users;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use std::time::{Duration, SystemTime};
+use tokio::time::Instant;
 
 /// How long a node goes by users that a quorum has confirmed.
 pub(super) const VALID: Duration = Duration::from_secs(1);
-/// Clocks run at slightly different speeds.
-const CLOCKS_DIFFER: Duration = Duration::from_millis(50);
+/// So long after a change was applied, no node goes by the users from before it. It is more than
+/// [`VALID`], since clocks run at slightly different speeds.
+pub(super) const ALL_EXPIRE: Duration = Duration::from_millis(1050);
+
+/// A time by two clocks. The monotonic one stops while the machine is suspended, and the wall clock
+/// can be set back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Moment(Instant, SystemTime);
+
+impl Moment {
+    #[allow(clippy::disallowed_methods, reason = "the wall clock can only make a confirmation expire sooner")]
+    pub(super) fn now() -> Moment {
+        Moment(Instant::now(), SystemTime::now())
+    }
+
+    /// Whether both clocks say that less than [`VALID`] has passed until `now`.
+    fn is_recent(self, now: Moment) -> bool {
+        now.0.duration_since(self.0) < VALID && now.1.duration_since(self.1).is_ok_and(|passed| passed < VALID)
+    }
+}
 
 pub(super) struct AuthCache(Mutex<Known>);
 
@@ -18,12 +36,7 @@ struct Known {
     version: u64,
     users: Result<Arc<Users>, Error>,
     /// When the last linearizable read of the users began.
-    confirmed: Option<Instant>,
-}
-
-/// Waits until no node goes by the users from before a change that was just applied.
-pub(super) async fn until_all_expire() {
-    sleep(VALID + CLOCKS_DIFFER).await;
+    confirmed: Option<Moment>,
 }
 
 pub(super) fn parse(text: &str) -> Result<Users, Error> {
@@ -47,7 +60,7 @@ impl AuthCache {
     }
 
     /// Notes the `record` that a linearizable read found, which `began` at that time.
-    pub(super) fn confirm(&self, record: &PermissionsRecord, began: Instant) {
+    pub(super) fn confirm(&self, record: &PermissionsRecord, began: Moment) {
         let mut known = self.with(record);
         known.confirmed = known.confirmed.max(Some(began));
     }
@@ -55,7 +68,7 @@ impl AuthCache {
     /// The users of `record` or newer ones, and whether they were confirmed within [`VALID`].
     pub(super) fn newest(&self, record: &PermissionsRecord) -> (Result<Arc<Users>, Error>, bool) {
         let known = self.with(record);
-        (known.users.clone(), known.confirmed.is_some_and(|at| at.elapsed() < VALID))
+        (known.users.clone(), known.confirmed.is_some_and(|at| at.is_recent(Moment::now())))
     }
 
     /// The users of `record`, even if newer ones are known.
@@ -66,5 +79,19 @@ impl AuthCache {
         }
         drop(known);
         parse(&record.1).map(Arc::new)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_confirmation_expires_if_either_clock_says_so() {
+        let then @ Moment(monotonic, wall) = Moment::now();
+        assert!(then.is_recent(Moment(monotonic + VALID / 2, wall + VALID / 2)));
+        assert!(!then.is_recent(Moment(monotonic, wall + VALID)), "the machine was suspended");
+        assert!(!then.is_recent(Moment(monotonic + VALID, wall)));
+        assert!(!then.is_recent(Moment(monotonic, wall - VALID)), "the wall clock was set back");
     }
 }

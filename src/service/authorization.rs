@@ -8,6 +8,9 @@
 //!
 //! The node may apply more of the log while the operation waits. So whatever shows state, or
 //! changes the users, is authorized again against the very state that answers it.
+//!
+//! Only writes of one key depend on a clock. Every other change is authorized by a linearizable
+//! read before it is proposed: [`Service::authorize_by_quorum`].
 
 use super::caller::Identity;
 use super::context::{Consistency, Context};
@@ -16,6 +19,7 @@ use super::permission::Required;
 use super::state::Service;
 use paxos_model::replica::executor::Executor;
 use paxos_runtime::Machine;
+use paxos_runtime::machine::users::Users;
 use paxos_runtime::machine::{Hosted, PermissionsRecord};
 use std::sync::Arc;
 use tokio::time::timeout_at;
@@ -41,7 +45,7 @@ impl Service {
 
     /// The permissions of the state that this node has applied. A node that starts first applies
     /// the log that it has stored.
-    async fn published_permissions(&self, context: &Context<'_>) -> Result<PermissionsRecord, Error> {
+    pub(super) async fn published_permissions(&self, context: &Context<'_>) -> Result<PermissionsRecord, Error> {
         if let Some(record) = self.permissions.borrow().clone() {
             return Ok(record);
         }
@@ -66,16 +70,56 @@ impl Service {
         Ok(identity)
     }
 
+    /// Like [`Service::authorize`], by users that a quorum confirms now. So a node that was
+    /// suspended, with all of its clocks, lets in nobody who was removed meanwhile.
+    pub(super) async fn authorize_by_quorum(
+        &self,
+        context: &Context<'_>,
+        required: &Required,
+    ) -> Result<Option<Arc<Identity>>, Error> {
+        if self.auth.is_some() {
+            self.confirm(context.deadline, Consistency::Linearizable).await?;
+        }
+        self.authorize(context, required, Consistency::Local).await
+    }
+
+    /// The users in the state that has this `record`.
+    pub(super) fn users_of(&self, record: &PermissionsRecord) -> Result<Arc<Users>, Error> {
+        self.auth.as_ref().map_or_else(|| Ok(Arc::default()), |cache| cache.exactly(record))
+    }
+
     /// Refuses a caller who lacks the `required` permission in the state that has this `record`.
     pub(super) fn authorize_against(
         &self,
         context: &Context<'_>,
         required: &Required,
         record: &PermissionsRecord,
-    ) -> Result<(), Error> {
-        let Some(cache) = &self.auth else { return Ok(()) };
+    ) -> Result<Option<Arc<Identity>>, Error> {
+        let Some(cache) = &self.auth else { return Ok(None) };
         let identity = context.caller.identify(&cache.exactly(record)?)?;
-        identity.map_or(Ok(()), |identity| identity.check(required))
+        identity.as_ref().map_or(Ok(()), |identity| identity.check(required))?;
+        Ok(identity)
+    }
+
+    /// What `look` finds in what the node has published, if the caller has the `required`
+    /// permission at that moment. It does not wait for the node loop, which may hang.
+    pub(super) async fn authorized_look<T>(
+        &self,
+        context: &Context<'_>,
+        required: &Required,
+        look: impl Fn() -> T,
+    ) -> Result<T, Error> {
+        if self.auth.is_none() {
+            return Ok(look());
+        }
+        loop {
+            let record = self.published_permissions(context).await?;
+            let found = look();
+            if self.published_permissions(context).await?.0 == record.0 {
+                self.authorize_against(context, required, &record)?;
+                return Ok(found);
+            }
+        }
     }
 
     /// A copy of the applied state, in which the caller has the `required` permission.

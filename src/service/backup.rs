@@ -58,7 +58,7 @@ impl Service {
 
     /// Raises the floor, the version that absent keys show, and returns it. A restore does it last.
     pub(crate) async fn restore_floor(&self, context: &Context<'_>, floor: u64) -> Result<u64, Error> {
-        self.authorize(context, &Required::Write(Keys::all()), Consistency::Linearizable).await?;
+        self.authorize_by_quorum(context, &Required::Write(Keys::all())).await?;
         if floor > FLOOR_MAX {
             return Err(Error::invalid(format!("floor is {floor}, and may be at most {FLOOR_MAX}")));
         }
@@ -88,21 +88,17 @@ impl Service {
         if Machine::size(&Command::Write { puts: puts.clone(), atomic: true }) > RESTORE_BYTES_MAX {
             return Err(Rejection::TooLarge.because(format!("the entries are more than {RESTORE_BYTES_MAX} bytes")));
         }
-        let (mut session, mut confirmed) = (context.operation(), 0);
+        let mut session = context.operation();
         loop {
+            // This node may be late: only a confirmed state proves a permission or a conflict.
+            let confirmed = self.confirm(context.deadline, Consistency::Linearizable).await?;
             let executor = self.applied_state(context.deadline, confirmed).await?;
-            // A conflict shows an entry of this state.
             let record = executor.machine.permissions();
-            required.iter().try_for_each(|required| self.authorize_against(context, required, &record))?;
+            required.iter().try_for_each(|required| self.authorize_against(context, required, &record).map(drop))?;
             let lacking = match lacking(executor.machine.clone(), &puts) {
                 Ok(lacking) => lacking,
                 // The first attempt of the same operation was done, and others wrote a key since.
                 Err(_) if session.is_some_and(|(id, _)| executor.answer(&id, false).is_some()) => Vec::new(),
-                // This node may be late: only a confirmed state proves the conflict.
-                Err(_) if confirmed == 0 => {
-                    confirmed = self.confirm(context.deadline, Consistency::Linearizable).await?;
-                    continue;
-                }
                 Err(present) => return Ok(Restored::Conflict(present)),
             };
             // Send the command even if no entry is missing. The request may be a retry in a
@@ -122,7 +118,7 @@ impl Service {
             // The write had a conflict. A client's session caches that result and would return it
             // to a retry, so retry outside the session. That is safe because these writes name
             // their versions, and so are idempotent.
-            (session, confirmed) = (None, 0);
+            session = None;
         }
     }
 }

@@ -27,7 +27,7 @@ pub(crate) struct Caller {
 /// A caller as one version of the users knows it.
 pub(crate) struct Identity {
     /// The name of the user. That of a node has a slash, which no user's has.
-    pub(super) name: String,
+    name: String,
     permissions: Vec<Permission>,
     users: Arc<Users>,
 }
@@ -55,10 +55,30 @@ impl Caller {
         let (name, permissions) = self.look_up(users)?;
         let identity = Arc::new(Identity { name, permissions, users: users.clone() });
         // A certificate is looked at each time: it may end or be revoked while its request waits.
-        if matches!(self.credentials, Credentials::Token(_)) {
+        if self.has_token() {
             let _ = self.first.set(identity.clone());
         }
         Ok(Some(identity))
+    }
+
+    pub(super) fn has_token(&self) -> bool {
+        matches!(self.credentials, Credentials::Token(_))
+    }
+
+    pub(super) fn has_credentials(&self) -> bool {
+        !matches!(self.credentials, Credentials::None)
+    }
+
+    /// The owner that this caller was when all `users` were removed.
+    pub(super) fn former_owner<'a>(&self, users: &'a Users) -> Option<&'a str> {
+        match &self.credentials {
+            Credentials::Token(token) => users.former_owner_of_token(token),
+            Credentials::Certificate(certificate) => match certificate.holder()? {
+                Holder::User(name) => users.former_owner_of_name(name),
+                Holder::Node(_) => None,
+            },
+            Credentials::None => None,
+        }
     }
 
     fn look_up(&self, users: &Users) -> Result<(String, Vec<Permission>), Error> {
@@ -115,8 +135,18 @@ impl Identity {
         Err(Unknown::SessionLost.because("the session is not open, or not that of this user"))
     }
 
+    /// Whose sessions and idempotency keys this user has: see [`Users::owner`].
+    pub(super) fn owner(&self) -> String {
+        self.users.owner(&self.name)
+    }
+
+    /// Whether both come from one version of the users.
+    pub(super) fn is_of_same_users(&self, other: &Identity) -> bool {
+        Arc::ptr_eq(&self.users, &other.users)
+    }
+
     /// The mark in the name of a session that this user has opened.
     pub(super) fn mark(&self, session: SessionId) -> String {
-        self.users.mark(&self.name, &format!("{}.{}", session.slot, session.position))
+        self.users.mark(&self.owner(), &format!("{}.{}", session.slot, session.position))
     }
 }

@@ -65,7 +65,7 @@ impl Service {
 
     /// Raises the feature level, if every node supports the next one. Returns the level.
     pub(crate) async fn upgrade(&self, context: &Context<'_>) -> Result<u32, Error> {
-        self.authorize(context, &Required::Admin, Consistency::Linearizable).await?;
+        self.authorize_by_quorum(context, &Required::Admin).await?;
         let level = self.node.status().borrow().level;
         if level >= LEVEL {
             return Ok(level);
@@ -93,7 +93,7 @@ impl Service {
     /// Transfers the leadership from this node to node `to`, or to any other. Returns the new
     /// leader once it leads.
     pub(crate) async fn move_leader(&self, context: &Context<'_>, to: Option<u64>) -> Result<u64, Error> {
-        self.authorize(context, &Required::Admin, Consistency::Linearizable).await?;
+        self.authorize_by_quorum(context, &Required::Admin).await?;
         let members = self.members.all();
         if let Some(to) = to.filter(|to| !members.contains_key(to)) {
             return Err(Rejection::NoSuchNode.because(format!("there is no node {to}")));

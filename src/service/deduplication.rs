@@ -263,6 +263,17 @@ impl Table {
         self.records.get(&name).copied()
     }
 
+    /// The hashes of all idempotency keys that are remembered, in order.
+    pub(super) fn names(&self) -> Vec<u128> {
+        self.records.keys().copied().collect()
+    }
+
+    /// Builds a next row that writes nothing. Once it has a result, no row can be applied any more
+    /// that a node has built from this state or an earlier one.
+    pub(super) fn next_empty_row(&self) -> (OperationId, u64, Command) {
+        self.next_row(0, 0, marker(label(self.number)))
+    }
+
     /// Builds the next row for `put`. `name` is the hash of the idempotency key, and `request` is
     /// a checksum of the request. Returns the operation ID, the sequence number below which cached
     /// results may be dropped, and the command.

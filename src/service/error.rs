@@ -44,6 +44,8 @@ pub(crate) enum Rejection {
     UnsupportedCondition,
     /// The idempotency key belongs to another request.
     IdempotencyKeyReused,
+    /// The operation needs more time than the caller allows.
+    TooLittleTime,
     NoSuchUser,
     NoSuchNode,
 }
@@ -130,9 +132,11 @@ impl Error {
         Unknown::NoAnswer.because(why)
     }
 
-    /// The node answered a request with something that does not belong to it.
+    /// The node answered a request with something that does not belong to it. The text names only
+    /// its kind: it may be a reply that a session has cached, and that the caller must not see.
     pub(super) fn unexpected(answer: &(impl Debug + ?Sized)) -> Error {
-        Error::Internal(format!("the state machine answers {answer:?}"))
+        let kind: String = format!("{answer:?}").chars().take_while(char::is_ascii_alphabetic).collect();
+        Error::Internal(format!("the state machine answers {kind}, which belongs to another kind of request"))
     }
 }
 

@@ -97,7 +97,10 @@ pub(crate) async fn run(
                 waits(&"the log did not take it; the node tries again");
             } else {
                 let of_disk = file.clone();
-                match spawn_blocking(move || fs::remove_file(of_disk)).await {
+                // `node token` may have left another token meanwhile.
+                let remove =
+                    move || if read(&of_disk)?.number == new.number { fs::remove_file(of_disk) } else { Ok(()) };
+                match spawn_blocking(remove).await {
                     Ok(Ok(())) => {
                         tracing::info!(user = new.user, "the new token is in effect; clients must authenticate")
                     }

@@ -4,17 +4,30 @@
 //! To recognise a retry, the cluster records these writes in deduplication tables: client sessions
 //! that all nodes share. [`super::deduplication`] describes their format, and why no write is
 //! carried out twice. This file hashes the keys, opens tables and submits their rows.
+//!
+//! # Owners
+//!
+//! A key is hashed with its owner, so that users don't get each other's answers. While there are no
+//! users, it has none. So the hash changes when the first user is made and when all are removed,
+//! and a write also looks for the hash that it would have had before.
+//!
+//! A first attempt with that hash may still be under way at another node. Two rules keep it from
+//! being applied beside the retry. A row is built only from a state in which its key has that
+//! owner. And before the first look into a table after a change of the users, a node writes an
+//! empty row, which takes the number of every row that was built before.
 
-use super::caller::Identity;
 use super::context::{Consistency, Context};
 use super::deduplication::{self, Record, Row, TABLES, Table};
 use super::error::{Error, Rejection, Unavailable};
+use super::permission::{Keys, Required};
 use super::state::Service;
 use crc32fast::Hasher;
 use paxos_model::kv::{Entry, Put, Written};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::message::{Act, Done, OperationId};
+use paxos_runtime::machine::Hosted;
 use sha2::{Digest, Sha256};
+use std::sync::{Mutex, PoisonError};
 use tokio::sync::MutexGuard;
 use tokio::time::{Instant, timeout_at};
 
@@ -29,13 +42,25 @@ pub(crate) struct IdempotencyKey<'a> {
 }
 
 /// An idempotency key as the cluster stores it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct HashedKey {
-    /// The hash of the text.
+    /// The hash of the owner and the text.
     name: u128,
+    /// The hash from before the first user was made, or before all users were removed.
+    former_name: Option<u128>,
+    /// `None` if there are no users.
+    owner: Option<String>,
+    /// The version of the users that says so.
+    users_version: u64,
+    /// What the write requires.
+    required: Required,
     /// A checksum of what the request asks for.
     request: u32,
 }
+
+/// For each table: a version of the users, and the sorted hashes that the table had once no row
+/// from before that version could be applied. With them, few writes must lock a second table.
+pub(super) type FinalNames = [Mutex<Option<(u64, Vec<u128>)>>; TABLES];
 
 /// The result of a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,10 +77,24 @@ impl Answered {
     }
 }
 
-impl IdempotencyKey<'_> {
-    /// The stored form of this key, with which `user` writes `put`.
-    pub(super) fn hash(self, context: &Context<'_>, user: Option<&Identity>, put: &Put) -> Result<HashedKey, Error> {
-        let IdempotencyKey { text, condition } = self;
+/// The hash of the idempotency key `text` of this `owner`.
+fn name_of(owner: Option<&str>, text: &str) -> u128 {
+    let hash = match owner {
+        Some(owner) => Sha256::digest(format!("{owner}\n{text}")),
+        None => Sha256::digest(text),
+    };
+    u128::from_be_bytes(*hash.first_chunk().expect("the hash is longer"))
+}
+
+impl Service {
+    /// The stored form of the `key` with which the caller writes `put`.
+    pub(super) async fn hash_key(
+        &self,
+        context: &Context<'_>,
+        key: IdempotencyKey<'_>,
+        put: &Put,
+    ) -> Result<HashedKey, Error> {
+        let IdempotencyKey { text, condition } = key;
         let refused = |why: &str| Err(Rejection::InvalidIdempotencyKey.because(why));
         if !(1..=LENGTH_MAX).contains(&text.len()) {
             return refused(&format!("an idempotency key must have 1 to {LENGTH_MAX} bytes"));
@@ -63,19 +102,21 @@ impl IdempotencyKey<'_> {
         if context.session.is_some() {
             return refused("a request has either an idempotency key or a session");
         }
-        // Users may choose the same keys, and must not get each other's answers.
-        let hash = match user {
-            Some(user) => Sha256::digest(format!("{}\n{text}", user.name)),
-            None => Sha256::digest(text),
+        let (record, required) =
+            (self.published_permissions(context).await?, Required::Write(Keys::One(put.key.clone())));
+        let owner = self.authorize_against(context, &required, &record)?.map(|identity| identity.owner());
+        let former_name = match owner {
+            Some(_) => Some(name_of(None, text)),
+            None => context.caller.former_owner(&*self.users_of(&record)?).map(|owner| name_of(Some(owner), text)),
         };
-        let name: [u8; 16] = *hash.first_chunk().expect("the hash is longer");
         let mut checksum = Hasher::new();
         let ver = put.ver.map(|ver| ver.to_string()).unwrap_or_default();
         for part in [put.key.as_bytes(), put.val.as_bytes(), ver.as_bytes()].into_iter().chain(condition) {
             checksum.update(&part.len().to_le_bytes());
             checksum.update(part);
         }
-        Ok(HashedKey { name: u128::from_be_bytes(name), request: checksum.finalize() })
+        let name = name_of(owner.as_deref(), text);
+        Ok(HashedKey { name, former_name, owner, users_version: record.0, required, request: checksum.finalize() })
     }
 }
 
@@ -101,15 +142,57 @@ fn late() -> Error {
         .because("other writes with idempotency keys took all of its time; the request was not carried out")
 }
 
+/// The error of an operation that only prepares a write.
+fn nothing_written(error: Error) -> Error {
+    match error {
+        Error::Unknown(..) => Error::read_failed("no answer in time"),
+        _ => error,
+    }
+}
+
 impl Service {
+    /// The answer that the same request got under its former hash, if there is one.
+    pub(super) async fn former_answer(
+        &self,
+        context: &Context<'_>,
+        once: &HashedKey,
+        put: &Put,
+    ) -> Result<Option<Answered>, Error> {
+        let Some(name) = once.former_name else { return Ok(None) };
+        let former = HashedKey { name, ..once.clone() };
+        let final_names = || self.final_names[former.table()].lock().unwrap_or_else(PoisonError::into_inner);
+        let is_among_final = || {
+            let names = final_names();
+            let (_, names) = names.as_ref().filter(|(version, _)| *version >= once.users_version)?;
+            Some(names.binary_search(&name).is_ok())
+        };
+        if is_among_final() == Some(false) {
+            return Ok(None);
+        }
+        let mut known = self.lock_table(context.deadline, &former).await?;
+        self.read_table(context, &former, &mut known, 0).await?;
+        if is_among_final().is_none() {
+            if let Some((id, acknowledged_below, command)) = known.as_ref().map(Table::next_empty_row) {
+                let done = self.act(context.deadline, Some((id, acknowledged_below)), Act::Apply(command)).await;
+                done.map_err(nothing_written)?;
+                self.read_table(context, &former, &mut known, 0).await?;
+            }
+            *final_names() = Some((once.users_version, known.as_ref().map(Table::names).unwrap_or_default()));
+        }
+        // Another request with this text may be that of another client.
+        let record = known.as_ref().and_then(|table| table.record(name));
+        Ok(record.and_then(|record| once.answer(&record, put).ok()))
+    }
+
     /// Writes `put` in a row of a table, unless an earlier row has the idempotency key `once`.
-    pub(super) async fn put_once(&self, deadline: Instant, once: &HashedKey, put: Put) -> Result<Answered, Error> {
+    pub(super) async fn put_once(&self, context: &Context<'_>, once: &HashedKey, put: Put) -> Result<Answered, Error> {
+        let deadline = context.deadline;
         let mut known = self.lock_table(deadline, once).await?;
         loop {
             if Instant::now() >= deadline {
                 return Err(late());
             }
-            self.read_table(deadline, once, &mut known, 0).await?;
+            self.read_table(context, once, &mut known, 0).await?;
             let Some(table) = &*known else {
                 self.open_table(deadline, once).await?;
                 continue;
@@ -139,13 +222,13 @@ impl Service {
     /// The answer to an already completed request with the same idempotency key, if there is one.
     pub(super) async fn earlier_answer(
         &self,
-        deadline: Instant,
+        context: &Context<'_>,
         once: &HashedKey,
         put: &Put,
     ) -> Result<Option<Answered>, Error> {
-        let mut known = self.lock_table(deadline, once).await?;
-        let confirmed = self.confirm(deadline, Consistency::Linearizable).await?;
-        self.read_table(deadline, once, &mut known, confirmed).await?;
+        let mut known = self.lock_table(context.deadline, once).await?;
+        let confirmed = self.confirm(context.deadline, Consistency::Linearizable).await?;
+        self.read_table(context, once, &mut known, confirmed).await?;
         let record = known.as_ref().and_then(|table| table.record(once.name));
         record.map(|record| once.answer(&record, put)).transpose()
     }
@@ -154,15 +237,20 @@ impl Service {
         timeout_at(deadline, self.deduplication[once.table()].lock()).await.map_err(|_| late())
     }
 
-    /// Reads what the applied state has of the table, with everything below `slot`.
+    /// Reads what the applied state has of the table, with everything below `slot`. In that state
+    /// the caller must be allowed to write, and be the owner of the key.
     async fn read_table(
         &self,
-        deadline: Instant,
+        context: &Context<'_>,
         once: &HashedKey,
         known: &mut Option<Table>,
         slot: Slot,
     ) -> Result<(), Error> {
-        let executor = self.applied_state(deadline, slot).await?;
+        let executor = self.applied_state(context.deadline, slot).await?;
+        let identity = self.authorize_against(context, &once.required, &executor.machine.permissions())?;
+        if identity.map(|identity| identity.owner()) != once.owner {
+            return Err(Unavailable::Busy.because("the users have just changed; the request was not carried out"));
+        }
         if !known.as_mut().is_some_and(|table| table.read(&executor)) {
             *known = Table::find(&executor, once.table());
         }
@@ -171,10 +259,6 @@ impl Service {
 
     /// Opens a table. Others may do so at the same time: the applied state tells which one counts.
     async fn open_table(&self, deadline: Instant, once: &HashedKey) -> Result<(), Error> {
-        let nothing_written = |error| match error {
-            Error::Unknown(..) => Error::read_failed("no answer in time"),
-            _ => error,
-        };
         let session = match self.act(deadline, None, Act::OpenSession).await.map_err(nothing_written)? {
             Done::Opened(session) => session,
             other => return Err(Error::unexpected(&other)),

@@ -16,6 +16,7 @@ use paxos_model::replica::settings::Settings;
 use paxos_runtime::cluster::Member;
 use paxos_runtime::cluster::desired::{Desired, Step};
 use paxos_runtime::config::{check_address, split};
+use paxos_runtime::machine::Hosted;
 use paxos_runtime::node::Common;
 use paxos_runtime::{Command, transport};
 use stateright::actor::Id;
@@ -128,8 +129,10 @@ impl Service {
             Common::of(&self.authorized_state(context, &Required::Health, Consistency::Linearizable).await?);
         if until_settled && !is_settled(&common) {
             let mut changes = self.node.common();
-            if let Ok(Ok(settled)) = timeout_at(context.deadline, changes.wait_for(is_settled)).await {
-                common = settled.clone();
+            if timeout_at(context.deadline, changes.wait_for(is_settled)).await.is_ok_and(|found| found.is_ok()) {
+                let state = self.applied_state(context.deadline, 0).await?;
+                self.authorize_against(context, &Required::Health, &state.machine.permissions())?;
+                common = Common::of(&state);
             }
             self.authorize(context, &Required::Health, Consistency::Local).await?;
         }
@@ -221,6 +224,11 @@ impl Service {
             (state.applied, Common::of(&state))
         };
         let before = common.settings.clone().ok_or_else(|| level_too_low("members can be changed"))?;
+        let mut has_acted = false;
+        // A refusal would say that nothing was done.
+        let stopped = |has_acted: bool, error: Error| {
+            if has_acted { Error::write_unknown(&format!("the change was begun, but then: {error}")) } else { error }
+        };
         loop {
             let settings = common.settings.as_ref().unwrap_or(&before);
             match desired.next_step(settings, common.is_complete) {
@@ -266,10 +274,17 @@ impl Service {
                     if dry_run {
                         return Ok(self.changed(&desired, &before, None));
                     }
+                    // The caller may have been removed during a wait or a probe.
+                    let authorized = self.authorize_by_quorum(context, &Required::Admin).await;
+                    authorized.map_err(|error| stopped(has_acted, error))?;
                     self.act_in_temporary_session(context.deadline, act).await?;
+                    has_acted = true;
                 }
             }
-            common = Common::of(&self.applied_state(context.deadline, confirmed).await?);
+            let state = self.applied_state(context.deadline, confirmed).await?;
+            let authorized = self.authorize_against(context, &Required::Admin, &state.machine.permissions());
+            authorized.map_err(|error| stopped(has_acted, error))?;
+            common = Common::of(&state);
         }
     }
 

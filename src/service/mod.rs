@@ -53,5 +53,5 @@ pub(crate) use permission::{Keys, Required};
 pub(crate) use reads::KEYS_PER_PAGE;
 pub use state::{About, Service};
 pub(crate) use status::NodeStatus;
-pub(crate) use users::{Token, warn_if_open};
+pub(crate) use users::{Progress, SetUser, Token, warn_if_open};
 pub(crate) use writes::{Condition, Versions, Write};

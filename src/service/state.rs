@@ -2,6 +2,7 @@
 
 use super::auth_cache::AuthCache;
 use super::deduplication::Tables;
+use super::idempotency::FinalNames;
 use super::watches::Watches;
 use metrics_exporter_prometheus::PrometheusHandle;
 use paxos_model::replica::Options;
@@ -50,6 +51,8 @@ pub struct Service {
     pub(super) watches: Arc<Watches>,
     /// What this node knows of writes that have an idempotency key.
     pub(super) deduplication: Arc<Tables>,
+    /// The idempotency keys that the tables had after the latest change of the users.
+    pub(super) final_names: Arc<FinalNames>,
     /// The stores that this node refuses, and the peers that refuse its own.
     pub(super) refused_stores: Arc<RefusedStores>,
     /// What the peers have said about their versions.
@@ -58,6 +61,8 @@ pub struct Service {
     pub(super) transport: Option<(Arc<AddressBook>, Arc<Pins>)>,
     /// The node's certificates, if it uses TLS.
     pub(crate) tls: Option<Arc<Tls>>,
+    /// Whether users can authenticate with certificates at this node.
+    pub(crate) takes_certificates: bool,
     /// The permissions of the applied state.
     pub(super) permissions: watch::Receiver<Option<PermissionsRecord>>,
     /// `None` if this service enforces no permissions.
@@ -108,10 +113,12 @@ impl Service {
             listings: Arc::new(Semaphore::new(LISTINGS_MAX)),
             watches: Arc::default(),
             deduplication: Arc::default(),
+            final_names: Arc::default(),
             refused_stores: Arc::default(),
             versions: Arc::default(),
             transport: None,
             tls: None,
+            takes_certificates: false,
             auth: None,
             file: Arc::new(Settings::of_file(&Configuration::of_voters(1), &Options::default())),
             stop,

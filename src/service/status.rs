@@ -43,8 +43,25 @@ impl Service {
     /// Even if the read succeeds, this node is not ready while a peer refuses it because this
     /// node's store is not the one that the peer knew before. That peer ignores this node's votes,
     /// so the cluster may tolerate fewer failures than it appears to.
+    ///
+    /// A probe needs no token. But once there are users, only they learn why the node is not ready.
     pub(crate) async fn ready(&self, context: &Context<'_>) -> Result<(), Error> {
-        self.authorize(context, &Required::User, Consistency::Local).await?;
+        if context.caller.has_token() {
+            self.authorize(context, &Required::User, Consistency::Local).await?;
+            let readiness = self.readiness(context).await;
+            self.authorize(context, &Required::User, Consistency::Local).await?;
+            return readiness;
+        }
+        let Err(error) = self.readiness(context).await else { return Ok(()) };
+        let users = self.permissions.borrow().clone().and_then(|record| self.users_of(&record).ok());
+        // A probe is not looked up, since it would count as a denied request.
+        let may_know = users.is_some_and(|users| {
+            !users.are_enforced() || context.caller.has_credentials() && context.caller.identify(&users).is_ok()
+        });
+        Err(if may_know { error } else { Unavailable::NotReady.because("not ready") })
+    }
+
+    async fn readiness(&self, context: &Context<'_>) -> Result<(), Error> {
         let confirmed = self.confirm(context.deadline, Consistency::Linearizable).await;
         let peers: Vec<String> = self.refused_by().iter().map(|peer| format!("node {peer}")).collect();
         let refused = (!peers.is_empty()).then(|| {
@@ -66,21 +83,22 @@ impl Service {
         // The disk may be slow, so the caller is looked at both before and after it.
         self.authorize(context, &Required::Health, Consistency::Local).await?;
         let store_bytes = bytes_on_disk(&self.about.data).await;
-        // A statement of its own ends the borrow. A second one would wait behind the node loop,
-        // which waits for the first.
-        let replica = self.node.status().borrow().clone();
-        let status = NodeStatus {
-            about: self.about.clone(),
-            replica,
-            members: self.members.all(),
-            refuses: self.refused_stores.of_peers(self.about.node),
-            refused_by: self.refused_by(),
-            removed: self.is_removed(),
-            fenced: self.node.fenced(),
-            store_bytes,
+        let look = || {
+            // A statement of its own ends the borrow. A second one would wait behind the node loop,
+            // which waits for the first.
+            let replica = self.node.status().borrow().clone();
+            NodeStatus {
+                about: self.about.clone(),
+                replica,
+                members: self.members.all(),
+                refuses: self.refused_stores.of_peers(self.about.node),
+                refused_by: self.refused_by(),
+                removed: self.is_removed(),
+                fenced: self.node.fenced(),
+                store_bytes,
+            }
         };
-        self.authorize(context, &Required::Health, Consistency::Local).await?;
-        Ok(status)
+        self.authorized_look(context, &Required::Health, look).await
     }
 
     /// The metrics of this process, as the installed recorder renders them.

@@ -2,6 +2,7 @@
 //!
 //! Nothing here looks at the caller. The operations that use these functions authorize it.
 
+use super::auth_cache::Moment;
 use super::context::{Consistency, Context};
 use super::error::{Error, Unavailable};
 use super::state::Service;
@@ -122,7 +123,7 @@ impl Service {
     /// Confirms by a read that this node's state is as new as `consistency` demands. Returns the
     /// first slot that was not yet applied at the time of the read.
     pub(super) async fn confirm(&self, deadline: Instant, consistency: Consistency) -> Result<Slot, Error> {
-        let began = Instant::now();
+        let began = Moment::now();
         // Any key would do. With this one, the read also renews the cached users.
         let (users, applied) = self.read(deadline, &USERS_KEY.into(), consistency).await?;
         if let (Some(cache), Consistency::Linearizable) = (&self.auth, consistency) {

@@ -42,7 +42,7 @@ fn context(caller: &Caller) -> Context<'_> {
     Context { caller, deadline: Instant::now() + Duration::from_secs(60), session: None }
 }
 
-/// The error of each operation, or `None` if it succeeds. Readiness is left out: it takes any user.
+/// The error of each operation, or `None` if it succeeds. Readiness is left out: it needs no token.
 async fn errors(service: &Service, context: &Context<'_>) -> Vec<(&'static str, Option<Error>)> {
     let (key, how, local) = (Key::new("k").expect("a key"), How::default(), Consistency::Local);
     let write = Write { key: key.clone(), val: "v".into(), ver: None, condition: None, idempotency_key: None };
@@ -88,7 +88,7 @@ async fn every_operation_refuses_a_caller_without_credentials_or_permission() {
     let (service, _stop) = service().await;
     let refusals = async {
         let admin = Caller::new(Credentials::Token("secret".into()));
-        let (_, token) = service.set_user(&context(&admin), "guest", &[], Token::New).await.expect("a user");
+        let SetUser { token, .. } = service.set_user(&context(&admin), "guest", &[], Token::New).await.expect("a user");
         for (credentials, expected) in [
             (Credentials::None, Rejection::NoCredentials),
             (Credentials::Token("wrong".into()), Rejection::UnknownCaller),
@@ -98,7 +98,7 @@ async fn every_operation_refuses_a_caller_without_credentials_or_permission() {
             for (name, error) in errors(&service, &context(&caller)).await {
                 assert!(matches!(error, Some(Error::Rejected(why, _)) if why == expected), "{name}: {error:?}");
             }
-            assert_eq!(service.ready(&context(&caller)).await.is_ok(), expected == Rejection::Denied);
+            assert_eq!(service.ready(&context(&caller)).await.is_ok(), expected != Rejection::UnknownCaller);
         }
     };
     tokio::select! {

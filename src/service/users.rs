@@ -1,8 +1,10 @@
 //! Lists and changes the users.
 //!
 //! A change is a write that is conditional on the version of the users by which it was allowed.
+//! Its answer waits until the auth caches of the other nodes have expired, but not beyond the
+//! deadline. A change that revokes something is not begun without the time for that.
 
-use super::auth_cache::{self, VALID, until_all_expire};
+use super::auth_cache::{self, ALL_EXPIRE, VALID};
 use super::context::{Consistency, Context};
 use super::error::{Error, Rejection};
 use super::permission::Required;
@@ -12,12 +14,47 @@ use paxos_model::replica::message::{Act, Done};
 use paxos_runtime::cluster::maintenance::submit_apart;
 use paxos_runtime::machine::users::{Permission, USERS_KEY, User, Users, hash, new_token, record_of};
 use paxos_runtime::node::{ClientAnswer, NodeHandle};
-use paxos_runtime::{Command, Outcome, Request};
+use paxos_runtime::{Command, Outcome, Request, VALUE_MAX};
 use std::collections::BTreeMap;
-use tokio::time::sleep;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// The time for one attempt of a node to read the users for itself, in milliseconds.
 const TIMEOUT_MS: u32 = 2000;
+/// A change stops waiting so long before its deadline, so that the answer arrives in time.
+const ANSWER_TIME: Duration = Duration::from_millis(50);
+
+/// What has become of a change that was proposed.
+pub(crate) enum Progress {
+    /// It is made. What it revokes counts at no node.
+    Done,
+    /// It is made, but other nodes may accept what it revokes for up to a second.
+    Pending,
+    /// It may be made, now or later.
+    Unknown(Error),
+}
+
+impl Progress {
+    /// The answer to a change that has no token to deliver.
+    fn without_token(self) -> Result<(), Error> {
+        match self {
+            Progress::Done => Ok(()),
+            Progress::Pending => {
+                Err(Error::write_unknown("the change is made, but other nodes may not know it for another second"))
+            }
+            Progress::Unknown(error) => Err(error),
+        }
+    }
+}
+
+/// A user that was added or changed.
+pub(crate) struct SetUser {
+    pub(crate) user: User,
+    /// The token, if it is new: only its hash is kept.
+    pub(crate) token: Option<String>,
+    /// Always `Done` without a token. A token that may count must reach the caller in any case.
+    pub(crate) progress: Progress,
+}
 
 /// What becomes of the token of a user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,45 +74,48 @@ impl Service {
         Ok(users.users)
     }
 
-    /// Adds or changes a user. Returns it, and its token if that is new: only the hash is kept.
+    /// Adds or changes a user.
     pub(crate) async fn set_user(
         &self,
         context: &Context<'_>,
         name: &str,
         permissions: &[Permission],
         token: Token,
-    ) -> Result<(User, Option<String>), Error> {
+    ) -> Result<SetUser, Error> {
         let change = |users: &mut Users| {
             let before = users.users.get(name);
             let new = (token == Token::New || before.is_none() && token == Token::Keep).then(new_token);
             let kept = before.filter(|_| token == Token::Keep).and_then(|user| user.token.clone());
             let user = User { rights: permissions.to_vec(), token: new.as_deref().map(hash).or(kept) };
             users.set(name, user.clone()).map_err(Error::invalid)?;
+            users.must_have_admin(self.takes_certificates).map_err(Error::invalid)?;
             Ok((user, new))
         };
-        self.change_users(context, change).await
+        let ((user, token), progress) = self.change_users(context, change).await?;
+        if token.is_none() {
+            return progress.without_token().map(|()| SetUser { user, token, progress: Progress::Done });
+        }
+        Ok(SetUser { user, token, progress })
     }
 
     /// Removes a user, whose token is void then.
     pub(crate) async fn remove_user(&self, context: &Context<'_>, name: &str) -> Result<(), Error> {
         let change = |users: &mut Users| {
-            users
-                .users
-                .remove(name)
-                .ok_or_else(|| Rejection::NoSuchUser.because(format!("there is no user {name:?}")))?;
-            users.must_have_admin().map_err(Error::invalid)
+            if !users.remove(name) {
+                return Err(Rejection::NoSuchUser.because(format!("there is no user {name:?}")));
+            }
+            users.must_have_admin(self.takes_certificates).map_err(Error::invalid)
         };
-        self.change_users(context, change).await
+        self.change_users(context, change).await?.1.without_token()
     }
 
     /// Removes all users. Then everybody may do everything.
     pub(crate) async fn remove_all_users(&self, context: &Context<'_>) -> Result<(), Error> {
-        // First tokens stay known, so that none of them counts again.
         let change = |users: &mut Users| {
-            users.users.clear();
+            users.remove_all();
             Ok(())
         };
-        self.change_users(context, change).await
+        self.change_users(context, change).await?.1.without_token()
     }
 
     /// The users that the log has now, among whom the caller is an administrator, and their entry.
@@ -85,12 +125,19 @@ impl Service {
         Ok((auth_cache::parse(&entry.val)?, entry))
     }
 
-    /// Changes the users, and returns once no node goes by the old ones.
+    /// How long other nodes may go by the old users after a change.
+    fn time_to_spread(&self) -> Duration {
+        let is_complete = self.node.common().borrow().is_complete;
+        if is_complete && self.members.all().len() <= 1 { Duration::ZERO } else { ALL_EXPIRE }
+    }
+
+    /// Changes the users, and returns once no node goes by the old ones, or at the deadline.
     async fn change_users<T>(
         &self,
         context: &Context<'_>,
         change: impl Fn(&mut Users) -> Result<T, Error>,
-    ) -> Result<T, Error> {
+    ) -> Result<(T, Progress), Error> {
+        let answer_by = context.deadline - ANSWER_TIME;
         self.authorize(context, &Required::Admin, Consistency::Linearizable).await?;
         loop {
             let (mut users, entry) = self.read_users(context).await?;
@@ -99,15 +146,33 @@ impl Service {
                 let why = "there are no users, so everybody may do everything. `node token` makes the first one";
                 return Err(Rejection::NoUsers.because(why));
             }
+            let before = users.clone();
             let result = change(&mut users)?;
-            match self.act_in_temporary_session(context.deadline, write(&users, &entry)).await? {
-                done if is_written(&done) => {
-                    until_all_expire().await;
-                    return Ok(result);
+            if users.value().len() > VALUE_MAX {
+                return Err(Error::invalid(format!("all users with their permissions may take {VALUE_MAX} bytes")));
+            }
+            let (revokes, time_to_spread) = (users.revoke_any_of(&before), self.time_to_spread());
+            if revokes && !time_to_spread.is_zero() && Instant::now() + time_to_spread > answer_by {
+                return Err(Rejection::TooLittleTime.because(
+                    "revoking a token or a permission takes more than a second, and the request has less time left: \
+                     give it a timeout_ms of 2000 or more. Nothing was changed",
+                ));
+            }
+            match self.act_in_temporary_session(context.deadline, write(&users, &entry)).await {
+                Ok(done) if is_written(&done) => {
+                    let spread = Instant::now() + self.time_to_spread();
+                    sleep_until(spread.min(answer_by)).await;
+                    let is_pending = revokes && spread > Instant::now();
+                    return Ok((result, if is_pending { Progress::Pending } else { Progress::Done }));
                 }
                 // Somebody else has changed them meanwhile.
-                Done::Applied(Reply::Written(_)) => {}
-                other => return Err(Error::unexpected(&other)),
+                Ok(Done::Applied(Reply::Written(_))) if Instant::now() < context.deadline => {}
+                Ok(Done::Applied(Reply::Written(_))) => {
+                    return Err(Error::read_failed("others changed the users all the time"));
+                }
+                Ok(other) => return Err(Error::unexpected(&other)),
+                Err(error @ Error::Unknown(..)) => return Ok((result, Progress::Unknown(error))),
+                Err(error) => return Err(error),
             }
         }
     }
@@ -169,7 +234,7 @@ pub(super) async fn set_first_token(node: &NodeHandle, number: &str, of: u64, na
     }
     let is_done = submit_apart(node, write(&users, &entry)).await.as_ref().is_some_and(is_written);
     if is_done {
-        until_all_expire().await;
+        sleep(ALL_EXPIRE).await;
     }
     is_done
 }

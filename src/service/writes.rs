@@ -8,6 +8,7 @@
 //! if the key still has the version that was read. If the version has changed, the node checks the
 //! condition again.
 
+use super::caller::Identity;
 use super::context::{Consistency, Context};
 use super::error::{Error, Rejection};
 use super::idempotency::{Answered, HashedKey, IdempotencyKey};
@@ -77,23 +78,71 @@ impl Service {
             return Err(Error::invalid(format!("ver may be at most {VERSION_MAX}")));
         }
         let put = Put { key: key.text().clone(), val, ver };
-        let once = idempotency_key.map(|key| key.hash(context, identity.as_deref(), &put)).transpose()?;
-        let answered = match condition {
-            None => self.put(context, once.as_ref(), put).await,
+        // A session answers with the reply of the first write that had this number.
+        let sent = context.session.is_some().then(|| put.clone());
+        let answered = match (idempotency_key, condition) {
+            (None, None) => self.put(context, None, put).await,
             // Boxed, as is `put_once`, so that the future of a plain write stays small.
-            Some(condition) => Box::pin(self.put_if(context, &required, &condition, once.as_ref(), &put)).await,
+            (key, condition) => Box::pin(self.put_with(context, &required, key, condition, put)).await,
         }?;
-        // A conflict shows the present entry, and the caller may have been removed meanwhile.
-        // Nothing was written, so the refusal is true.
-        if matches!(answered.written, Written::Conflict(_)) {
-            self.authorize(context, &required, Consistency::Local).await?;
+        match &answered.written {
+            Written::Applied(entry) if sent.is_none_or(|put| put.key == entry.key && put.val == entry.val) => {
+                Ok(answered)
+            }
+            _ => Box::pin(self.authorized_reply(context, identity, answered)).await,
         }
-        Ok(answered)
+    }
+
+    /// Authorizes a reply that shows what the caller has not sent: a conflict, or the cached reply
+    /// to another write. This request has written nothing, so a refusal is true. `admitted` is the
+    /// caller as it was before the write was submitted.
+    async fn authorized_reply(
+        &self,
+        context: &Context<'_>,
+        admitted: Option<Arc<Identity>>,
+        answered: Answered,
+    ) -> Result<Answered, Error> {
+        let (Written::Applied(entry) | Written::Conflict(entry)) = &answered.written;
+        let required = Required::Read(Keys::One(entry.key.clone()));
+        let identity = self.authorize(context, &required, Consistency::Local).await?;
+        let are_same_users = match (admitted, identity) {
+            (Some(before), Some(after)) => before.is_of_same_users(&after),
+            (before, after) => before.is_none() && after.is_none(),
+        };
+        if are_same_users || matches!(answered.written, Written::Applied(_)) {
+            return Ok(answered);
+        }
+        // It is not known which users the state of the conflict had. Versions only rise, so the
+        // present entry conflicts, too.
+        let (present, _) = self.authorized_entry(context, &required, &entry.key, Consistency::Local).await?;
+        Ok(Answered::first(Written::Conflict(present)))
+    }
+
+    /// Writes `put` with an idempotency key, a condition, or both.
+    async fn put_with(
+        &self,
+        context: &Context<'_>,
+        required: &Required,
+        key: Option<IdempotencyKey<'_>>,
+        condition: Option<Condition>,
+        put: Put,
+    ) -> Result<Answered, Error> {
+        let mut once = None;
+        if let Some(key) = key {
+            let once = once.insert(self.hash_key(context, key, &put).await?);
+            if let Some(former) = self.former_answer(context, once, &put).await? {
+                return Ok(former);
+            }
+        }
+        match condition {
+            None => self.put(context, once.as_ref(), put).await,
+            Some(condition) => self.put_if(context, required, &condition, once.as_ref(), &put).await,
+        }
     }
 
     async fn put(&self, context: &Context<'_>, once: Option<&HashedKey>, put: Put) -> Result<Answered, Error> {
         if let Some(once) = once {
-            return Box::pin(self.put_once(context.deadline, once, put)).await;
+            return Box::pin(self.put_once(context, once, put)).await;
         }
         match self.apply(context, Command::Write { puts: vec![put], atomic: false }).await? {
             Reply::Written(mut written) if written.len() == 1 => Ok(Answered::first(written.remove(0))),
@@ -121,7 +170,7 @@ impl Service {
             if !holds || next > VERSION_MAX || put.ver.is_some_and(|ver| ver < next) {
                 // The first attempt of the same request may have changed the entry.
                 if let Some(once) = once
-                    && let Some(earlier) = self.earlier_answer(context.deadline, once, put).await?
+                    && let Some(earlier) = self.earlier_answer(context, once, put).await?
                 {
                     return Ok(earlier);
                 }

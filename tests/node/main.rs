@@ -35,3 +35,4 @@ mod security;
 mod small_store;
 mod snapshots;
 mod trace;
+mod users;

@@ -57,7 +57,7 @@ fn until_ready(cluster: &Cluster, node: usize) {
 }
 
 /// Sends the request of an exchange: its `method`, `path`, `headers` and `body`.
-fn send(cluster: &Cluster, node: usize, exchange: &Value) -> Answer {
+pub(super) fn send(cluster: &Cluster, node: usize, exchange: &Value) -> Answer {
     let field = |name: &str| exchange[name].as_str().expect("text");
     let (method, path, body) = (field("method"), field("path"), field("body"));
     let headers = exchange["headers"].as_object().expect("an object").iter();

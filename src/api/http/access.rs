@@ -12,8 +12,6 @@ use std::sync::Arc;
 pub(super) enum Access {
     /// No credentials.
     Public,
-    /// To be any user.
-    Readiness,
     /// The permission `health`.
     Health,
     /// To read the requested key.
@@ -48,7 +46,7 @@ pub(super) async fn admit(
     request.refuse_if_late()?;
     let consistency = match access {
         // The state of a node can be seen even if it reaches no other.
-        Access::Readiness | Access::Health => Consistency::Local,
+        Access::Health => Consistency::Local,
         _ if request.is_read() => request.consistency().unwrap_or(Consistency::Linearizable),
         _ => Consistency::Linearizable,
     };
@@ -67,7 +65,7 @@ pub(super) async fn admit(
 
 fn required(request: &HttpRequest, access: Access, rest: &str) -> Result<Vec<Required>, HttpError> {
     Ok(vec![match access {
-        Access::Public | Access::Readiness => Required::User,
+        Access::Public => Required::User,
         Access::Health => Required::Health,
         Access::ReadKey => Required::Read(Keys::One(request.key(rest)?.text().clone())),
         Access::ReadPrefix => Required::Read(Keys::Prefix(request.parameter("prefix")?.unwrap_or("").into())),

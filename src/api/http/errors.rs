@@ -189,7 +189,7 @@ impl From<Error> for HttpError {
                 }
                 Rejection::IdempotencyKeyReused => return about("idempotency-key", ErrorCode::KeyReused),
                 Rejection::NoSuchUser => ErrorCode::NotFound,
-                Rejection::NoSuchNode => ErrorCode::BadParameter,
+                Rejection::NoSuchNode | Rejection::TooLittleTime => ErrorCode::BadParameter,
             },
             Error::ConditionFailed(entry) => {
                 let header = entity_tag(&entry).map(|tag| (ETAG, tag));

@@ -56,7 +56,7 @@ pub const ROUTES: &[Route] = &[
     route("/session", &["POST"], "session", Access::OpenSession, boxed!(sessions::open)),
     route("/session/{id}", &["DELETE"], "session", Access::EndSession, boxed!(sessions::end)),
     route("/healthz", &["GET"], "operator", Access::Public, boxed!(operator::healthz)).beyond_limit(),
-    route("/readyz", &["GET"], "operator", Access::Readiness, boxed!(operator::readyz)).beyond_limit(),
+    route("/readyz", &["GET"], "operator", Access::Public, boxed!(operator::readyz)).beyond_limit(),
     route("/metrics", &["GET"], "operator", Access::Health, boxed!(operator::metrics)).beyond_limit(),
     route("/status", &["GET"], "operator", Access::Health, boxed!(operator::status)),
     route("/config", &["GET"], "operator", Access::Health, boxed!(cluster::config)),

@@ -3,7 +3,7 @@
 use super::errors::ErrorCode;
 use super::request::{HttpRequest, decode};
 use super::response::{Handled, json_of};
-use crate::service::{Service, Token};
+use crate::service::{Progress, Service, SetUser, Token};
 use paxos_runtime::machine::users::{Permission, User};
 use paxos_runtime::util::strict_json::Object;
 use serde::Deserialize;
@@ -50,11 +50,19 @@ pub(super) async fn set(service: &Service, request: &HttpRequest, name: &str) ->
         TokenName::New => Token::New,
         TokenName::None => Token::None,
     };
-    let (user, token) = service.set_user(&request.context(), &name, &rights, token).await?;
+    let SetUser { user, token, progress } = service.set_user(&request.context(), &name, &rights, token).await?;
     let mut answer = to_json(&name, &user);
-    if let Some(token) = token {
-        answer["token"] = token.into();
+    let Some(token) = token else { return Ok(json_of(200, &answer)) };
+    match progress {
+        Progress::Done => {}
+        Progress::Pending => answer["pending"] = true.into(),
+        Progress::Unknown(error) => {
+            let (code, why) =
+                (ErrorCode::OutcomeUnknown, format!("{error}. If the change is made, the token is {token}"));
+            return Ok(json_of(code.status(), &json!({"error": why, "code": code.name(), "token": token})));
+        }
     }
+    answer["token"] = token.into();
     Ok(json_of(200, &answer))
 }
 

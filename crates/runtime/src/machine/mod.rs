@@ -33,6 +33,7 @@
 
 mod kv;
 mod laws;
+mod serials;
 #[doc(hidden)]
 pub mod users;
 

@@ -4,6 +4,7 @@
 //! that value. What a permission allows is left to the service above the runtime.
 
 use super::PermissionsRecord;
+use super::serials::Serials;
 use crate::KEY_MAX;
 use paxos_model::kv::Entry;
 use ring::hmac;
@@ -17,6 +18,9 @@ pub const USERS_KEY: &str = "";
 /// The most users of a cluster, and the most permissions of one.
 const USERS_MAX: usize = 1000;
 const PERMISSIONS_MAX: usize = 64;
+/// The key of `first_tokens` that holds the serial numbers; no node has this number. Version 0.2.0
+/// refuses a record with another field, and keeps this map when it changes the users.
+const SERIALS: u64 = u64::MAX;
 /// The longest name of a user, in bytes.
 const NAME_MAX: usize = 64;
 /// The size of the mark in the name of a session.
@@ -101,17 +105,31 @@ pub struct Users {
     /// For each node, the last first token that it has brought: it counts once.
     #[serde(default)]
     pub first_tokens: BTreeMap<u64, String>,
+    #[serde(skip)]
+    serials: Serials,
 }
 
 impl Users {
     /// The users in the value that the log has, which is empty if there never were any.
     pub fn parse(value: &str) -> Result<Users, String> {
-        if value.is_empty() { Ok(Users::default()) } else { serde_json::from_str(value).map_err(|e| e.to_string()) }
+        if value.is_empty() {
+            return Ok(Users::default());
+        }
+        let mut users: Users = serde_json::from_str(value).map_err(|error| error.to_string())?;
+        if let Some(serials) = users.first_tokens.remove(&SERIALS) {
+            users.serials = serde_json::from_str(&serials).map_err(|error| error.to_string())?;
+        }
+        Ok(users)
     }
 
     /// The text that the log holds.
     pub fn value(&self) -> String {
-        serde_json::to_string(self).expect("users have a form in JSON")
+        let mut stored = self.clone();
+        if self.serials != Serials::default() {
+            let serials = serde_json::to_string(&self.serials).expect("serial numbers have a form in JSON");
+            stored.first_tokens.insert(SERIALS, serials);
+        }
+        serde_json::to_string(&stored).expect("users have a form in JSON")
     }
 
     /// Whether permissions are enforced, which they are once there is a user.
@@ -125,10 +143,27 @@ impl Users {
         self.users.iter().find(|(_, user)| user.token.as_ref() == Some(&hash))
     }
 
-    /// The mark in the names of sessions that `user` has opened. Nobody can guess that of another.
-    pub fn mark(&self, user: &str, session: &str) -> String {
+    /// The owner of the sessions and idempotency keys of the user `name`: the name with its serial
+    /// number. No other user has had it, or will.
+    pub fn owner(&self, name: &str) -> String {
+        self.serials.owner(name)
+    }
+
+    /// The owner that this token stood for when all users were removed.
+    pub fn former_owner_of_token(&self, token: &str) -> Option<&str> {
+        let hash = hash(token);
+        self.serials.former.iter().find(|(_, token)| token.as_ref() == Some(&hash)).map(|(owner, _)| &**owner)
+    }
+
+    /// The owner that this name stood for when all users were removed.
+    pub fn former_owner_of_name(&self, name: &str) -> Option<&str> {
+        self.serials.former.iter().map(|(owner, _)| &**owner).find(|owner| owner.split('/').next() == Some(name))
+    }
+
+    /// The mark in the names of sessions that `owner` has opened. Nobody can guess that of another.
+    pub fn mark(&self, owner: &str, session: &str) -> String {
         let key = hmac::Key::new(hmac::HMAC_SHA256, self.secret.as_bytes());
-        let tag = hmac::sign(&key, format!("{session} {user}").as_bytes());
+        let tag = hmac::sign(&key, format!("{session} {owner}").as_bytes());
         hex(&tag.as_ref()[..MARK_BYTES])
     }
 
@@ -147,20 +182,54 @@ impl Users {
         if user.rights.len() > PERMISSIONS_MAX {
             return Err(format!("a user has up to {PERMISSIONS_MAX} permissions"));
         }
-        self.users.insert(name.to_owned(), user);
+        if self.users.insert(name.to_owned(), user).is_none() {
+            self.serials.add(name);
+        }
         if self.users.len() > USERS_MAX {
             return Err(format!("a cluster has up to {USERS_MAX} users"));
         }
-        self.must_have_admin()
+        Ok(())
     }
 
-    /// Refuses users of whom none is an administrator.
-    pub fn must_have_admin(&self) -> Result<(), String> {
-        let is_admin = |user: &User| user.rights.contains(&Permission::Admin);
-        if self.users.values().any(is_admin) {
+    /// Removes a user. Returns whether there was one.
+    pub fn remove(&mut self, name: &str) -> bool {
+        let was_user = self.users.remove(name).is_some();
+        if was_user {
+            self.serials.remove(name, |name| self.users.contains_key(name));
+        }
+        was_user
+    }
+
+    /// Removes all users. First tokens stay known, so that none of them counts again.
+    pub fn remove_all(&mut self) {
+        self.serials.former = self.users.iter().map(|(name, user)| (self.owner(name), user.token.clone())).collect();
+        for name in std::mem::take(&mut self.users).keys() {
+            self.serials.remove(name, |_| false);
+        }
+    }
+
+    /// Refuses users of whom no administrator can authenticate. One without a token can do so only
+    /// if the node `takes_certificates`.
+    pub fn must_have_admin(&self, takes_certificates: bool) -> Result<(), String> {
+        let mut admins = self.users.values().filter(|user| user.rights.contains(&Permission::Admin)).peekable();
+        let remedy = match admins.peek() {
+            None => "`kv user remove-all` lets everybody do everything again",
+            Some(_) => "No administrator would have a token, and this node takes no certificates (`tls.client_ca`)",
+        };
+        if admins.any(|user| takes_certificates || user.token.is_some()) {
             return Ok(());
         }
-        Err("then nobody could administer the cluster. `kv user remove-all` lets everybody do everything again".into())
+        Err(format!("then nobody could administer the cluster. {remedy}"))
+    }
+
+    /// Whether a token or a permission that counts `before` is missing here.
+    pub fn revoke_any_of(&self, before: &Users) -> bool {
+        before.users.iter().any(|(name, old)| {
+            self.users.get(name).is_none_or(|new| {
+                old.token.is_some() && old.token != new.token
+                    || old.rights.iter().any(|right| !new.rights.contains(right))
+            })
+        })
     }
 }
 
@@ -227,12 +296,19 @@ mod tests {
     fn users_are_known_by_their_tokens_and_one_can_always_administer() {
         let mut users = Users::default();
         let user = |right: &str, token: &str| User { rights: rights(&[right]), token: Some(hash(token)) };
-        assert!(users.set("a", user("read:", "x")).is_err(), "there would be no administrator");
-        users.set("root", user("admin", "y")).expect("an administrator");
         users.set("a", user("read:", "x")).expect("a reader");
+        assert!(users.must_have_admin(true).is_err());
+        users.set("root", User { token: None, ..user("admin", "") }).expect("an administrator");
+        assert!(users.must_have_admin(true).is_ok() && users.must_have_admin(false).is_err());
+        users.set("root", user("admin", "y")).expect("an administrator");
+        assert_eq!(users.must_have_admin(false), Ok(()));
         assert_eq!(users.by_token("x").map(|(name, _)| &**name), Some("a"));
         assert!(users.by_token(&hash("x")).is_none() && users.by_token("").is_none());
-        assert!(users.set("root", user("read:", "y")).is_err());
+        let before = users.clone();
+        assert!(users.remove("a") && users.revoke_any_of(&before) && !before.revoke_any_of(&users));
+        assert_ne!(users.owner("a"), before.owner("a"));
+        let as_released: Users = serde_json::from_str(&users.value()).expect("the record has no new field");
+        assert_eq!(Users::parse(&as_released.value()).as_ref(), Ok(&users));
         for name in ["", "a/b", "a\nb", &"n".repeat(NAME_MAX + 1)] {
             assert!(check_name(name).is_err(), "{name:?}");
         }
