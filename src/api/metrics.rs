@@ -51,12 +51,7 @@ pub const METRICS: &[Metric] = &[
     metric("paxos_ballot_node", Kind::Gauge, "node", "node of the highest ballot promised"),
     metric("paxos_leader", Kind::Gauge, "node", "the node that is followed; -1 if none"),
     metric("paxos_leading", Kind::Gauge, "node", "1 if this node leads"),
-    metric(
-        "paxos_leader_changes_total",
-        Kind::Counter,
-        "node",
-        "how often this node found another leader, or a new ballot of the same",
-    ),
+    metric("paxos_leader_changes_total", Kind::Counter, "node", "how often this node found another leader"),
     metric("paxos_slots_decided", Kind::Gauge, "node", "every slot below is decided here"),
     metric("paxos_slots_applied", Kind::Gauge, "node", "every slot below is applied here"),
     metric("paxos_feature_level", Kind::Gauge, "node", "the feature level of the cluster, as applied here"),

@@ -1,18 +1,62 @@
-//! The command that starts a node which was added to a cluster.
+//! Commands that are printed for a shell, above all the one that starts an added node.
+
+use paxos_runtime::config::split;
+use std::borrow::Cow;
+use std::net::IpAddr;
+use std::sync::LazyLock;
+
+/// Begins the names of the binaries in the Debian package, and with the feature `long-names`.
+const LONG: &str = "paxos-";
+
+/// What this binary's name has before `node` or `kv`.
+static PREFIX: LazyLock<&str> = LazyLock::new(|| {
+    let program = std::env::args_os().next().map(std::path::PathBuf::from).unwrap_or_default();
+    let short = program.file_name().and_then(|name| name.to_str()?.strip_prefix(LONG));
+    if matches!(short, Some("node" | "kv")) { LONG } else { "" }
+});
+
+/// `text` with the names under which the binaries are installed, in all commands in backquotes.
+#[doc(hidden)]
+pub fn as_installed(text: &str) -> Cow<'_, str> {
+    match *PREFIX {
+        "" => text.into(),
+        prefix => text.replace("`node ", &format!("`{prefix}node ")).replace("`kv ", &format!("`{prefix}kv ")).into(),
+    }
+}
 
 /// Text as one word of a shell.
-fn word(text: &str) -> String {
+#[doc(hidden)]
+pub fn word(text: &str) -> String {
     let is_plain = |char: char| char.is_ascii_alphanumeric() || "._:/-".contains(char);
     let is_word = !text.is_empty() && text.chars().all(is_plain);
     if is_word { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
+/// An option with its value, to append to a command.
+#[doc(hidden)]
+pub fn option(name: &str, value: &str) -> String {
+    // As a word of its own, such a value would be taken for an option.
+    let between = if value.starts_with('-') { '=' } else { ' ' };
+    format!(" --{name}{between}{}", word(value))
 }
 
 /// The shell command that starts node `node` and joins it to `cluster`, given as its name and ID.
 /// Other nodes reach the node at `rpc`, and clients at `http`. `data` is its data directory.
 pub fn join_command(cluster: (&str, u64), node: u64, rpc: &str, http: &str, data: &str) -> String {
     let (name, id) = cluster;
-    let [name, rpc, http, data] = [name, rpc, http, data].map(word);
-    format!("node join --cluster {name} --cluster-id {id:x} --node {node} --rpc {rpc} --http {http} --data {data}")
+    let [name, rpc, http, data] =
+        [("cluster", name), ("rpc", rpc), ("http", http), ("data", data)].map(|(name, value)| option(name, value));
+    format!("{}node join{name} --cluster-id {id:x} --node {node}{rpc}{http}{data}", *PREFIX)
+}
+
+/// Whether an address, or a host, can be reached from its own host alone.
+#[doc(hidden)]
+pub fn is_loopback(address: &str) -> bool {
+    let is_one = |host: &str| {
+        let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
+        host == "localhost" || ip.is_ok_and(|ip| ip.to_canonical().is_loopback())
+    };
+    is_one(address) || split(address).is_some_and(|(host, _)| is_one(host))
 }
 
 #[cfg(test)]
@@ -30,5 +74,6 @@ mod tests {
         ] {
             assert_eq!(word(text), expected);
         }
+        assert_eq!(option("cluster", "-a b"), " --cluster='-a b'");
     }
 }

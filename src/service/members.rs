@@ -6,7 +6,7 @@
 use super::cluster::level_too_low;
 use super::context::{Consistency, Context};
 use super::error::{Error, Unavailable};
-use super::join_command::join_command;
+use super::join_command::{is_loopback, join_command, word};
 use super::permission::Required;
 use super::state::Service;
 use paxos_model::replica::configuration::{Configuration, Role};
@@ -20,7 +20,6 @@ use paxos_runtime::machine::Hosted;
 use paxos_runtime::node::Common;
 use paxos_runtime::{Command, transport};
 use stateright::actor::Id;
-use std::net::IpAddr;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::{timeout, timeout_at};
@@ -95,12 +94,6 @@ fn port_of(field: &str, address: &str) -> Result<u16, Error> {
 
 fn id(number: u64) -> Id {
     Id::from(usize::try_from(number).unwrap_or(usize::MAX))
-}
-
-/// Whether an address can be reached from its own host alone.
-fn is_loopback(address: &str) -> bool {
-    let host = split(address).map_or(address, |(host, _)| host).trim_matches(['[', ']']);
-    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical().is_loopback())
 }
 
 fn standing(settings: &Settings, node: Id) -> Standing {
@@ -348,6 +341,13 @@ impl Service {
             None if is_loopback(rpc) && is_loopback(http) => "",
             None => " --insecure",
         };
-        Some(join_command(cluster, number, rpc, http, &format!("data/node{number}")) + option)
+        let mut command = join_command(cluster, number, rpc, http, &format!("data/node{number}"));
+        // Without the log, the new node cannot tell which host's certificate stands for a member.
+        if self.tls.as_ref().is_some_and(|tls| !tls.has_node_name()) {
+            for (peer, member) in self.members.of(Some(settings)).into_iter().filter(|(peer, _)| *peer != number) {
+                command.extend(split(&member.rpc).map(|(host, _)| format!(" --peer-host {peer}={}", word(host))));
+            }
+        }
+        Some(command + option)
     }
 }

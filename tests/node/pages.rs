@@ -333,8 +333,8 @@ fn every_route_that_a_page_names_is_served() {
         for line in page.command_lines().iter().map(String::as_str).chain(page.quoted()) {
             let mut method = None;
             for word in line.split_whitespace() {
-                // At this address `check explore` serves a scope.
-                let is_of_node = !word.contains("127.0.0.1:3000");
+                // At this address `check explore` serves a scope. `/CN=` begins a subject.
+                let is_of_node = !word.contains("127.0.0.1:3000") && !word.contains("/CN=");
                 if let Some(path) = path_of_request(word).filter(|_| is_of_node) {
                     let serves = |route: &&paxos::http::Route| match route.path.split_once('{') {
                         Some((before, _)) => path.strip_prefix(before).is_some_and(|rest| !rest.is_empty()),

@@ -176,6 +176,7 @@ impl<M: Hosted> Running<M> {
             number,
             address: own.rpc.clone(),
             snapshot_every_max: config.snapshot_every_max(),
+            peer_hosts: config.details(index).peer_hosts,
         });
         pins.versions.note_snapshot_every_max(number, config.snapshot_every_max());
         pins.begin_run(number, store_id, cluster_id);

@@ -64,7 +64,9 @@ fn change(client: &Client, method: &'static str, path: &str, fields: Fields, how
     if let Some(command) = changed["command"].as_str() {
         output::note(&format!("start the new node with: {command}"));
         if command.ends_with(" FILE") {
-            output::note("FILE is a configuration with the option `tls`, as the other nodes have it");
+            output::note(
+                "for FILE write the path of a file on that host with the option `tls`, such as a copy of the other nodes' configuration",
+            );
         }
     }
     if how.wait && !how.dry_run {

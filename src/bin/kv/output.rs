@@ -3,6 +3,7 @@
 //! Keys and values may contain control characters. These are escaped on a terminal, where they
 //! could move the cursor or overwrite text. Output to a pipe or a file is unchanged.
 
+use paxos::join_command::as_installed;
 use paxos_client::answer::Failure;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde_json::Value;
@@ -108,7 +109,7 @@ pub(crate) fn print_written(result: &Value) {
 
 /// Prints a message for a person.
 pub(crate) fn note(text: &str) {
-    let _ = writeln!(io::stderr(), "kv: {}", visible(text));
+    let _ = writeln!(io::stderr(), "kv: {}", visible(&as_installed(text)));
 }
 
 /// Rows with aligned columns, the first of which has their names.

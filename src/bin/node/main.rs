@@ -4,7 +4,8 @@
 //! cluster, `replace.rs` admits a peer with a new store, `recover.rs` makes a new cluster from what
 //! is left of one, `certs.rs` makes certificates, `token.rs` makes the first token, and
 //! `signals.rs` handles signals. `log.rs` selects the messages to log, `output.rs` writes them, and
-//! `service_manager.rs` reports the node's status to systemd.
+//! `service_manager.rs` reports the node's status to systemd. `started_with.rs` records where a
+//! node's options are.
 
 #[path = "../shared/arguments.rs"]
 mod arguments;
@@ -17,6 +18,7 @@ mod replace;
 mod serve;
 mod service_manager;
 mod signals;
+mod started_with;
 mod token;
 
 use clap::error::ErrorKind;
@@ -32,6 +34,14 @@ use std::process::ExitCode;
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
+/// jemalloc's options. Without a thread of its own it returns freed pages to the system only during
+/// later allocations, so an idle node would keep them.
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+#[allow(unsafe_code, reason = "jemalloc reads this symbol as a C string, and defines it only weakly")]
+#[unsafe(export_name = "_rjem_malloc_conf")]
+#[used]
+static ALLOCATOR_OPTIONS: &u8 = &c"background_thread:true,max_background_threads:1".to_bytes_with_nul()[0];
 
 /// Runs a node of a replicated key-value store.
 ///
@@ -156,7 +166,8 @@ enum Task {
         /// Replaces the peer even if writes that were answered may be lost for good.
         #[arg(long)]
         accept_lost_writes: bool,
-        /// With a data directory: the file that the node's `node join --config` names.
+        /// With a data directory: the file with the node's options, if it is not where it was at
+        /// the node's last start.
         #[arg(long, value_name = "FILE")]
         config: Option<PathBuf>,
     },
@@ -184,11 +195,22 @@ enum Task {
         /// The host at which the node listens, if not at these addresses.
         #[arg(long, value_name = "HOST")]
         listen: Option<String>,
+        /// The same for other nodes only: a host, or host:port.
+        #[arg(long, value_name = "ADDRESS")]
+        listen_rpc: Option<String>,
+        /// The same for clients only: a host, or host:port.
+        #[arg(long, value_name = "ADDRESS")]
+        listen_http: Option<String>,
         /// Another node's number and its new host:port. Use this if all nodes changed their
         /// addresses at once. Repeat the option for each other node.
         #[arg(long, value_name = "N=HOST:PORT", value_parser = peer)]
         peer: Vec<(u64, String)>,
-        /// A configuration file with the other options. Its `nodes` and `cluster` do not count.
+        /// A member's number and its host, for certificates that name only hosts. It counts until
+        /// the node has the log. Repeat the option for each member.
+        #[arg(long, value_name = "N=HOST", value_parser = peer)]
+        peer_host: Vec<(u64, String)>,
+        /// A configuration file with the other options, such as `tls`. Its `cluster` does not
+        /// count. It needs no `nodes`; if it has any, they count as --peer-host.
         #[arg(long, value_name = "FILE")]
         config: Option<PathBuf>,
     },
@@ -203,6 +225,10 @@ enum Task {
         /// The data directory of the new cluster's first node.
         #[arg(long, value_name = "DIR")]
         into: PathBuf,
+        /// With a data directory: the file with the node's options, if it is not where it was at
+        /// the node's last start.
+        #[arg(long, value_name = "FILE", conflicts_with = "index")]
+        config: Option<PathBuf>,
         /// Makes the new cluster even though writes that were answered may be lost for good, and
         /// writes that were answered with a conflict or refused may take effect.
         #[arg(long)]
@@ -211,7 +237,7 @@ enum Task {
 }
 
 fn peer(text: &str) -> Result<(u64, String), String> {
-    let (node, address) = text.split_once('=').ok_or("it must be N=HOST:PORT")?;
+    let (node, address) = text.split_once('=').ok_or("it must begin with the number of a node and `=`")?;
     Ok((node.parse().map_err(|_| format!("{node:?} is not the number of a node"))?, address.to_owned()))
 }
 
@@ -257,15 +283,30 @@ fn run(cli: Cli) -> Result<(), String> {
         Some(Task::Replace { from, index, peer, accept_lost_writes, config }) => {
             replace::replace((&from, config.as_deref()), index, peer, accept_lost_writes)
         }
-        Some(Task::Recover { from, index, into, accept_lost_writes }) => {
-            recover::Recovery { from, index, into, accept_lost_writes }.run()
+        Some(Task::Recover { from, index, into, config, accept_lost_writes }) => {
+            recover::Recovery { from, index, into, config, accept_lost_writes }.run()
         }
-        Some(Task::Join { cluster, cluster_id, node, rpc, http, data, listen, peer, config }) => {
-            let options = config.map_or_else(|| Ok(Config::default()), |file| Config::read(&file));
-            let listen = Listen { rpc: listen.clone(), http: listen };
+        Some(Task::Join {
+            cluster,
+            cluster_id,
+            node,
+            rpc,
+            http,
+            data,
+            listen,
+            listen_rpc,
+            listen_http,
+            peer,
+            peer_host,
+            config: file,
+        }) => {
+            let options = file.as_deref().map_or_else(|| Ok(Config::default()), Config::read_options);
+            let listen = Listen { rpc: listen_rpc.or(listen.clone()), http: listen_http.or(listen) };
             let own = NodeConfig { data, rpc, store: http, transport: None };
-            let config = options.and_then(|options| options.of_joining(cluster, own, listen)?.with_peers(peer));
-            let config = config.map_err(|error| error.to_string())?;
+            let config = options.and_then(|options| {
+                options.of_joining(cluster, own, listen)?.with_peers(peer)?.with_peer_hosts(peer_host)
+            });
+            let config = (config.map_err(|error| error.to_string())?, file.as_deref());
             serve::block_on(serve::one_node(config, Seat::Joins(node, cluster_id), false, &cli.trace, cli.allowed))
         }
         Some(Task::Dev { nodes, data, tls, initial_feature_level }) => {
@@ -274,8 +315,8 @@ fn run(cli: Cli) -> Result<(), String> {
         Some(Task::Certs(certs)) => certs.run(),
         Some(Task::Token { from, index, user }) => token::token(&from, index, &user),
         None => match (cli.config, cli.index) {
-            (Some(config), Some(index)) => {
-                let config = Config::read(&config).map_err(|error| error.to_string())?;
+            (Some(file), Some(index)) => {
+                let config = (Config::read(&file).map_err(|error| error.to_string())?, Some(&*file));
                 serve::block_on(serve::one_node(config, Seat::InFile(index), cli.require_init, &cli.trace, cli.allowed))
             }
             _ => unreachable!("the command line requires both"),

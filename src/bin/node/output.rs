@@ -3,6 +3,7 @@
 
 #![allow(clippy::disallowed_types, reason = "the outputs are open files")]
 
+use paxos::join_command::as_installed;
 use paxos::line_queue::LineQueue;
 use rustix::event::{PollFd, PollFlags, poll};
 use std::backtrace::{Backtrace, BacktraceStatus};
@@ -29,10 +30,10 @@ static OUTPUTS: OnceLock<Outputs> = OnceLock::new();
 
 /// Starts the threads that write. Must be called before any other function here.
 pub(crate) fn start() -> io::Result<()> {
-    let log = LineQueue::start(Descriptor::of(io::stderr())?, io::stderr().is_terminal(), |missing| {
+    let log = LineQueue::start(AsInstalled(Descriptor::of(io::stderr())?), io::stderr().is_terminal(), |missing| {
         tracing::warn!(missing, "{missing} lines of the log are missing here: nobody read it in time");
     })?;
-    let printed = LineQueue::start(Descriptor::of(io::stdout())?, false, |missing| {
+    let printed = LineQueue::start(AsInstalled(Descriptor::of(io::stdout())?), false, |missing| {
         tracing::warn!(missing, "{missing} lines could not be printed: nobody read the standard output in time");
     })?;
     OUTPUTS.get_or_init(|| Outputs { log, printed });
@@ -78,6 +79,20 @@ fn log_panic(panic: &PanicHookInfo<'_>) {
     }
     if name == "main" {
         finish();
+    }
+}
+
+/// Writes whole lines, in whose commands the binaries have the names of this installation.
+struct AsInstalled(Descriptor);
+
+impl Write for AsInstalled {
+    fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
+        self.0.write_all(as_installed(&String::from_utf8_lossy(lines)).as_bytes())?;
+        Ok(lines.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
     }
 }
 

@@ -4,12 +4,14 @@
 //! one can take part in it.
 
 use super::output::print_line;
+use super::started_with::{StartedWith, absolute};
 use paxos::Machine;
-use paxos::config::Config;
-use paxos::join_command::join_command;
+use paxos::config::{Config, Listen, split};
+use paxos::join_command::{is_loopback, join_command, option};
 use paxos::storage::disk::DiskStore;
 use paxos::storage::{Store, identity_in};
-use paxos::transport::pins::Pins;
+use paxos::tls::names;
+use paxos::transport::pins::{Pins, has_joined_in};
 use paxos_model::replica::Replica;
 use paxos_model::replica::configuration::Configuration;
 use stateright::actor::{Actor, Id, Out};
@@ -23,15 +25,24 @@ pub(crate) struct Recovery {
     pub(crate) index: Option<usize>,
     /// The data directory of the new cluster's first node.
     pub(crate) into: PathBuf,
+    /// The file with the options of the node in a data directory.
+    pub(crate) config: Option<PathBuf>,
     /// Whether what may be lost is accepted.
     pub(crate) accept_lost_writes: bool,
 }
 
 impl Recovery {
-    /// The configuration, and the data directory of the node.
-    fn find(&self) -> Result<(Config, PathBuf), String> {
+    /// The configuration, the data directory of the node, and where its options are.
+    fn find(&self) -> Result<(Config, PathBuf, StartedWith), String> {
         match self.index {
-            None if self.from.is_dir() => Ok((Config::default(), self.from.clone())),
+            None if self.from.is_dir() => {
+                let started = StartedWith::read(&self.from, self.config.as_deref())?;
+                let mut config = started.options()?;
+                if has_joined_in(&self.from)? {
+                    config.nodes.clear();
+                }
+                Ok((config, self.from.clone(), started))
+            }
             None => Err(format!(
                 "{} is no directory; after a configuration file comes the index of a node",
                 self.from.display()
@@ -39,14 +50,15 @@ impl Recovery {
             Some(index) => {
                 let config = Config::read(&self.from).map_err(|error| error.to_string())?;
                 let data = config.node(index).map_err(|error| error.to_string())?.data.clone();
-                Ok((config, data))
+                let started = StartedWith::new(Some(&self.from), config.details(index).listen);
+                Ok((config, data, started))
             }
         }
     }
 
     /// Shows what the node has, and makes the new cluster from it if that is accepted.
     pub(crate) fn run(&self) -> Result<(), String> {
-        let (config, data) = self.find()?;
+        let (config, data, started) = self.find()?;
         let in_data = |why: String| format!("{}: {why}", data.display());
         let identity = identity_in(&data).map_err(|error| in_data(error.to_string()))?;
         let (cluster, node) = (&identity.cluster, identity.node);
@@ -103,18 +115,46 @@ impl Recovery {
             Some([own.rpc.to_string(), own.http.to_string()])
         });
         let in_file = || config.nodes.get(node as usize).map(|of_file| [of_file.rpc.clone(), of_file.store.clone()]);
-        let [rpc, http] = registered.or_else(in_file).unwrap_or_else(|| ["HOST:PORT"; 2].map(str::to_owned));
+        // The file says where the node is to run, which may be another host. Only the log has a port
+        // that the system chose.
+        let is_fixed =
+            |addresses: &[String; 2]| addresses.iter().all(|at| split(at).is_some_and(|(_, port)| port != 0));
+        let [rpc, http] = in_file()
+            .filter(is_fixed)
+            .or(registered)
+            .or_else(in_file)
+            .unwrap_or_else(|| ["HOST:PORT"; 2].map(str::to_owned));
         if made.is_none() {
             Pins::open(Some(&self.into), 0, false)?;
             new.commit(&Arc::new(recovered)).map_err(|error| format!("{}: {error:?}", self.into.display()))?;
         }
-        let command = join_command((&name, cluster_id), node, &rpc, &http, &self.into.display().to_string());
+        let command = join_command((&name, cluster_id), node, &rpc, &http, &absolute(&self.into).display().to_string())
+            + &options_to_keep(&config, &started, [&rpc, &http]);
+        if config.tls.is_some() {
+            print_line(format_args!(
+                "The node keeps TLS. Its certificate counts if it names the host in {rpc}, as those of `node certs` do, or else {}",
+                names::of_node(&name, node)
+            ));
+        }
         print_line(format_args!(
             "The new cluster is called {name:?} and has this node alone. Start it, and add others with `kv member add`:"
         ));
         print_line(format_args!("{command}"));
         Ok(())
     }
+}
+
+/// The options of `node join` with which a node at these `addresses` runs as it did before.
+fn options_to_keep(config: &Config, started: &StartedWith, addresses: [&String; 2]) -> String {
+    let Listen { rpc, http } = started.listen();
+    let listens = [rpc.as_ref().unwrap_or(addresses[0]), http.as_ref().unwrap_or(addresses[1])];
+    let is_insecure = config.tls.is_none() && !listens.iter().all(|address| is_loopback(address));
+    // A pipe cannot be read again.
+    let file =
+        started.config.as_ref().map(|file| if file.is_file() { file.display().to_string() } else { "FILE".into() });
+    let options = [("listen-rpc", rpc), ("listen-http", http), ("config", file)];
+    let options: String = options.into_iter().filter_map(|(name, value)| Some(option(name, &value?))).collect();
+    options + if is_insecure { " --insecure" } else { "" }
 }
 
 /// Whether [`new_name`] gives such a name to what is made from `cluster`.

@@ -7,6 +7,7 @@
 
 use super::output::print_line;
 use super::serve::{Seat, open_store};
+use super::started_with::StartedWith;
 use paxos::config::{Config, Listen, NodeConfig};
 use paxos::replacement::StoppedNode;
 use paxos::storage::{Store, identity_in};
@@ -14,7 +15,7 @@ use paxos::transport::pins::has_joined_in;
 use std::path::Path;
 
 /// The configuration of node `index`, whose data directory is `data`. `options` is the file that
-/// its `node join` command names.
+/// its `node join` command names, if that has moved.
 fn of_joined(data: &Path, index: usize, options: Option<&Path>) -> Result<Config, String> {
     let path = data.display();
     let identity = identity_in(data).map_err(|error| format!("{path}: {error}"))?;
@@ -27,10 +28,8 @@ fn of_joined(data: &Path, index: usize, options: Option<&Path>) -> Result<Config
     // The command listens nowhere, and takes the addresses of all nodes from the log.
     let [rpc, store] = ["127.0.0.1:1", "127.0.0.1:2"].map(str::to_owned);
     let own = NodeConfig { data: data.into(), rpc, store, transport: None };
-    let options = options.map_or_else(|| Ok(Config::default()), Config::read);
-    options
-        .and_then(|options| options.of_joining(identity.cluster, own, Listen::default()))
-        .map_err(|error| error.to_string())
+    let options = StartedWith::read(data, options)?.options()?;
+    options.of_joining(identity.cluster, own, Listen::default()).map_err(|error| error.to_string())
 }
 
 /// Makes node `index` expect a new store of `peer`. `from` is the configuration file, or the data

@@ -3,11 +3,13 @@
 use super::output::print_line;
 use super::service_manager;
 use super::signals::Signals;
+use super::started_with::{StartedWith, absolute};
 use super::{Allowed, TraceFlags};
 use metrics_exporter_prometheus::PrometheusHandle;
 use paxos::addresses::NodeSockets;
 use paxos::config::{Config, NodeConfig, TlsMode, TlsOptions};
 use paxos::first_token;
+use paxos::join_command::word;
 use paxos::metrics;
 use paxos::node::Status;
 use paxos::private_files::create_directory;
@@ -68,9 +70,9 @@ impl Seat {
     }
 }
 
-/// Runs one node.
+/// Runs one node, whose options come from `file` if there is one.
 pub(crate) async fn one_node(
-    mut config: Config,
+    (mut config, file): (Config, Option<&Path>),
     seat: Seat,
     requires_init: bool,
     trace: &TraceFlags,
@@ -88,6 +90,9 @@ pub(crate) async fn one_node(
     }
     let trace = open_trace(trace, &config, seat)?;
     let store = open_store(&config, seat, allowed.allow_network_disk)?;
+    // Otherwise the defaults do for `node recover` and `node replace`.
+    let is_needed = config.tls.is_some() || matches!(seat, Seat::Joins(..));
+    StartedWith::new(file.filter(|_| is_needed), config.details(index).listen).record(&config.nodes[index].data);
     if requires_init {
         store.1.require_init();
     }
@@ -144,7 +149,7 @@ pub(crate) async fn dev_cluster(
     until_stopped(servers, signals, |servers| {
         let (Some(token), Some((_, first))) = (token, servers.first()) else { return };
         let ca = root.join(TLS).join("ca.pem");
-        let ca = ca.display();
+        let ca = word(&absolute(&ca).display().to_string());
         let all: Vec<String> = servers.iter().map(|(_, server)| server.url()).collect();
         print_line(format_args!("export PAXOS_TOKEN={token} PAXOS_CA={ca} PAXOS_ENDPOINTS={}", all.join(",")));
         print_line(format_args!("curl --cacert {ca} -H \"Authorization: Bearer {token}\" {}/kvstore/", first.url()));

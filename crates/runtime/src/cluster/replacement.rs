@@ -57,7 +57,7 @@ pub(crate) async fn run<M: Hosted>(pins: Arc<Pins>, node: NodeHandle<M>) {
             } else {
                 let why = format_args!(
                     "node {peer} was replaced and is back, and must wait until this node reaches a majority of the others. If these are \
-                     lost for good, stop this node and run `node replace --accept-lost-writes`"
+                     lost for good, stop this node and run `node replace CONFIG INDEX {peer} --accept-lost-writes`"
                 );
                 log_throttle::warn("not admitted yet", "newcomer", why);
             }

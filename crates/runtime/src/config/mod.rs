@@ -236,15 +236,37 @@ const SOURCE_PATIENCE_MS: u64 = 1500;
 impl Config {
     /// Reads and checks the configuration in `file`.
     pub fn read(file: &Path) -> Result<Config, ConfigError> {
+        Config::read_with(file, Config::parse)
+    }
+
+    /// Reads the options for [`Config::of_joining`] from `file`, which need not list any nodes.
+    #[doc(hidden)]
+    pub fn read_options(file: &Path) -> Result<Config, ConfigError> {
+        Config::read_with(file, |text| {
+            let options = Config::parse_unchecked(text)?;
+            let (rpc, store) = ("localhost:1".into(), "localhost:2".into());
+            let any = NodeConfig { data: "data".into(), rpc, store, transport: None };
+            options.clone().of_joining(Config::default().cluster, any, Listen::default())?;
+            Ok(options)
+        })
+    }
+
+    fn read_with(file: &Path, parse: fn(&str) -> Result<Config, ConfigError>) -> Result<Config, ConfigError> {
         let text = match text_file::read(file) {
             Ok(text) => text,
             Err(why) => return error(format!("cannot read {}: {why}", file.display())),
         };
-        Config::parse(&text).map_err(|ConfigError(why)| ConfigError(format!("{}: {why}", file.display())))
+        parse(&text).map_err(|ConfigError(why)| ConfigError(format!("{}: {why}", file.display())))
     }
 
     /// Parses and checks the configuration in `text`.
     pub fn parse(text: &str) -> Result<Config, ConfigError> {
+        let config = Config::parse_unchecked(text)?;
+        config.validate()?;
+        Ok(config)
+    }
+
+    fn parse_unchecked(text: &str) -> Result<Config, ConfigError> {
         // The nodes are read twice, since `NodeConfig` has only a part of their options.
         let (mut config, nodes) = if text.trim_start().starts_with('[') {
             let nodes: Vec<Object<NodeConfig>> = json::parse(text).map_err(|ConfigError(why)| {
@@ -268,7 +290,6 @@ impl Config {
         let level = initial_level::of(&config.details);
         config.details = nodes.into_iter().map(NodeDetails::from).collect();
         initial_level::set(&mut config.details, level);
-        config.validate()?;
         Ok(config)
     }
 
@@ -284,9 +305,13 @@ impl Config {
     }
 
     /// Derives the configuration of a joining node. It keeps the options and lists only that node,
-    /// since the other members come from the log.
+    /// since the other members come from the log. Of the listed nodes it keeps the hosts, which
+    /// their certificates may name.
     pub fn of_joining(self, cluster: String, node: NodeConfig, listen: Listen) -> Result<Config, ConfigError> {
-        let config = Config { cluster, nodes: vec![node], details: vec![NodeDetails::listening(listen)], ..self };
+        let mut details = NodeDetails::listening(listen);
+        let hosts = (0..).zip(&self.nodes).filter_map(|(number, node)| Some((number, split(&node.rpc)?.0.to_owned())));
+        details.peer_hosts = hosts.collect();
+        let config = Config { cluster, nodes: vec![node], details: vec![details], ..self };
         config.validate()?;
         Ok(config)
     }
@@ -296,6 +321,19 @@ impl Config {
         for (node, address) in peers {
             address::check(&address).or_else(|why| error(format!("the address of node {node}: {why}")))?;
             self.details.iter_mut().for_each(|details| drop(details.peers.insert(node, address.clone())));
+        }
+        Ok(self)
+    }
+
+    /// The same for a node that accepts certificates for these hosts from these peers, until it has
+    /// the log.
+    #[doc(hidden)]
+    pub fn with_peer_hosts(mut self, hosts: impl IntoIterator<Item = (u64, String)>) -> Result<Config, ConfigError> {
+        for (node, host) in hosts {
+            if address::check_text(&host).is_err() || !address::is_host(&host) {
+                return error(format!("the host of node {node}: {host:?} is no host without a port"));
+            }
+            self.details.iter_mut().for_each(|details| drop(details.peer_hosts.insert(node, host.clone())));
         }
         Ok(self)
     }

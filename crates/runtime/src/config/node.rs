@@ -35,6 +35,8 @@ pub struct NodeDetails {
     pub listen: Listen,
     /// Where peers are reached if the log has old addresses: `host:port` by the number of the node.
     pub peers: BTreeMap<u64, String>,
+    /// The hosts that the certificates of peers may name, until a joining node has the log.
+    pub(crate) peer_hosts: BTreeMap<u64, String>,
     spelling: Spelling,
     /// See [`Config::initial_feature_level`].
     pub(super) initial_level: Option<u32>,

@@ -55,7 +55,7 @@ enum How {
 enum Event {
     /// There is a leader after there was none.
     Follows(Ballot, How),
-    /// Another leader took over, or the same one began a new ballot.
+    /// Another leader took over.
     Moved(Ballot, Ballot),
     Lost(Ballot, Why),
     /// There is no leader for longer than an election takes.
@@ -129,11 +129,12 @@ impl Leadership {
 
     fn changed(&mut self, view: View, now: Instant) -> Option<Event> {
         let before = std::mem::replace(&mut self.following, view.following);
+        // A leader begins a new ballot at each change of the members. That is no change of leader.
+        let moved = |from: Ballot, to: Ballot| (from.node != to.node).then_some(Event::Moved(from, to));
         match (before, view.following) {
-            (Some(before), Some(leader)) if before == leader => None,
             (Some(before), Some(leader)) => {
                 self.found(leader);
-                Some(Event::Moved(before, leader))
+                moved(before, leader)
             }
             (None, Some(leader)) => {
                 let last = self.found(leader);
@@ -142,7 +143,7 @@ impl Leadership {
                     return Some(Event::QuorumRegained(leader, now.saturating_duration_since(self.since)));
                 }
                 Some(match last {
-                    Some(last) if handover => Event::Moved(last, leader),
+                    Some(last) if handover => moved(last, leader)?,
                     Some(last) if last == leader => Event::Follows(leader, How::Back),
                     None if leader.node != self.id => Event::Follows(leader, How::Found),
                     _ => Event::Follows(leader, How::Elected),
@@ -179,7 +180,7 @@ impl Leadership {
     /// Notes the leader that this node follows, and returns the last one.
     fn found(&mut self, leader: Ballot) -> Option<Ballot> {
         let last = self.last.replace(leader);
-        if last != Some(leader) {
+        if last.is_none_or(|last| last.node != leader.node) {
             self.changes.increment(1);
         }
         last
@@ -202,10 +203,6 @@ impl Leadership {
                     How::Back => "leader is back",
                 };
                 tracing::info!(this_node, leader, %ballot, "{how}: {name} leads");
-            }
-            Event::Moved(from, ballot) if from.node == ballot.node => {
-                let (leader, name) = (usize::from(ballot.node), self.name(ballot));
-                tracing::info!(this_node, leader, %ballot, "leader stays: {name} won the higher ballot {ballot}");
             }
             Event::Moved(from, ballot) => {
                 let (leader, to, from) = (usize::from(ballot.node), self.name(ballot), self.name(from));
@@ -260,6 +257,8 @@ impl Leadership {
 #[allow(clippy::disallowed_methods, reason = "any moment will do, and there is no other way to have one")]
 mod tests {
     use super::*;
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicU64, Ordering};
 
     const SECOND: Duration = Duration::from_secs(1);
 
@@ -321,6 +320,22 @@ mod tests {
             (4000, None, ballot(0, 0)),
         ];
         assert_eq!(events(&alone), [Event::QuorumLost(3 * SECOND)]);
+    }
+
+    #[test]
+    fn a_new_ballot_of_the_same_leader_is_no_change() {
+        let [first, second, third, other] = [ballot(1, 0), ballot(2, 0), ballot(3, 0), ballot(4, 2)];
+        let views =
+            [(Some(first), first), (Some(second), second), (None, third), (Some(third), third), (Some(other), other)];
+        let (now, changes) = (Instant::now(), Arc::new(AtomicU64::new(0)));
+        let mut leadership =
+            Leadership { changes: Counter::from_arc(changes.clone()), ..Leadership::new(Id::from(1), now) };
+        let events = views.map(|(following, promised)| leadership.changed(View { following, promised }, now));
+        assert_eq!(
+            events,
+            [Some(Event::Follows(first, How::Found)), None, None, None, Some(Event::Moved(third, other))]
+        );
+        assert_eq!(changes.load(Ordering::Relaxed), 2);
     }
 
     #[test]

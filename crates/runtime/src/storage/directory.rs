@@ -16,13 +16,14 @@ pub(super) const LOCK: &str = "lock";
 pub const NEW_TOKEN_FILE: &str = "new-token.json";
 
 /// The files in the directory of a store. The last two belong to the connections with other nodes.
-const FILES: [&str; 8] = [
+const FILES: [&str; 9] = [
     LOCK,
     lmdb_files::FILE,
     lmdb_files::READERS,
     journal::FILE,
     reserve::FILE,
     NEW_TOKEN_FILE,
+    "started_with.json",
     "peers.json",
     "identity.json",
 ];

@@ -143,6 +143,14 @@ impl Tls {
         chain.first().is_some_and(|certificate| material::has_name(certificate, &self.names_of(number, host)))
     }
 
+    /// Whether this node's certificate names the node, so that a peer need not know its host.
+    #[doc(hidden)]
+    pub fn has_node_name(&self) -> bool {
+        let present = self.present();
+        let own = present.certificates.iter().find(|(option, ..)| *option == "certificate");
+        own.is_some_and(|(.., content)| matches!(content.holder(&self.node.cluster), Holder::Node(_)))
+    }
+
     /// Whom these certificates belong to.
     pub(crate) fn holder(&self, chain: &Chain) -> Option<Holder> {
         Some(names::Content::of(chain.first()?).ok()?.holder(&self.node.cluster))

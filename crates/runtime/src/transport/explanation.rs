@@ -24,7 +24,7 @@ pub(super) fn of_fence(fence: Fence) -> String {
         Fence::SecondCluster { witness } => format!(
             "it has founded a second cluster on an empty directory, and node {} of the first one knows another store under its number. \
              Stop it, empty its data directory, and replace it as a node that lost its disk. To keep the second cluster instead, switch the \
-             first one off, stop this node, and run `node init --force`",
+             first one off, stop this node, and run `node init CONFIG INDEX --force`",
             usize::from(witness)
         ),
         Fence::Copy { witness } => format!(

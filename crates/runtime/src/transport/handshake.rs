@@ -7,6 +7,7 @@
 //! | [`Hello`] | the first release |
 //! | [`Versions`], [`Told`] | protocol 4 |
 //! | [`Addendum`] | the rules of [`paxos_model::identity`] |
+//! | [`Hosts`], unless there are none | certificates that name only hosts |
 //!
 //! An answer has `Ok` before its `Hello`, or else is a [`Rejection`]. A caller that sent an
 //! addendum, and is refused for a store, gets a whole handshake after the rejection: it may be
@@ -15,13 +16,14 @@
 use super::codec::Hello;
 use super::pins::id;
 use super::rejection::Rejection;
-use super::roster::Told;
+use super::roster::{Hosts, Told};
+use super::tcp_frames::HELLO_MAX;
 use super::versions::Versions;
 use paxos_model::identity::{Abandoned, Greeting, Refusal, Testimony};
 use paxos_model::replica::registration::TEXT_MAX;
 use serde::{Deserialize, Serialize};
 
-/// The last part of a handshake.
+/// The part of a handshake that the rules of identity add.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Addendum {
     pub(super) testimony: Testimony,
@@ -40,6 +42,8 @@ pub(super) struct Handshake {
     pub(super) versions: Versions,
     pub(super) told: Told,
     pub(super) addendum: Option<Addendum>,
+    /// The hosts of the members, as far as the sender knows them. Only nodes with TLS send any.
+    pub(super) hosts: Hosts,
 }
 
 fn append(bytes: Vec<u8>, part: &impl Serialize) -> Vec<u8> {
@@ -50,7 +54,13 @@ impl Handshake {
     /// `None` if the `Hello` or the versions are malformed.
     pub(super) fn read(bytes: &[u8]) -> Option<Handshake> {
         let (hello, rest) = postcard::take_from_bytes(bytes).ok()?;
-        let mut read = Handshake { hello, versions: Versions::RELEASED, told: Told::default(), addendum: None };
+        let mut read = Handshake {
+            hello,
+            versions: Versions::RELEASED,
+            told: Told::default(),
+            addendum: None,
+            hosts: Hosts::new(),
+        };
         if rest.is_empty() {
             return Some(read);
         }
@@ -60,7 +70,10 @@ impl Handshake {
             && told.address.len() <= TEXT_MAX
         {
             read.told = told;
-            read.addendum = postcard::take_from_bytes(rest).ok().map(|(addendum, _)| addendum);
+            if let Ok((addendum, rest)) = postcard::take_from_bytes(rest) {
+                read.addendum = Some(addendum);
+                read.hosts = postcard::from_bytes(rest).unwrap_or_default();
+            }
         }
         Some(read)
     }
@@ -68,7 +81,18 @@ impl Handshake {
     /// Appends the handshake to `bytes`.
     pub(super) fn write(&self, bytes: Vec<u8>) -> Vec<u8> {
         let bytes = append(bytes, &(&self.hello, self.versions, &self.told));
-        self.addendum.iter().fold(bytes, append)
+        let Some(addendum) = &self.addendum else { return bytes };
+        let bytes = append(bytes, addendum);
+        // A handshake that is too long is refused. The newest members are the least known.
+        let mut hosts = self.hosts.clone();
+        while !hosts.is_empty() {
+            let whole = append(bytes.clone(), &hosts);
+            if whole.len() <= HELLO_MAX {
+                return whole;
+            }
+            hosts.pop_first();
+        }
+        bytes
     }
 
     /// Reads an answer: the callee's verdict, and its handshake if it sent one.
@@ -117,6 +141,10 @@ mod tests {
         let first = append(Vec::new(), &me);
         assert_eq!(Handshake::read(&first).map(|read| read.versions), Some(Versions::RELEASED));
         assert_eq!(Handshake::read(&[first.as_slice(), &[0x80]].concat()), None);
+        let with_hosts = |count| Handshake { hosts: (0..count).map(|n| (n, "h".repeat(250))).collect(), ..own.clone() };
+        assert_eq!(Handshake::read(&with_hosts(3).write(Vec::new())), Some(with_hosts(3)));
+        let crowded = with_hosts(64).write(Vec::new());
+        assert!(crowded.len() <= HELLO_MAX && Handshake::read(&crowded).unwrap().hosts.contains_key(&63));
         for verdict in [Ok(()), Err(Rejection::Store(1))] {
             let answer = Handshake::write_answer(&verdict, Some(&own));
             let (released, _) = postcard::take_from_bytes::<Result<Hello, Rejection>>(&answer).unwrap();

@@ -63,6 +63,7 @@ impl AddressBook {
                 refusal: None,
                 abandoned,
             }),
+            hosts: pins.tls.as_ref().map(|_| pins.roster.hosts(self)).unwrap_or_default(),
         }
     }
 
@@ -116,6 +117,7 @@ impl AddressBook {
         peer.addendum
             .iter()
             .for_each(|addendum| abandon_with_peer((hello.from, &told.address), &addendum.abandoned, pins));
+        pins.roster.vouched(told.since, &peer.hosts);
         pins.roster.told(hello.from, told, self);
         if *versions != Versions::RELEASED {
             pins.versions.note_snapshot_every_max(hello.from, told.snapshot_every_max);

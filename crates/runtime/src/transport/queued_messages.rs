@@ -16,15 +16,21 @@ pub(super) const QUEUED_BYTES: usize = MESSAGE_MAX + (8 << 20);
 #[derive(Clone)]
 pub(super) struct QueuedMessages {
     account: Arc<Mutex<Account>>,
-    gauge: metrics::Gauge,
 }
 
-#[derive(Default)]
 struct Account {
+    gauge: metrics::Gauge,
     bytes: usize,
     /// The full bytes of each queued message, to detect duplicates. Comparing them is cheap: two
     /// different messages mostly differ within their first bytes, in the ballot or the slot.
     messages: BTreeSet<Arc<[u8]>>,
+}
+
+/// The queue to a peer that was removed or has moved is dropped with its messages.
+impl Drop for Account {
+    fn drop(&mut self) {
+        self.gauge.decrement(self.bytes as f64);
+    }
 }
 
 /// Whether a message may be queued.
@@ -40,7 +46,7 @@ pub(super) enum Added {
 
 impl QueuedMessages {
     pub(super) fn new(gauge: metrics::Gauge) -> Self {
-        QueuedMessages { account: Arc::default(), gauge }
+        QueuedMessages { account: Arc::new(Mutex::new(Account { gauge, bytes: 0, messages: BTreeSet::new() })) }
     }
 
     fn account(&self) -> MutexGuard<'_, Account> {
@@ -61,7 +67,7 @@ impl QueuedMessages {
         }
         account.messages.insert(message.clone());
         account.bytes += message.len();
-        self.gauge.increment(message.len() as f64);
+        account.gauge.increment(message.len() as f64);
         Added::Queued
     }
 
@@ -71,7 +77,7 @@ impl QueuedMessages {
             let mut account = self.account();
             account.messages.remove(message);
             account.bytes -= message.len();
-            self.gauge.decrement(message.len() as f64);
+            account.gauge.decrement(message.len() as f64);
         }
     }
 }
@@ -79,6 +85,18 @@ impl QueuedMessages {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::sync::atomic::{AtomicU64, Ordering};
+
+    #[test]
+    fn a_dropped_queue_leaves_nothing_in_the_gauge() {
+        let gauge = Arc::new(AtomicU64::new(0));
+        let bytes = || f64::from_bits(gauge.load(Ordering::Relaxed));
+        let queued = QueuedMessages::new(metrics::Gauge::from_arc(gauge.clone()));
+        queued.add(&b"abc"[..].into());
+        assert_eq!(bytes(), 3.0);
+        drop(queued);
+        assert_eq!(bytes(), 0.0);
+    }
 
     #[test]
     fn a_waiting_message_is_not_queued_twice_and_bytes_are_bounded() {

@@ -8,7 +8,7 @@ use super::pins::{Pins, id};
 use super::rejection::Rejection;
 use super::tcp_frames::{HELLO_MAX, read, write};
 use crate::addresses::Name;
-use crate::config::TlsMode;
+use crate::config::{TlsMode, split};
 use crate::telemetry::log_throttle;
 use crate::tls::{Secured, of_io};
 use paxos_model::identity::{Contact, Greeting, Refusal};
@@ -115,7 +115,14 @@ async fn introduce(
         tracing::warn!(node, %error, "cannot set a time limit for acknowledgements: the end of an outage will be noticed late");
     }
     let mut stream = match pins.tls.as_ref().filter(|_| encrypts) {
-        Some(tls) => tls.connect(stream, &tls.names_of(node, pins.roster.host(node, book).as_deref())).await?,
+        Some(tls) => {
+            let mut names = tls.names_of(node, pins.roster.host(node, book).as_deref());
+            if is_probe {
+                // An operator may ask for a node at its new host.
+                names.extend(tls.names_of(node, split(address).map(|(host, _)| host)));
+            }
+            tls.connect(stream, &names).await?
+        }
         None => Secured::plain(stream),
     };
     let contact = Contact::new(pins.roster.is_address_of(node, address, book), false);

@@ -90,7 +90,12 @@ impl fmt::Display for Rejection {
                 write!(f, "the sender belongs to another cluster, which is called {name:?}, too")
             }
             Rejection::Certificate(node) => {
-                write!(f, "the sender says that it is node {node}, and its certificate names neither that nor its host")
+                write!(
+                    f,
+                    "the sender says that it is node {node}, and its certificate names neither that nor its host. If the node \
+                     has moved, run `kv member set-address {node} HOST:PORT`. If a node that joins does not \
+                     know the host, give it `--peer-host {node}=HOST`"
+                )
             }
             Rejection::Removed(node) => write!(
                 f,

@@ -6,6 +6,9 @@
 //! The local log may be stale: a joining node knows no members, and a partitioned node misses
 //! changes. So each peer announces its address in the connection handshake, and that address is
 //! preferred until the local log catches up. The peer's other known addresses are fallbacks.
+//!
+//! A certificate that names only a host must name that of its node. A node with a stale log takes
+//! the hosts from the peers that it can verify. A joining node starts with those of its command.
 
 use super::address_book::AddressBook;
 use super::pins::id;
@@ -21,12 +24,17 @@ use tokio::sync::watch;
 /// The most peers that this node connects to although the log does not name them.
 const UNNAMED_MAX: usize = 64;
 
+/// The hosts of nodes, by their numbers.
+pub(super) type Hosts = BTreeMap<u64, String>;
+
 /// What is known of the peers.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Known {
     pub(super) log: Common,
     /// The addresses that peers told of themselves.
     told: BTreeMap<u64, ToldAddress>,
+    /// The hosts that the peer with the newest settings named, and the slot of these settings.
+    vouched: (Slot, Hosts),
     /// Which addresses in the log are called.
     pub(super) calling: Calling,
 }
@@ -65,6 +73,8 @@ pub(crate) struct Own {
     pub(crate) address: String,
     /// The most slots from one snapshot to the next for which its store has room.
     pub(crate) snapshot_every_max: u64,
+    /// The hosts of peers that neither the log nor another peer names.
+    pub(crate) peer_hosts: BTreeMap<u64, String>,
 }
 
 /// What a node tells of itself in its introduction, beside its versions.
@@ -150,13 +160,27 @@ impl Roster {
         self.own.joins || self.known.borrow().log.settings.is_some()
     }
 
-    /// The host of a peer's address, if the configuration or the log names it.
+    /// The host that the certificate of peer `node` may name. What a peer says of itself before it
+    /// is admitted never counts: any holder of a certificate could say it.
     pub(super) fn host(&self, node: u64, book: &AddressBook) -> Option<String> {
+        self.known.borrow().host(node, book).or_else(|| self.own.peer_hosts.get(&node).cloned())
+    }
+
+    /// The hosts of the members, for a peer whose log may not have them yet.
+    pub(super) fn hosts(&self, book: &AddressBook) -> Hosts {
         let known = self.known.borrow();
-        let registered = known.log.settings.as_ref().and_then(|settings| settings.registration(id(node)));
-        let address = registered.map(|registration| registration.rpc.to_string()).filter(|address| !address.is_empty());
-        let address = address.or_else(|| book.addresses.get(&node).cloned())?;
-        split(&address).map(|(host, _)| host.to_owned())
+        known.peers().filter_map(|node| Some((node, known.host(node, book)?))).collect()
+    }
+
+    /// Notes the `hosts` that an admitted peer names, whose settings hold `since` that slot.
+    pub(super) fn vouched(&self, since: Slot, hosts: &Hosts) {
+        self.known.send_if_modified(|known| {
+            if !hosts.is_empty() && since >= known.vouched.0 {
+                known.vouched = (since, hosts.clone());
+            }
+            // No address to call has changed.
+            false
+        });
     }
 
     /// Notes the address that the admitted peer `node` told.
@@ -199,6 +223,18 @@ impl Known {
     fn registered(&self, node: u64) -> Option<String> {
         let rpc = self.log.settings.as_ref()?.registration(id(node))?.rpc.to_string();
         Some(rpc).filter(|address| !address.is_empty())
+    }
+
+    /// The host of a node according to the newest source.
+    fn host(&self, node: u64, book: &AddressBook) -> Option<String> {
+        let host = |address: &String| split(address).map(|(host, _)| host.to_owned());
+        let (registered, in_file) = (self.registered(node), book.addresses.get(&node).and_then(host));
+        let has_moved = self.calling.abandoned().iter().any(|(other, _)| *other == node)
+            && registered.as_ref().is_some_and(|address| !self.calling.calls(node, address));
+        let (since, vouched) = (self.vouched.0, self.vouched.1.get(&node).cloned());
+        let newer = vouched.clone().filter(|_| since > self.since());
+        let moved = in_file.clone().filter(|_| has_moved);
+        moved.or(newer).or(registered.as_ref().and_then(host)).or(in_file).or(vouched)
     }
 
     /// Returns the address that the peer `node` announced in its handshake, if it is presumably
@@ -297,6 +333,22 @@ mod tests {
         }
         roster.known.send_modify(|known| known.log = smaller);
         assert_eq!(addresses(), ["file:1"]);
+    }
+
+    #[test]
+    fn the_host_of_a_peer_comes_from_the_newest_source_and_never_from_its_own_claim() {
+        let hosts = |node, host: &str| Hosts::from([(node, host.to_owned())]);
+        let roster = Roster::new(Own { joins: true, peer_hosts: hosts(2, "command"), ..Own::default() });
+        let host = |node| roster.host(node, &book(0));
+        roster.told(3, &Told { address: "claimed:1".into(), ..Told::default() }, &book(0));
+        assert_eq!((host(2).as_deref(), host(3)), (Some("command"), None));
+        roster.known.send_modify(|known| known.log = log(3));
+        assert_eq!(host(2).as_deref(), Some("log"));
+        roster.vouched(9, &hosts(2, "newer"));
+        roster.vouched(8, &hosts(2, "older"));
+        assert_eq!(host(2).as_deref(), Some("newer"));
+        roster.known.send_modify(|known| Arc::make_mut(known.log.settings.as_mut().unwrap()).since = 9);
+        assert_eq!(host(2).as_deref(), Some("log"));
     }
 
     #[test]

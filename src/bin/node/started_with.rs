@@ -1,0 +1,70 @@
+//! Records in a data directory where the options of its node are. `node recover` and `node replace`
+//! may get nothing but that directory, and must not drop TLS.
+
+use paxos::config::{Config, Listen};
+use paxos::private_files::NewFile;
+use serde::{Deserialize, Serialize};
+use std::io::{self, ErrorKind, Write};
+use std::path::{Path, PathBuf};
+
+const FILE: &str = "started_with.json";
+const REMEDY: &str = "Name the file with the node's options: --config FILE";
+
+/// The options with which a node was last started.
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct StartedWith {
+    /// The file with the options, as an absolute path.
+    pub(crate) config: Option<PathBuf>,
+    listen_rpc: Option<String>,
+    listen_http: Option<String>,
+}
+
+/// `path` as it is valid in any working directory.
+pub(crate) fn absolute(path: &Path) -> PathBuf {
+    std::path::absolute(path).unwrap_or_else(|_| path.into())
+}
+
+impl StartedWith {
+    pub(crate) fn new(config: Option<&Path>, listen: Listen) -> StartedWith {
+        StartedWith { config: config.map(absolute), listen_rpc: listen.rpc, listen_http: listen.http }
+    }
+
+    /// What is recorded in `data`. A `config` from the command line counts before the recorded one.
+    pub(crate) fn read(data: &Path, config: Option<&Path>) -> Result<StartedWith, String> {
+        let path = data.join(FILE);
+        let recorded: Result<StartedWith, String> = match std::fs::read(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(StartedWith::default()),
+            Err(error) => Err(error.to_string()),
+            Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| error.to_string()),
+        };
+        match config {
+            Some(config) => Ok(StartedWith { config: Some(absolute(config)), ..recorded.unwrap_or_default() }),
+            None => recorded.map_err(|why| format!("{}: {why}. {REMEDY}", path.display())),
+        }
+    }
+
+    /// Records these options in `data`. A node can run without the record, as on a full disk.
+    pub(crate) fn record(&self, data: &Path) {
+        if StartedWith::read(data, None).is_ok_and(|recorded| recorded == *self) {
+            return;
+        }
+        let write = || -> io::Result<()> {
+            let mut file = NewFile::in_data_directory(&data.join(FILE))?;
+            file.write_all(&serde_json::to_vec(self)?)?;
+            file.finish(true)
+        };
+        if let Err(error) = write() {
+            tracing::warn!(%error, "cannot write {FILE}: `node recover` and `node replace` need --config here");
+        }
+    }
+
+    /// The options in the file, or the defaults if there is none.
+    pub(crate) fn options(&self) -> Result<Config, String> {
+        let options = self.config.as_deref().map_or_else(|| Ok(Config::default()), Config::read_options);
+        options.map_err(|error| format!("{error}. {REMEDY}"))
+    }
+
+    pub(crate) fn listen(&self) -> Listen {
+        Listen { rpc: self.listen_rpc.clone(), http: self.listen_http.clone() }
+    }
+}

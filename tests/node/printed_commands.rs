@@ -1,0 +1,91 @@
+//! The commands that nodes print, run by a shell as they are printed.
+
+use super::security::{node, tls};
+use paxos_harness::{Cluster, first_line, program, text, until};
+use serde_json::{Value, json};
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::process::{Child, Command, Stdio};
+
+/// A node that a shell has started. It is killed when this is dropped.
+struct Started(Child);
+
+impl Drop for Started {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// `command` in a shell that finds the programs only under their long names.
+fn shell(cluster: &Cluster, command: &str) -> Command {
+    let (mut shell, directory) = (Command::new("/bin/sh"), cluster.directory.path());
+    shell.arg("-c").arg(format!("exec {command}")).current_dir(directory).env("PATH", directory);
+    shell
+}
+
+fn start(cluster: &Cluster, command: &str) -> Started {
+    let mut started = Started(shell(cluster, command).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap());
+    let line = first_line(&mut started.0);
+    assert!(line.contains("serves https://"), "{command}: {line:?}");
+    started
+}
+
+/// Repeats `command` until it succeeds, and returns what it prints.
+fn done(cluster: &Cluster, command: &str) -> String {
+    let output = until(command, || shell(cluster, command).output().ok().filter(|output| output.status.success()));
+    text(&output.stdout)
+}
+
+/// A recovered cluster has another name, so of each certificate only the host counts.
+#[test]
+fn an_encrypted_cluster_is_recovered_and_grows_with_certificates_for_hosts() {
+    let mut options = tls("required", "required");
+    options.as_object_mut().unwrap().remove("revoked");
+    let mut cluster = Cluster::new(1, &[("tls", options.clone())]);
+    let directory = cluster.directory.path().to_owned();
+    for name in ["node", "kv"] {
+        symlink(program(name), directory.join(format!("paxos-{name}"))).unwrap();
+    }
+    fs::write(directory.join("the options"), json!({"tls": options}).to_string()).unwrap();
+    node(&cluster, &["certs", "config.json", "--node", "1=127.0.0.1"]);
+    let kv = |address: &str| format!("paxos-kv --ca tls/ca.pem --endpoint https://{address}");
+    let (first, rpc, http) = (kv(&cluster.stores[0]), cluster.address(), cluster.address());
+    cluster.init(0);
+    cluster.start(0);
+    done(&cluster, &format!("{first} put k secret"));
+    cluster.terminate(0);
+
+    let said = done(&cluster, r#"paxos-node recover data0 --into "it's new" --accept-lost-writes"#);
+    assert!(said.contains("`paxos-kv member add`"), "{said}");
+    let _recovered = start(&cluster, said.lines().last().unwrap());
+    let added = done(&cluster, &format!("{first} member add {rpc} --http {http}"));
+    let added: Value = serde_json::from_str(&added).unwrap();
+    let command = added["command"].as_str().unwrap().replace(" FILE", " 'the options'");
+    let joined = start(&cluster, &command);
+    assert_eq!(done(&cluster, &format!("{} get --raw k", kv(&http))), "secret");
+    // Only a node that has saved the key can recover it.
+    until("the node to vote", || {
+        (done(&cluster, &format!("{first} member list")).matches(" voter  -").count() == 2).then_some(())
+    });
+    done(&cluster, &format!("{first} put other v"));
+
+    drop(joined);
+    let said = done(&cluster, "paxos-node recover data/node1 --into again --accept-lost-writes");
+    let _again = start(&cluster, said.lines().last().unwrap());
+    assert_eq!(done(&cluster, &format!("{} get --raw k", kv(&http))), "secret");
+}
+
+#[test]
+fn a_recovered_node_listens_where_it_did_and_may_do_so_without_tls() {
+    let mut cluster = Cluster::started(1, &[]);
+    until("a write", || cluster.put(0, "k", "v", None).filter(|answer| answer.status == 200));
+    cluster.terminate(0);
+    // The command is only printed: nothing listens at these addresses.
+    let moved =
+        json!({"data": cluster.data(0), "rpc": "192.0.2.1:1", "http": "192.0.2.1:2", "listen": {"http": "[::]:3"}});
+    fs::write(cluster.directory.path().join("moved.json"), json!({"nodes": [moved]}).to_string()).unwrap();
+    let said = node(&cluster, &["recover", "moved.json", "0", "--into", "new", "--accept-lost-writes"]);
+    assert!(said.contains("--rpc 192.0.2.1:1 ") && said.contains("--listen-http '[::]:3' --config "), "{said}");
+    assert!(said.ends_with(" --insecure"), "{said}");
+}
