@@ -123,6 +123,10 @@ async fn a_deleted_key_that_is_forgotten_meanwhile_does_not_stop_a_restore() {
     let player = thread::spawn(move || {
         let mut executor = Executor::<Machine>::default();
         let show = |executor: &Executor<Machine>| {
+            let (number, read) = played.asked.recv().expect("a request");
+            assert!(matches!(read, Request::Read(_)), "a quorum confirms the state first: {read:?}");
+            let answer = Answer::Entry(executor.machine.get(&"".into()));
+            played.answer(number, ClientAnswer::Outcome(Outcome::Answer { applied: 0, answer }));
             let state_wanted = played.state_asked.recv().expect("the handler asks for the applied state");
             state_wanted.send(executor.clone()).expect("the handler waits for it");
         };
