@@ -38,12 +38,15 @@ pub(crate) fn restore(client: &Client, path: &Path, resume: bool) -> Result<Valu
     let mut restore = Restore { client, session: client.open_session()?, sequence: 0, restored: 0, present: 0 };
     let floor = restore.run(&mut input, &head);
     client.end_session(&restore.session);
-    let Restore { restored, present, .. } = restore;
+    let Restore { restored, present, sequence, .. } = restore;
     let floor = floor.map_err(|failure| match failure {
         Failure::Conflict(entry) => Failure::Conflict(entry),
         Failure::Usage(why) => Failure::Usage(format!(
             "{restored} entries were restored; the cluster refuses the next ones for good: {why}"
         )),
+        Failure::Refused(why) | Failure::Declined(why) if sequence == 1 => {
+            Failure::Refused(format!("nothing was written: {why}"))
+        }
         Failure::Refused(why) | Failure::Declined(why) | Failure::Unknown(why) | Failure::SessionLost(why) => {
             Failure::Unknown(format!("{restored} entries were restored; go on with --resume: {why}"))
         }

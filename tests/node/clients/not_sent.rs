@@ -4,8 +4,8 @@ use super::{finished, python};
 use crate::security::{certify, tls};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::{Client, Credentials};
-use paxos_harness::{Cluster, program, text, until};
-use std::io::{Read, Write};
+use paxos_harness::{Cluster, kv, program, text, until};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::process::Command;
 
@@ -86,6 +86,31 @@ fn a_failure_before_the_request_is_not_done() {
         is_not_done(&cluster, "https://node.invalid:1", "tls", "tls/user-ada", Some(server));
     }
     is_not_done(&cluster, "http://node.invalid:1", "tls", "tls/user-ada", Some(&asks_for_password));
+}
+
+#[test]
+fn a_restore_whose_first_request_finds_no_node_is_not_done() {
+    let cluster = Cluster::started(1, &[]);
+    let file = cluster.directory.path().join("backup").display().to_string();
+    until("a backup", || (kv(&cluster.stores, &["backup", &file]).0 == 0).then_some(()));
+    // This proxy lets a session be opened, and makes no tunnel afterwards.
+    let proxy = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    let proxy_at = proxy.local_addr().expect("it is bound").to_string();
+    std::thread::spawn(move || {
+        let session = "HTTP/1.1 200 X\r\nconnection: close\r\ncontent-length: 17\r\n\r\n{\"session\":\"7.0\"}";
+        let mut connections = proxy.incoming().flatten();
+        let mut first = connections.next().expect("kv connects");
+        for answer in ["HTTP/1.1 200 X\r\n\r\n", session] {
+            BufReader::new(&first).lines().map_while(Result::ok).find(String::is_empty);
+            first.write_all(answer.as_bytes()).expect("kv waits");
+        }
+        connections.for_each(drop);
+    });
+    let mut kv = Command::new(program("kv"));
+    kv.args(["--endpoint=http://node.invalid:1", "--timeout-ms=60000", "restore", "--resume", &file]);
+    let output = with_proxy(&mut kv, Some(&proxy_at)).output().expect("kv runs");
+    assert_eq!(output.status.code(), Some(1), "{}", text(&output.stderr));
+    assert!(text(&output.stderr).contains("nothing was written: "), "{}", text(&output.stderr));
 }
 
 #[test]
