@@ -12,6 +12,7 @@ mod authorization;
 mod background;
 mod backup;
 mod binaries;
+mod certificates;
 mod clients;
 mod cluster;
 mod damaged_stores;

@@ -42,6 +42,8 @@ mod proxies;
 mod session;
 mod store;
 pub mod tls;
+#[doc(hidden)]
+pub mod tls_errors;
 pub mod watch;
 
 pub use session::Session;

@@ -1,6 +1,7 @@
 //! Explains why a node did not answer an HTTP request. The HTTP library's own errors, such as
 //! `timeout: global`, mean little to users.
 
+use crate::tls_errors;
 use std::io::{self, ErrorKind, Read};
 use std::time::Duration;
 use ureq::Error;
@@ -16,8 +17,9 @@ pub fn in_words(error: &Error, time: Duration) -> String {
             ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => {
                 "the connection was closed before the answer was complete".into()
             }
-            _ => error.to_string(),
+            _ => tls_errors::of_io(error),
         },
+        Error::Rustls(error) => tls_errors::of(error),
         other => other.to_string(),
     }
 }

@@ -1,9 +1,12 @@
 //! TLS for programs that ask nodes over HTTP: `kv`, and nodes that ask each other.
 
 use crate::pem;
+use crate::tls_errors::{KEYS, of_refused};
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::CertificateDer;
-use rustls::{ClientConfig, Error, RootCertStore};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::{CertifiedKey, SigningKey};
+use rustls::{Error, RootCertStore};
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::path::Path;
 use std::sync::Arc;
 use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
@@ -22,12 +25,57 @@ const SYSTEM: [&str; 3] =
 /// The authorities that this system believes, if it has a list of them.
 fn of_system() -> Result<Vec<CertificateDer<'static>>, String> {
     let file = SYSTEM.iter().map(Path::new).find(|file| file.exists());
-    read(file.ok_or("this system has no trusted CAs: name the cluster's CA with --ca")?)
+    let file = file.ok_or("this system has no trusted CAs: name the cluster's CA with --ca")?;
+    // The system's list is not the user's to fix, so parts of other kinds are skipped.
+    let parts = pem::parts(pem::read_pem(file)?.as_bytes())?;
+    Ok(parts.iter().filter(|part| part.is_certificate()).filter_map(|part| part.der().ok()).map(Into::into).collect())
 }
 
-/// The certificates in a file.
-fn read(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    pem::certificates(&pem::read_pem(file)?).map_err(|why| format!("{}: {why}", file.display()))
+/// A store that trusts all of `roots`. Fails if one of them cannot be used.
+#[doc(hidden)]
+pub fn root_store(roots: &[CertificateDer<'static>]) -> Result<Arc<RootCertStore>, String> {
+    let mut store = RootCertStore::empty();
+    for (number, root) in (1..).zip(roots) {
+        store.add(root.clone()).map_err(|error| format!("certificate {number}: {}", of_refused(&error)))?;
+    }
+    Ok(store.into())
+}
+
+/// Makes a private key ready to sign.
+#[doc(hidden)]
+pub fn load_key(key: PrivateKeyDer<'static>) -> Result<Arc<dyn SigningKey>, String> {
+    provider().key_provider.load_private_key(key).map_err(|_| {
+        format!("the key is damaged, or of a kind that is not supported, such as P-521: make one that is {KEYS}")
+    })
+}
+
+/// Checks that `key` belongs to the first certificate of `chain`, from the file `of_chain`.
+/// An error says which is at fault, "certificate" or "key", and why.
+#[doc(hidden)]
+pub fn check_pair(
+    chain: &[CertificateDer<'static>],
+    of_chain: &Path,
+    key: PrivateKeyDer<'static>,
+) -> Result<(), (&'static str, String)> {
+    root_store(chain).map_err(|why| ("certificate", why))?;
+    let key = load_key(key).map_err(|why| ("key", why))?;
+    let fits = |from: usize| CertifiedKey::new(chain[from..].to_vec(), key.clone()).keys_match();
+    let Err(error) = fits(0) else { return Ok(()) };
+    if let Some(at) = (1..chain.len()).find(|at| fits(*at).is_ok()) {
+        let why = format!(
+            "the chain is in the wrong order: the key belongs to certificate {} of {}. Put that one first, and after \
+             each certificate the one that has signed it",
+            at + 1,
+            chain.len()
+        );
+        return Err(("certificate", why));
+    }
+    Err(match error {
+        Error::InconsistentKeys(_) => {
+            ("key", format!("it does not belong to the certificate {}: copy both files again", of_chain.display()))
+        }
+        other => ("certificate", of_refused(&other)),
+    })
 }
 
 /// For a node that asks others. If it has no authority for nodes, it believes those of the system.
@@ -48,6 +96,7 @@ fn config(
 ) -> Result<TlsConfig, String> {
     let certificate = |der: &CertificateDer<'static>| Certificate::from_der(der).to_owned();
     let own = own.map(|(chain, key)| {
+        let key = pem::key_text(key).map_err(|why| format!("key: {why}"))?;
         let key = PrivateKey::from_pem(key.as_bytes()).map_err(|error| format!("key: {error}"))?;
         Ok::<_, String>(ClientCert::new_with_certs(&chain.iter().map(certificate).collect::<Vec<_>>(), key))
     });
@@ -59,17 +108,24 @@ fn config(
 /// Builds a TLS client configuration that trusts the CAs in the file `ca`, or the system's CAs if
 /// `ca` is `None`. `own` holds the paths of an optional client certificate and its private key.
 pub fn of_files(ca: Option<&Path>, own: Option<(&Path, &Path)>) -> Result<TlsConfig, String> {
-    let roots = ca.map_or_else(of_system, read)?;
+    // Two of the files may be one pipe, which has its text only once.
+    let mut texts = BTreeMap::new();
+    for file in ca.into_iter().chain(own.into_iter().flat_map(<[&Path; 2]>::from)) {
+        if let Entry::Vacant(unread) = texts.entry(file) {
+            unread.insert(pem::read_pem(file)?);
+        }
+    }
+    let wrong = |file: &Path, why: String| format!("{}: {why}", file.display());
+    let certificates = |file: &Path| {
+        // `ureq` would skip a damaged CA without a word.
+        let all = pem::certificates(&texts[file]).and_then(|all| root_store(&all).map(|_| all));
+        all.map_err(|why| wrong(file, why))
+    };
+    let roots = ca.map_or_else(of_system, certificates)?;
     let Some((certificate, key)) = own else { return config(&roots, None) };
-    let text = pem::read_pem(key)?;
-    let wrong = |why: String| format!("{}: {why}", key.display());
-    let (chain, parsed) = (read(certificate)?, pem::key(&text).map_err(wrong)?);
-    // Checks the key against the certificate now, because `ureq` would panic on a bad pair.
-    let builder = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
-    let builder = builder.map_err(|error| error.to_string())?.with_root_certificates(RootCertStore::empty());
-    builder.with_client_auth_cert(chain.clone(), parsed).map_err(|error| match error {
-        Error::InconsistentKeys(_) => wrong(format!("it does not belong to the certificate {}", certificate.display())),
-        other => wrong(other.to_string()),
-    })?;
-    config(&roots, Some((&chain, &text)))
+    let (chain, parsed) = (certificates(certificate)?, pem::key(&texts[key]).map_err(|why| wrong(key, why))?);
+    // `ureq` would panic on a bad pair.
+    check_pair(&chain, certificate, parsed)
+        .map_err(|(which, why)| wrong(if which == "key" { key } else { certificate }, why))?;
+    config(&roots, Some((&chain, &texts[key])))
 }

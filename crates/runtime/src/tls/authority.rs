@@ -2,14 +2,16 @@
 //!
 //! All files are in one directory. `ca.pem` lists the trusted CAs, newest first, and `ca.key` is
 //! the newest one's key. During a rotation both CAs are trusted until the old one is dropped, so
-//! nodes can switch certificates one at a time.
+//! nodes can switch certificates one at a time. Any other tool may have made these two files.
 
-use super::names;
+use super::issuer::{Issuer, Key};
+use super::revocation::List;
+use super::{material, names};
 use crate::util::private_files::{NewFile, create_directory};
 use paxos_client::pem;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, RevocationReason, RevokedCertParams, SerialNumber,
+    KeyPair, KeyUsagePurpose, RevocationReason, RevokedCertParams, SerialNumber,
 };
 use std::fmt::{self, Display};
 use std::fs::{self, Permissions};
@@ -17,7 +19,6 @@ use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
-use x509_cert::crl::CertificateList;
 use x509_cert::der::Decode;
 use x509_cert::name::Name;
 
@@ -31,8 +32,6 @@ const AUTHORITIES: &str = "ca.pem";
 const AUTHORITY_KEY: &str = "ca.key";
 /// The file with the revoked certificates.
 const REVOKED: &str = "revoked.pem";
-/// The end of each list in it.
-const LIST_END: &str = "-----END X509 CRL-----";
 /// The end of each certificate.
 const CERTIFICATE_END: &str = "-----END CERTIFICATE-----";
 /// The file with the certificates that were replaced.
@@ -73,23 +72,28 @@ pub struct Authority {
     cluster: String,
     /// The authorities that are believed, as text.
     believed: String,
-    issuer: Issuer<'static, KeyPair>,
+    issuer: Issuer,
 }
 
 impl Authority {
     /// Opens the authority in `directory`, or makes one if there is none.
     pub fn open(directory: &Path, cluster: &str) -> Result<Authority, String> {
         let file = directory.join(AUTHORITIES);
+        let key_file = directory.join(AUTHORITY_KEY);
         if !file.exists() {
+            if key_file.exists() {
+                let (key_file, file) = (key_file.display(), file.display());
+                return Err(format!("{key_file}: it has no certificate. Copy that to {file}, or move the key away"));
+            }
             return Authority::make(directory, cluster, "");
         }
+        let wrong = |why: String| format!("{}: {why}", file.display());
         let believed = pem::read_pem(&file)?;
-        let key_file = directory.join(AUTHORITY_KEY);
-        let wrong = |why: String| format!("{}: {why}", key_file.display());
-        let key = KeyPair::from_pem(&pem::read_pem(&key_file)?).map_err(|error| wrong(error.to_string()))?;
-        let certificates = pem::certificates(&believed).map_err(|why| format!("{}: {why}", file.display()))?;
-        let name = certificates.first().map(names::Content::of).transpose()?.map(|content| content.subject);
-        let issuer = Issuer::new(authority_params(&name.unwrap_or_default()), key);
+        let key = pem::key(&pem::read_pem(&key_file)?).and_then(Key::new);
+        let key = key.map_err(|why| format!("{}: {why}", key_file.display()))?;
+        let own = pem::certificates(&believed).map_err(wrong)?.into_iter().find(|ca| key.belongs_to(ca));
+        let other = || wrong(format!("no CA in it belongs to the key {}: copy both files again", key_file.display()));
+        let issuer = Issuer::new(own.ok_or_else(other)?, key).map_err(wrong)?;
         Authority { directory: directory.into(), cluster: cluster.into(), believed, issuer }.with_list()
     }
 
@@ -98,14 +102,13 @@ impl Authority {
         let failed = |error: rcgen::Error| format!("cannot make a CA: {error}");
         // Two authorities of a cluster must not have one name.
         let name = format!("{cluster} authority {:08x}", rand::random::<u32>());
-        let (params, key) = (authority_params(&name), KeyPair::generate().map_err(failed)?);
+        let (params, key) = (authority_params(&name), new_key().map_err(failed)?);
         let own = params.self_signed(&key).map_err(failed)?.pem();
         let believed = own + before;
         create_directory(directory).map_err(|error| format!("{}: {error}", directory.display()))?;
         write(directory, AUTHORITY_KEY, &key.serialize_pem())?;
         write(directory, AUTHORITIES, &believed)?;
-        let issuer = Issuer::new(params, key);
-        Authority { directory: directory.into(), cluster: cluster.into(), believed, issuer }.with_list()
+        Authority::open(directory, cluster)
     }
 
     /// Creates an empty revocation list if there is none, so that nodes can be configured with it
@@ -125,8 +128,8 @@ impl Authority {
     /// Stops trusting all but the newest CA. Fails if certificates signed by an older CA are still
     /// present, and lists them in the error.
     pub fn forget_others(&mut self) -> Result<(), String> {
-        let issuer = self.name()?;
-        let old = self.present()?.into_iter().filter(|present| present.issuer != issuer);
+        let issuer = self.issuer.name();
+        let old = self.present()?.into_iter().filter(|present| present.issuer != *issuer);
         let old: Vec<String> = old.map(|present| present.file.display().to_string()).collect();
         if !old.is_empty() {
             return Err(format!(
@@ -135,24 +138,13 @@ impl Authority {
                 old.join(", ")
             ));
         }
-        let end = self.believed.find(CERTIFICATE_END).map_or(self.believed.len(), |at| at + CERTIFICATE_END.len());
-        self.believed.truncate(end);
-        self.believed.push('\n');
+        self.believed = self.issuer.text();
         write(&self.directory, AUTHORITIES, &self.believed)
-    }
-
-    /// The name of the newest authority.
-    fn name(&self) -> Result<Name, String> {
-        Ok(parsed(&self.believed)?.tbs_certificate().subject().clone())
     }
 
     /// The certificates in the directory, without those that were revoked.
     fn present(&self) -> Result<Vec<Present>, String> {
-        let mut revoked = Vec::new();
-        for text in self.lists()? {
-            let (by, serials) = revoked_in(&text).map_err(|why| format!("{REVOKED}: {why}"))?;
-            revoked.extend(serials.into_iter().map(|serial| (by.clone(), serial)));
-        }
+        let lists = self.lists()?;
         let unreadable = |error: io::Error| format!("{}: {error}", self.directory.display());
         let mut all = Vec::new();
         for entry in fs::read_dir(&self.directory).map_err(unreadable)? {
@@ -169,7 +161,10 @@ impl Authority {
             let certificate = parsed(&text).map_err(wrong)?;
             let content = certificate.tbs_certificate();
             let issuer = content.issuer().clone();
-            if revoked.contains(&(issuer.clone(), content.serial_number().as_bytes().to_vec())) {
+            if lists
+                .iter()
+                .any(|list| list.issuer == issuer && list.serials.contains(content.serial_number().as_bytes()))
+            {
                 continue;
             }
             let wanted = match (number, user) {
@@ -198,13 +193,16 @@ impl Authority {
             return Err(format!("{name:?} cannot be the name of a file"));
         }
         let file = self.directory.join(format!("{name}.pem"));
-        if file.exists() {
-            // One that was revoked or has ended is of no use to anybody.
-            if !may_replace && self.present()?.iter().any(|present| present.file == file && !present.has_ended) {
-                return Ok(None);
-            }
-            self.keep_replaced(&file)?;
+        // One that was revoked or has ended is of no use to anybody.
+        if file.exists()
+            && !may_replace
+            && self.present()?.iter().any(|present| present.file == file && !present.has_ended)
+        {
+            let kept = self.verify(&pem::read_pem(&file)?);
+            return kept.map(|()| None).map_err(|why| format!("{}: {why}. --renew replaces it", file.display()));
         }
+        let of_ca = |why: String| format!("{}: {why}", self.directory.join(AUTHORITIES).display());
+        self.issuer.check_time(moment(0)).map_err(of_ca)?;
         let failed = |error: rcgen::Error| format!("cannot make a certificate for {name}: {error}");
         let mut params = match wanted {
             Wanted::Node(number, hosts) => {
@@ -227,7 +225,19 @@ impl Authority {
         };
         params.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth);
         (params.not_before, params.not_after) = ((moment(0) - EARLIER).into(), moment(days).into());
-        self.sign(&name, params).map(Some)
+        let (certificate, key) = self.issue(&name, params)?;
+        self.verify(&certificate)
+            .map_err(|why| of_ca(format!("its certificate for {wanted} would be refused: {why}")))?;
+        if file.exists() {
+            self.keep_replaced(&file)?;
+        }
+        self.save(&name, &certificate, &key).map(Some)
+    }
+
+    /// Checks a certificate as a node does that trusts `ca.pem`.
+    fn verify(&self, text: &str) -> Result<(), String> {
+        let verifier = material::client_verifier(&pem::certificates(&self.believed)?, &Default::default(), true)?;
+        material::check(verifier.as_ref(), &pem::certificates(text)?)
     }
 
     /// Archives a replaced certificate, without its key, so that it can still be revoked. Expired
@@ -255,15 +265,25 @@ impl Authority {
         }
     }
 
-    /// Makes a key and a certificate with these `params`. Returns the file of the certificate.
-    pub(super) fn sign(&self, name: &str, mut params: CertificateParams) -> Result<PathBuf, String> {
+    /// Makes a certificate with these `params`, and its key.
+    fn issue(&self, name: &str, mut params: CertificateParams) -> Result<(String, KeyPair), String> {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.use_authority_key_identifier_extension = true;
-        let failed = |error: rcgen::Error| format!("cannot make a certificate for {name}: {error}");
-        let key = KeyPair::generate().map_err(failed)?;
-        let certificate = params.signed_by(&key, &self.issuer).map_err(failed)?;
+        let failed = |why: String| format!("cannot make a certificate for {name}: {why}");
+        let key = new_key().map_err(|error| failed(error.to_string()))?;
+        Ok((self.issuer.certificate(&params, &key).map_err(failed)?, key))
+    }
+
+    /// Writes a certificate with these `params`, however wrong they are, and its key.
+    #[cfg(test)]
+    pub(super) fn sign(&self, name: &str, params: CertificateParams) -> Result<PathBuf, String> {
+        self.issue(name, params).and_then(|(certificate, key)| self.save(name, &certificate, &key))
+    }
+
+    /// Returns the file of the certificate.
+    fn save(&self, name: &str, certificate: &str, key: &KeyPair) -> Result<PathBuf, String> {
         write(&self.directory, &format!("{name}.key"), &key.serialize_pem())?;
-        write(&self.directory, &format!("{name}.pem"), &certificate.pem())?;
+        write(&self.directory, &format!("{name}.pem"), certificate)?;
         Ok(self.directory.join(format!("{name}.pem")))
     }
 
@@ -273,7 +293,7 @@ impl Authority {
     pub fn revoke(&self, file: &Path) -> Result<PathBuf, String> {
         let wrong = |why: String| format!("{}: {why}", file.display());
         let certificate = parsed(&pem::read_pem(file)?).map_err(wrong)?;
-        let (certificate, issuer) = (certificate.tbs_certificate(), self.name()?);
+        let (certificate, issuer) = (certificate.tbs_certificate(), self.issuer.name().clone());
         if certificate.subject() == certificate.issuer() {
             return Err(wrong("it is a CA. Make another one with --new-authority, and forget this one".into()));
         }
@@ -290,9 +310,8 @@ impl Authority {
                 serials.push(replaced.serial_number().as_bytes().to_vec());
             }
         }
-        for text in self.lists()? {
-            let (by, revoked) = revoked_in(&text).map_err(|why| format!("{REVOKED}: {why}"))?;
-            if by == issuer { serials.extend(revoked) } else { others += &text }
+        for list in self.lists()? {
+            if list.issuer == issuer { serials.extend(list.serials) } else { others += &list.text }
         }
         serials.sort();
         serials.dedup();
@@ -301,9 +320,9 @@ impl Authority {
     }
 
     /// The lists of revoked certificates, one for each authority that has revoked any.
-    fn lists(&self) -> Result<Vec<String>, String> {
-        let text = pem::read_pem(&self.directory.join(REVOKED))?;
-        Ok(text.split_inclusive(LIST_END).filter(|text| text.contains(LIST_END)).map(str::to_owned).collect())
+    fn lists(&self) -> Result<Vec<List>, String> {
+        let file = self.directory.join(REVOKED);
+        List::all(&pem::read_pem(&file)?).map_err(|why| format!("{}: {why}", file.display()))
     }
 
     /// Writes the list of this authority, and after it those of `others`.
@@ -322,10 +341,9 @@ impl Authority {
             crl_number: SerialNumber::from(now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs()),
             issuing_distribution_point: None,
             revoked_certs: serials.iter().map(revoked).collect(),
-            key_identifier_method: KeyIdMethod::Sha256,
+            key_identifier_method: self.issuer.key_id(),
         };
-        let signed = params.signed_by(&self.issuer).and_then(|list| list.pem());
-        let own = signed.map_err(|error| format!("cannot sign {REVOKED}: {error}"))?;
+        let own = self.issuer.list(&params).map_err(|error| format!("cannot sign {REVOKED}: {error}"))?;
         write(&self.directory, REVOKED, &(own + others))
     }
 }
@@ -374,15 +392,9 @@ fn moment(days: u32) -> SystemTime {
     SystemTime::now() + DAY * days
 }
 
-/// The authority that has signed a list of revoked certificates, and their serial numbers.
-fn revoked_in(text: &str) -> Result<(Name, Vec<Vec<u8>>), String> {
-    use tokio_rustls::rustls::pki_types::{CertificateRevocationListDer, pem::PemObject};
-
-    let list = CertificateRevocationListDer::from_pem_slice(text.as_bytes()).map_err(|error| error.to_string())?;
-    let list = <CertificateList>::from_der(&list).map_err(|error| error.to_string())?;
-    let revoked = list.tbs_cert_list.revoked_certificates.unwrap_or_default();
-    let serials = revoked.iter().map(|revoked| revoked.serial_number.as_bytes().to_vec()).collect();
-    Ok((list.tbs_cert_list.issuer, serials))
+/// A key on the curve P-256, with which a handshake takes far less CPU time than with P-384.
+fn new_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
 }
 
 /// Writes a file whole. Only keys are secret.

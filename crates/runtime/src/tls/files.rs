@@ -1,51 +1,81 @@
 //! Reads certificates, keys and revocation lists, and says in words what is wrong with them.
 
+use super::revocation::List;
 use crate::config::TlsOptions;
-use paxos_client::pem::{certificates, key, read_pem};
+use paxos_client::pem::{self, Part, certificates, key, read_pem};
 use std::collections::BTreeMap;
+use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
-use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+
+#[derive(Clone, PartialEq, Eq)]
+struct File {
+    path: PathBuf,
+    text: String,
+    is_pipe: bool,
+}
 
 /// The texts of all files of a node, by the names of their options.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Texts(BTreeMap<&'static str, (PathBuf, String)>);
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(super) struct Texts(BTreeMap<&'static str, File>);
 
 impl Texts {
-    pub(super) fn read(options: &TlsOptions) -> Result<Texts, String> {
-        let read = |(name, file): (&'static str, &Path)| {
-            let text = read_pem(file).map_err(|why| format!("{name}: {why}"))?;
-            Ok((name, (file.to_owned(), text)))
-        };
-        options.files().map(read).collect::<Result<_, String>>().map(Texts)
+    /// Reads each file once. A pipe has its text only once, so that stays as it was `before`.
+    pub(super) fn read(options: &TlsOptions, before: Option<&Texts>) -> Result<Texts, String> {
+        let mut texts = Texts::default();
+        for (option, path) in options.files() {
+            let pipe = before.and_then(|before| before.0.get(option)).filter(|file| file.is_pipe);
+            let file = match pipe.or_else(|| texts.0.values().find(|file| file.path == path)) {
+                Some(file) => file.clone(),
+                None => {
+                    let is_pipe = path.metadata().is_ok_and(|about| about.file_type().is_fifo());
+                    if is_pipe && before.is_some() {
+                        return Err(format!("{option}: {}: a pipe is read only at the start", path.display()));
+                    }
+                    File { path: path.into(), text: read_pem(path).map_err(|why| format!("{option}: {why}"))?, is_pipe }
+                }
+            };
+            texts.0.insert(option, file);
+        }
+        Ok(texts)
+    }
+
+    /// An error that names an option and its file.
+    pub(super) fn wrong(&self, option: &'static str, why: impl AsRef<str>) -> String {
+        format!("{option}: {}: {}", self.path(option).display(), why.as_ref())
+    }
+
+    /// The text of an option. If `revoked` shares its file with others, each gets its own parts.
+    fn text(&self, option: &'static str) -> Result<Option<String>, String> {
+        let Some(file) = self.0.get(option) else { return Ok(None) };
+        let sharing = self.0.values().filter(|other| other.path == file.path).count();
+        if sharing == 1 || self.path("revoked") != file.path {
+            return Ok(Some(file.text.clone()));
+        }
+        let parts = pem::parts(file.text.as_bytes()).map_err(|why| self.wrong(option, why))?;
+        Ok(Some(parts.iter().filter(|part| part.is_list() == (option == "revoked")).map(Part::text).collect()))
     }
 
     /// The certificates in the file of this option. There are none if the option is not set.
     pub(super) fn certificates(&self, option: &'static str) -> Result<Vec<CertificateDer<'static>>, String> {
-        let Some((file, text)) = self.0.get(option) else { return Ok(Vec::new()) };
-        certificates(text).map_err(|why| format!("{option}: {}: {why}", file.display()))
+        self.text(option)?.map_or(Ok(Vec::new()), |text| certificates(&text)).map_err(|why| self.wrong(option, why))
     }
 
     pub(super) fn key(&self) -> Result<PrivateKeyDer<'static>, String> {
-        let (file, text) = self.0.get("key").ok_or("key: it is missing")?;
-        key(text).map_err(|why| format!("key: {}: {why}", file.display()))
+        key(self.key_text()).map_err(|why| self.wrong("key", why))
     }
 
     /// The text of the file with the private key.
     pub(super) fn key_text(&self) -> &str {
-        self.0.get("key").map_or("", |(_, text)| text)
+        self.0.get("key").map_or("", |file| &file.text)
     }
 
-    pub(super) fn revocation_lists(&self) -> Result<Vec<CertificateRevocationListDer<'static>>, String> {
-        let Some((file, text)) = self.0.get("revoked") else { return Ok(Vec::new()) };
-        let lists: Result<Vec<_>, _> = CertificateRevocationListDer::pem_slice_iter(text.as_bytes()).collect();
-        let wrong = |why: &str| format!("revoked: {}: {why}", file.display());
-        let lists = lists.map_err(|_| wrong("a part of it is damaged, or has no end (`-----END`)"))?;
-        if lists.is_empty() { Err(wrong("it has no revocation list (`BEGIN X509 CRL`)")) } else { Ok(lists) }
+    pub(super) fn revocation_lists(&self) -> Result<Vec<List>, String> {
+        self.text("revoked")?.map_or(Ok(Vec::new()), |text| List::all(&text)).map_err(|why| self.wrong("revoked", why))
     }
 
     /// The path of the file of an option.
     pub(super) fn path(&self, option: &'static str) -> &Path {
-        self.0.get(option).map_or(Path::new(""), |(file, _)| file)
+        self.0.get(option).map_or(Path::new(""), |file| &file.path)
     }
 }

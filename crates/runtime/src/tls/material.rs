@@ -1,22 +1,23 @@
 //! A node's TLS material: its certificate, its key and the CAs that it trusts. All parts come from
 //! one read of the files, so they are consistent.
 
-use super::error_text;
 use super::files::Texts;
 use super::names::{self, Content};
+use super::revocation::{Revoked, UnlessRevoked};
 use crate::config::{TlsMode, TlsOptions};
-use paxos_client::tls::{self as agent, provider};
+use paxos_client::tls::{self as agent, check_pair, provider, root_store};
+use paxos_client::tls_errors::of_refused;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
 use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use tokio_rustls::rustls::client::{Resumption, WebPkiServerVerifier, verify_server_name};
-use tokio_rustls::rustls::pki_types::{CertificateDer, CertificateRevocationListDer, ServerName, UnixTime};
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
 use tokio_rustls::rustls::version::TLS13;
 use tokio_rustls::rustls::{
-    ClientConfig, DEFAULT_VERSIONS, DigitallySignedStruct, Error, RootCertStore, ServerConfig, SignatureScheme,
+    CertificateError, ClientConfig, DEFAULT_VERSIONS, DigitallySignedStruct, Error, ServerConfig, SignatureScheme,
 };
 
 /// Which node this is.
@@ -54,6 +55,7 @@ pub(crate) struct Material {
     /// Checks the certificates of nodes and of users when they connect.
     peers_verifier: Option<Arc<dyn ClientCertVerifier>>,
     users_verifier: Option<Arc<dyn ClientCertVerifier>>,
+    revoked: Arc<Revoked>,
     /// For connections of clients.
     pub(super) of_clients: Arc<ServerConfig>,
     /// For questions to other nodes over HTTP.
@@ -62,30 +64,20 @@ pub(crate) struct Material {
     pub(super) certificates: Vec<(&'static str, PathBuf, Content)>,
 }
 
-fn store(certificates: &[CertificateDer<'static>], option: &str) -> Result<Arc<RootCertStore>, String> {
-    let mut store = RootCertStore::empty();
-    for certificate in certificates {
-        store.add(certificate.clone()).map_err(|error| format!("{option}: {}", error_text::of(&error)))?;
-    }
-    Ok(store.into())
-}
-
 /// Builds the verifier for client certificates, or `None` if there is no CA. Unless `must_show` is
 /// set, it also accepts connections without a certificate.
-fn client_verifier(
+pub(super) fn client_verifier(
     authorities: &Chain,
-    revoked: &[CertificateRevocationListDer<'static>],
-    option: &str,
+    revoked: &Arc<Revoked>,
     must_show: bool,
 ) -> Result<Option<Arc<dyn ClientCertVerifier>>, String> {
     if authorities.is_empty() {
         return Ok(None);
     }
-    let builder = WebPkiClientVerifier::builder_with_provider(store(authorities, option)?, provider());
-    // A list may be that of one authority of several.
-    let builder = builder.with_crls(revoked.to_vec()).allow_unknown_revocation_status();
+    let builder = WebPkiClientVerifier::builder_with_provider(root_store(authorities)?, provider());
     let builder = if must_show { builder } else { builder.allow_unauthenticated() };
-    builder.build().map(Some).map_err(|error| format!("{option}: {error}"))
+    let verifier = builder.build().map_err(|error| error.to_string())?;
+    Ok(Some(Arc::new(UnlessRevoked { verifier, revoked: revoked.clone() })))
 }
 
 impl Material {
@@ -93,20 +85,21 @@ impl Material {
     pub(super) fn new(options: &TlsOptions, texts: &Texts, node: &Node) -> Result<Material, String> {
         let (chain, key) = (texts.certificates("certificate")?, texts.key()?);
         let (roots, client_roots) = (texts.certificates("ca")?, texts.certificates("client_ca")?);
-        let revoked = texts.revocation_lists()?;
         let mut certificates = Vec::new();
         for (option, all) in [("certificate", &chain), ("ca", &roots), ("client_ca", &client_roots)] {
             for certificate in all {
-                let content = Content::of(certificate).map_err(|why| format!("{option}: {why}"))?;
+                let content = Content::of(certificate).map_err(|why| texts.wrong(option, why))?;
                 certificates.push((option, texts.path(option).to_owned(), content));
             }
         }
-        let peers_verifier = client_verifier(&roots, &revoked, "ca", true)?;
-        let users_verifier = client_verifier(&client_roots, &revoked, "client_ca", true)?;
-        let wrong_key = |error: Error| match error {
-            Error::InconsistentKeys(_) => "key: it does not belong to the certificate".to_owned(),
-            other => format!("certificate: {}", error_text::of(&other)),
-        };
+        check_pair(&chain, texts.path("certificate"), key.clone_key())
+            .map_err(|(option, why)| texts.wrong(option, why))?;
+        let revoked = Revoked::new(texts.revocation_lists()?, roots.iter().chain(&client_roots).chain(&chain[1..]));
+        let revoked = Arc::new(revoked.map_err(|why| texts.wrong("revoked", why))?);
+        let peers_verifier = client_verifier(&roots, &revoked, true).map_err(|why| texts.wrong("ca", why))?;
+        let users_verifier =
+            client_verifier(&client_roots, &revoked, true).map_err(|why| texts.wrong("client_ca", why))?;
+        let wrong_key = |error: Error| texts.wrong("certificate", of_refused(&error));
         let of_peers = match &peers_verifier {
             None => None,
             Some(verifier) => {
@@ -120,7 +113,7 @@ impl Material {
         let config = config.map_err(|error| error.to_string())?;
         // Nodes ask each other over HTTP, and show their certificates there, too.
         let all: Vec<_> = roots.iter().chain(&client_roots).cloned().collect();
-        let config = match client_verifier(&all, &revoked, "client_ca", false)? {
+        let config = match client_verifier(&all, &revoked, false)? {
             Some(verifier) => config.with_client_cert_verifier(verifier),
             None => config.with_no_client_auth(),
         };
@@ -130,9 +123,8 @@ impl Material {
         let to_peers = if roots.is_empty() {
             None
         } else {
-            let builder = WebPkiServerVerifier::builder_with_provider(store(&roots, "ca")?, provider());
-            let built = builder.with_crls(revoked).allow_unknown_revocation_status().build();
-            let verifier = built.map_err(|error| format!("ca: {error}"))?;
+            let builder = WebPkiServerVerifier::builder_with_provider(root_store(&roots)?, provider());
+            let verifier = builder.build().map_err(|error| texts.wrong("ca", error.to_string()))?;
             let config = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]);
             let config = config.map_err(|error| error.to_string())?.with_webpki_verifier(verifier.clone());
             let mut config = config.with_client_auth_cert(chain.clone(), key.clone_key()).map_err(wrong_key)?;
@@ -144,6 +136,7 @@ impl Material {
             to_peers,
             peers_verifier,
             users_verifier,
+            revoked,
             of_clients: Arc::new(of_clients),
             questions: agent::of_node(&roots, &chain, texts.key_text())?,
             chain,
@@ -165,10 +158,20 @@ impl Material {
         self.check_peer(&self.chain).map_err(wrong)
     }
 
+    /// Fails if the node's own certificate is not valid at `now`, whoever has signed it.
+    pub(super) fn check_time(&self, now: SystemTime) -> Result<(), String> {
+        let Some((option, path, own)) = self.certificates.first() else { return Ok(()) };
+        if (own.begins..=own.ends).contains(&now) {
+            return Ok(());
+        }
+        let error = if now < own.begins { CertificateError::NotValidYet } else { CertificateError::Expired };
+        Err(format!("{option}: {}: {}", path.display(), of_refused(&error.into())))
+    }
+
     /// Verifies a peer's server certificate, which must match one of `names`.
     pub(crate) fn check_server(&self, chain: &Chain, names: &[ServerName<'static>]) -> Result<(), String> {
         let Some((_, verifier)) = &self.to_peers else { return Err("there is no CA for nodes".into()) };
-        let any = AnyName { verifier: verifier.clone(), names: names.to_vec() };
+        let any = AnyName { verifier: verifier.clone(), revoked: self.revoked.clone(), names: names.to_vec() };
         let (first, rest) = chain.split_first().ok_or("there is none")?;
         in_words(any.check(first, rest, &[], UnixTime::now()))
     }
@@ -192,7 +195,7 @@ impl Material {
     pub(super) fn to_peer(&self, names: &[ServerName<'static>]) -> Option<ClientConfig> {
         let (config, verifier) = self.to_peers.as_ref()?;
         let mut config = config.clone();
-        let verifier = AnyName { verifier: verifier.clone(), names: names.to_vec() };
+        let verifier = AnyName { verifier: verifier.clone(), revoked: self.revoked.clone(), names: names.to_vec() };
         config.dangerous().set_certificate_verifier(Arc::new(verifier));
         Some(config)
     }
@@ -205,17 +208,14 @@ impl Material {
     }
 }
 
-fn check(verifier: Option<&Arc<dyn ClientCertVerifier>>, chain: &Chain) -> Result<(), String> {
+pub(super) fn check(verifier: Option<&Arc<dyn ClientCertVerifier>>, chain: &Chain) -> Result<(), String> {
     let verifier = verifier.ok_or("there is no CA for it")?;
     let (first, rest) = chain.split_first().ok_or("there is none")?;
     in_words(verifier.verify_client_cert(first, rest, UnixTime::now()))
 }
 
 fn in_words<T>(checked: Result<T, Error>) -> Result<(), String> {
-    checked.map(drop).map_err(|error| match error {
-        Error::InvalidCertificate(error) => error_text::of_certificate(&error),
-        other => other.to_string(),
-    })
+    checked.map(drop).map_err(|error| of_refused(&error))
 }
 
 /// Whether a certificate that was checked before has one of `names`.
@@ -236,6 +236,7 @@ fn without_resumption(mut config: ServerConfig) -> ServerConfig {
 #[derive(Debug)]
 struct AnyName {
     verifier: Arc<WebPkiServerVerifier>,
+    revoked: Arc<Revoked>,
     names: Vec<ServerName<'static>>,
 }
 
@@ -247,14 +248,15 @@ impl AnyName {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let mut first = None;
+        // The last name is the host, which any CA can certify. So its error has the best remedy.
+        let mut last = None;
         for name in &self.names {
             match self.verifier.verify_server_cert(certificate, others, name, ocsp, now) {
-                Ok(verified) => return Ok(verified),
-                Err(error) => first = first.or(Some(error)),
+                Ok(verified) => return self.revoked.check(certificate, others).map(|()| verified),
+                Err(error) => last = Some(error),
             }
         }
-        Err(first.unwrap_or_else(|| Error::General("the node has no name".into())))
+        Err(last.unwrap_or_else(|| Error::General("the node has no name".into())))
     }
 }
 

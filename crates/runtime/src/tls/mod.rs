@@ -7,7 +7,9 @@
 //! | `material.rs` | builds the TLS configurations, and verifies certificates |
 //! | `secured.rs` | a plain or encrypted connection |
 //! | `shown.rs` | re-verifies the certificates of open connections |
-//! | `error_text.rs` | explains TLS errors |
+//! | `revocation.rs` | decides whether a certificate is revoked |
+//! | `signed.rs` | reads and signs the DER of certificates and revocation lists |
+//! | `issuer.rs` | signs as a CA |
 //! | `authority.rs` | creates a CA and issues certificates |
 //! | `simulated.rs` | in-memory connections for simulations |
 //!
@@ -17,21 +19,25 @@
 
 pub mod authority;
 mod client_certificate;
-mod error_text;
 mod files;
+mod issuer;
 mod material;
 pub mod names;
+mod revocation;
 mod secured;
 mod shown;
+mod signed;
 pub mod simulated;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod usual_files;
 
 pub(crate) use material::{Chain, Material};
 pub(crate) use secured::WritingHalf;
 pub(crate) use shown::Shown;
 #[doc(hidden)]
-pub use {client_certificate::ClientCertificate, error_text::of_io, names::Holder, secured::Secured};
+pub use {client_certificate::ClientCertificate, names::Holder, paxos_client::tls_errors::of_io, secured::Secured};
 
 use crate::config::{Config, TlsMode, TlsOptions, split};
 use crate::telemetry::{log_throttle, metrics};
@@ -42,7 +48,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, LazyLock, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -85,7 +91,7 @@ pub enum Welcomed<S> {
 pub struct Tls {
     options: TlsOptions,
     node: Node,
-    present: RwLock<Arc<Material>>,
+    present: watch::Sender<Arc<Material>>,
     /// What the files had when they were last read, even if that could not be used.
     seen: Mutex<Texts>,
     /// Whether the files could not be read the last time.
@@ -105,12 +111,12 @@ impl Tls {
     pub(crate) fn open(options: &TlsOptions, node: Node) -> Result<Tls, String> {
         let options = options.of_node(node.number);
         let wrong = |why| format!("tls.{why}");
-        let texts = Texts::read(&options).map_err(wrong)?;
+        let texts = Texts::read(&options, None).map_err(wrong)?;
         let present = Material::new(&options, &texts, &node).map_err(wrong)?;
         Ok(Tls {
             options,
             node,
-            present: RwLock::new(Arc::new(present)),
+            present: watch::Sender::new(Arc::new(present)),
             seen: Mutex::new(texts),
             unreadable: AtomicBool::new(false),
             unusable: Mutex::default(),
@@ -119,7 +125,7 @@ impl Tls {
 
     /// What was read last.
     pub(crate) fn present(&self) -> Arc<Material> {
-        self.present.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.present.borrow().clone()
     }
 
     /// Whether connections between nodes are encrypted.
@@ -200,7 +206,8 @@ impl Tls {
     /// Reloads the certificate files if they have changed: all of them, or none if one is unusable.
     /// If `tells` is set, logs the result even if nothing changed.
     fn look(&self, tells: bool) {
-        let texts = match Texts::read(&self.options) {
+        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let texts = match Texts::read(&self.options, Some(&seen)) {
             Ok(texts) => {
                 if self.unreadable.swap(false, Ordering::Relaxed) {
                     tracing::info!("the certificates can be read again");
@@ -218,28 +225,35 @@ impl Tls {
                 return;
             }
         };
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         let mut unusable = self.unusable.lock().unwrap_or_else(PoisonError::into_inner);
-        if *seen == texts {
-            match &*unusable {
-                _ if !tells => {}
-                Some(why) => tracing::warn!(%why, "{UNUSABLE}"),
-                None => tracing::info!("the certificates have not changed"),
+        let is_same = *seen == texts;
+        // Files that could not be used are tried again, since the verdict depends on the time.
+        if is_same && unusable.is_none() {
+            if tells {
+                tracing::info!("the certificates have not changed");
             }
             return;
         }
-        match Material::new(&self.options, &texts, &self.node) {
+        #[allow(clippy::disallowed_methods, reason = "certificates are valid by the clock")]
+        let now = SystemTime::now();
+        let material = Material::new(&self.options, &texts, &self.node).and_then(|material| {
+            // A certificate that clients accept does not give way to one that they would refuse.
+            self.present().check_time(now).map_or(Ok(()), |()| material.check_time(now)).map(|()| material)
+        });
+        match material {
             Ok(material) => {
                 // What is gone must not be taken for something that ends soon.
                 for (option, _, subject, _) in self.present().days(SystemTime::UNIX_EPOCH) {
                     metrics::tell_certificate(self.node.number, option, subject, None);
                 }
-                *self.present.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(material);
+                self.present.send_replace(Arc::new(material));
                 *unusable = None;
                 tracing::info!("the certificates were read again");
             }
             Err(why) => {
-                tracing::warn!(%why, "{UNUSABLE}");
+                if tells || !is_same || unusable.as_ref() != Some(&why) {
+                    tracing::warn!(%why, "{UNUSABLE}");
+                }
                 *unusable = Some(why);
             }
         }

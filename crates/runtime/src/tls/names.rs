@@ -54,12 +54,13 @@ pub(crate) struct Content {
     addresses: Vec<IpAddr>,
     /// The common name of the subject, which is empty if there is none.
     pub(crate) subject: String,
+    pub(super) begins: SystemTime,
     pub(crate) ends: SystemTime,
 }
 
 impl Content {
     pub(crate) fn of(certificate: &CertificateDer<'_>) -> Result<Content, String> {
-        let unreadable = |error: x509_cert::der::Error| format!("it is no certificate that can be read ({error})");
+        let unreadable = |error: x509_cert::der::Error| format!("a certificate is damaged ({error}): copy it again");
         let certificate = Certificate::from_der(certificate).map_err(unreadable)?;
         let content = certificate.tbs_certificate();
         let subject = content.subject().common_name().ok().flatten();
@@ -83,6 +84,7 @@ impl Content {
             names: dns.collect(),
             addresses: addresses.collect(),
             subject: subject.map(|name| name.value().into_owned()).unwrap_or_default(),
+            begins: content.validity().not_before.to_system_time(),
             ends: content.validity().not_after.to_system_time(),
         })
     }

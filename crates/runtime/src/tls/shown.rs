@@ -3,11 +3,13 @@
 use super::names::Content;
 use super::{Chain, Material, Secured, Tls};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::timeout;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
-type Checked = (Arc<Material>, Result<(), String>);
+/// How often an idle connection looks whether a certificate has expired.
+const CHECK_AGAIN: Duration = Duration::from_secs(1);
 
 /// The certificates presented on a connection. They are verified again when one expires, and after
 /// a reload, which may remove a CA or revoke a certificate.
@@ -16,8 +18,8 @@ pub(crate) struct Shown {
     chain: Vec<CertificateDer<'static>>,
     /// When the first of them ends.
     ends: Option<SystemTime>,
-    /// What the node had when it checked them last, and the result.
-    checked: Mutex<Option<Checked>>,
+    /// What the node had when it accepted them last.
+    accepted: Mutex<Option<Arc<Material>>>,
 }
 
 impl Shown {
@@ -29,7 +31,7 @@ impl Shown {
         let chain = stream.certificates()?;
         let ends =
             chain.iter().filter_map(|certificate| Content::of(certificate).ok()).map(|content| content.ends).min();
-        Some(Shown { tls: tls?.clone(), chain, ends, checked: Mutex::default() })
+        Some(Shown { tls: tls?.clone(), chain, ends, accepted: Mutex::default() })
     }
 
     pub(crate) fn chain(&self) -> &Chain {
@@ -41,14 +43,22 @@ impl Shown {
         let present = self.tls.present();
         #[allow(clippy::disallowed_methods, reason = "certificates end by the clock")]
         let has_ended = self.ends.is_some_and(|ends| ends < SystemTime::now());
-        let mut checked = self.checked.lock().unwrap_or_else(PoisonError::into_inner);
-        match &*checked {
-            Some((before, result)) if Arc::ptr_eq(before, &present) && !has_ended => result.clone(),
-            _ => {
-                let result = check(&present, &self.chain);
-                *checked = Some((present, result.clone()));
-                result
+        let mut accepted = self.accepted.lock().unwrap_or_else(PoisonError::into_inner);
+        if has_ended || !accepted.as_ref().is_some_and(|before| Arc::ptr_eq(before, &present)) {
+            check(&present, &self.chain)?;
+            *accepted = Some(present);
+        }
+        Ok(())
+    }
+
+    /// Waits until `check` fails, and returns why. A reload wakes it at once.
+    pub(crate) async fn until_refused(&self, check: impl Fn(&Material, &Chain) -> Result<(), String>) -> String {
+        let mut reloads = self.tls.present.subscribe();
+        loop {
+            if let Err(why) = self.check(&check) {
+                return why;
             }
+            let _ = timeout(CHECK_AGAIN, reloads.changed()).await;
         }
     }
 }

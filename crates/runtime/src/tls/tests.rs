@@ -159,7 +159,7 @@ async fn new_files_are_taken_as_a_whole_and_a_revoked_certificate_counts_no_more
     assert_eq!(good.present().check_peer(&chain), Ok(()));
     authority.revoke(&directory.join("node1.pem")).unwrap();
     good.look(true);
-    assert_eq!(good.present().check_peer(&chain), Err("it was revoked".into()));
+    assert_eq!(good.present().check_peer(&chain), Err("it was revoked: its holder needs a new one".into()));
     assert!(meet(&good, &peer, 0).await[0].as_ref().is_err_and(|why| why.contains("revoked")));
     assert!(meet(&peer, &good, 1).await[1].as_ref().is_err_and(|why| why.contains("revoked")));
 
@@ -172,7 +172,7 @@ async fn new_files_are_taken_as_a_whole_and_a_revoked_certificate_counts_no_more
     assert_eq!(good.present().check_peer(&first), Ok(()));
     authority.revoke(&directory.join("user-twice.pem")).unwrap();
     good.look(true);
-    assert_eq!(good.present().check_peer(&first), Err("it was revoked".into()));
+    assert_eq!(good.present().check_peer(&first), Err("it was revoked: its holder needs a new one".into()));
     assert!(authority.revoke(&directory.join("ca.pem")).is_err_and(|why| why.contains("it is a CA")));
 
     // Two authorities side by side, and then the new one alone.
@@ -182,7 +182,11 @@ async fn new_files_are_taken_as_a_whole_and_a_revoked_certificate_counts_no_more
     authority.certify(&Wanted::User("later".into()), 90, false).unwrap();
     authority.revoke(&directory.join("user-later.pem")).unwrap();
     good.look(true);
-    assert_eq!(good.present().check_peer(&chain), Err("it was revoked".into()), "the earlier list still counts");
+    assert_eq!(
+        good.present().check_peer(&chain),
+        Err("it was revoked: its holder needs a new one".into()),
+        "the earlier list still counts"
+    );
     assert_eq!(meet(&good, &good, 0).await, [Ok(()), Ok(())], "the old certificate still counts");
     let refused = authority.forget_others().expect_err("a node would be cut off");
     assert!(refused.contains("node0.pem") && !refused.contains("node1.pem"), "{refused}");
@@ -220,7 +224,7 @@ async fn a_certificate_that_ends_counts_no_more_on_an_open_connection() {
     while shown.check(Material::check_peer).is_ok() {
         sleep(Duration::from_millis(100)).await;
     }
-    assert_eq!(shown.check(Material::check_peer), Err("it has expired".into()));
+    assert_eq!(shown.check(Material::check_peer), Err("it has expired: renew it".into()));
 }
 
 #[test]

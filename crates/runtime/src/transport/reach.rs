@@ -11,6 +11,7 @@ use crate::addresses::Name;
 use crate::config::{TlsMode, split};
 use crate::telemetry::log_throttle;
 use crate::tls::{Secured, of_io};
+use paxos_client::tls_errors::REVOKED;
 use paxos_model::identity::{Contact, Greeting, Refusal};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -77,7 +78,9 @@ pub(super) async fn reach(
         };
         let mode = pins.tls.as_ref().map_or(TlsMode::Off, |tls| tls.peers());
         let mut ended = introduced(mode != TlsMode::Off).await;
-        if mode == TlsMode::Optional && !matches!(ended, Ok(Ok(_))) {
+        // A revoked node must not get in plain text what it is denied with TLS.
+        let is_revoked = matches!(&ended, Ok(Err(why)) if why.contains(REVOKED));
+        if mode == TlsMode::Optional && !is_revoked && !matches!(ended, Ok(Ok(_))) {
             let encrypted = std::mem::replace(&mut ended, introduced(false).await);
             match (&mut ended, encrypted) {
                 (Ok(Ok(_)), Ok(Err(why))) => {

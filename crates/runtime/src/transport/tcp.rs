@@ -91,13 +91,20 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
                 let shown = Shown::of(pins.tls.as_ref(), &stream);
                 let host = pins.roster.host(node, &book);
                 let names = pins.tls.as_ref().map_or_else(Vec::new, |tls| tls.names_of(node, host.as_deref()));
-                let still_counts =
-                    || shown.as_ref().map_or(Ok(()), |shown| shown.check(|now, chain| now.check_server(chain, &names)));
+                let distrusted = async {
+                    match &shown {
+                        Some(shown) => shown.until_refused(|now, chain| now.check_server(chain, &names)).await,
+                        None => std::future::pending().await,
+                    }
+                };
+                // Senders write to the connection while `pump` sleeps, so it cannot do this check.
                 let ended = tokio::select! {
-                    ended = pump(stream, seal, &mut queue, still_counts) => ended,
+                    biased;
+                    why = distrusted => Err(io::Error::other(format!("the certificate of the other side: {why}"))),
                     refused = book.until_refused(&peer, &pins) => {
                         Err(io::Error::other(book.explain(&refused, &peer.hello, &pins)))
                     }
+                    ended = pump(stream, seal, &mut queue) => ended,
                 };
                 queue.reached.set(None);
                 drop(queue.take_back());
@@ -140,14 +147,8 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
 
 /// Sends the messages in `queue` over `stream`. While the queue is empty, the threads that produce
 /// messages may write to the connection directly (see `direct_writer.rs`). Returns `Ok` when the
-/// queue is closed. Fails when the connection breaks, or when `still_counts` reports that the
-/// peer's certificate is no longer valid.
-async fn pump(
-    stream: Secured<TcpStream>,
-    seal: Seal,
-    queue: &mut PeerQueueEnd,
-    still_counts: impl Fn() -> Result<(), String>,
-) -> io::Result<()> {
+/// queue is closed. Fails when the connection breaks.
+async fn pump(stream: Secured<TcpStream>, seal: Seal, queue: &mut PeerQueueEnd) -> io::Result<()> {
     let (mut from_peer, to_peer) = stream.into_halves();
     let mut mine = Some(to_peer);
     let mut buffer = Vec::new();
@@ -164,7 +165,6 @@ async fn pump(
             mine = Some(lent);
             buffer.append(&mut rest);
         }
-        still_counts().map_err(io::Error::other)?;
         match received {
             Ok(None) => return Ok(()),
             Ok(Some(message)) => {

@@ -1,0 +1,90 @@
+//! The signed structure that certificates and revocation lists share (RFC 5280).
+//!
+//! Its fields stay in DER. `x509-cert` cannot read lists of version 1, which `openssl ca` writes by
+//! default, and `rcgen` cannot write every name that a CA may have.
+
+use paxos_client::tls::provider;
+use x509_cert::der::asn1::{Any, BitString};
+use x509_cert::der::{Decode, Encode, Result, Tag, Tagged};
+use x509_cert::name::Name;
+
+/// The positions of fields, counted among those that are sequences. Both kinds have the issuer.
+const ISSUER: usize = 1;
+const REVOKED: usize = 2;
+const SUBJECT: usize = 3;
+const KEY: usize = 4;
+
+/// A certificate or a revocation list.
+#[derive(Clone, Debug)]
+pub(super) struct Signed {
+    fields: Vec<Any>,
+    algorithm: Any,
+    signature: BitString,
+}
+
+/// The elements of a sequence.
+fn elements(sequence: &Any) -> Result<Vec<Any>> {
+    Vec::from_der(&sequence.to_der()?)
+}
+
+fn missing() -> x509_cert::der::Error {
+    Tag::Sequence.value_error().into()
+}
+
+fn serial(fields: &[Any]) -> Result<Vec<u8>> {
+    fields.iter().find(|field| field.tag() == Tag::Integer).map(|field| field.value().to_vec()).ok_or_else(missing)
+}
+
+impl Signed {
+    pub(super) fn read(der: &[u8]) -> Result<Signed> {
+        let [fields, algorithm, signature] = <[Any; 3]>::try_from(Vec::<Any>::from_der(der)?).map_err(|_| missing())?;
+        Ok(Signed { fields: elements(&fields)?, algorithm, signature: BitString::from_der(&signature.to_der()?)? })
+    }
+
+    fn sequence(&self, position: usize) -> Result<&Any> {
+        self.fields.iter().filter(|field| field.tag() == Tag::Sequence).nth(position).ok_or_else(missing)
+    }
+
+    pub(super) fn issuer(&self) -> Result<Name> {
+        Name::from_der(&self.sequence(ISSUER)?.to_der()?)
+    }
+
+    /// The subject of a certificate.
+    pub(super) fn subject(&self) -> Result<Name> {
+        Name::from_der(&self.sequence(SUBJECT)?.to_der()?)
+    }
+
+    /// The serial number of a certificate.
+    pub(super) fn serial(&self) -> Result<Vec<u8>> {
+        serial(&self.fields)
+    }
+
+    /// The serial numbers in a revocation list, each with the extensions of its entry.
+    pub(super) fn revoked(&self) -> Result<Vec<(Vec<u8>, Option<Any>)>> {
+        let entries = self.sequence(REVOKED).map_or(Ok(Vec::new()), elements)?;
+        entries.iter().map(|entry| elements(entry).and_then(|of| Ok((serial(&of)?, of.get(2).cloned())))).collect()
+    }
+
+    /// Whether the key of the certificate `ca` has made the signature.
+    pub(super) fn is_signed_by(&self, ca: &Signed) -> bool {
+        let check = || -> Result<bool> {
+            let [kind, key] = <[Any; 2]>::try_from(elements(ca.sequence(KEY)?)?).map_err(|_| missing())?;
+            let (key, message) = (BitString::from_der(&key.to_der()?)?, self.fields.to_der()?);
+            Ok(provider().signature_verification_algorithms.all.iter().any(|algorithm| {
+                *algorithm.signature_alg_id() == *self.algorithm.value()
+                    && *algorithm.public_key_alg_id() == *kind.value()
+                    && algorithm.verify_signature(key.raw_bytes(), &message, self.signature.raw_bytes()).is_ok()
+            }))
+        };
+        check().unwrap_or(false)
+    }
+
+    /// Makes the subject of `ca` the issuer, byte for byte, and signs the result. Returns its DER.
+    pub(super) fn issued_by(mut self, ca: &Signed, sign: impl Fn(&[u8]) -> Option<Vec<u8>>) -> Result<Vec<u8>> {
+        let issuer = self.fields.iter_mut().filter(|field| field.tag() == Tag::Sequence).nth(ISSUER);
+        *issuer.ok_or_else(missing)? = ca.sequence(SUBJECT)?.clone();
+        let message = self.fields.to_der()?;
+        let signature = BitString::from_bytes(&sign(&message).ok_or_else(missing)?)?;
+        vec![Any::from_der(&message)?, self.algorithm, Any::from_der(&signature.to_der()?)?].to_der()
+    }
+}

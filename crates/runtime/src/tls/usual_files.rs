@@ -1,0 +1,252 @@
+//! Files as people save them, and certificates as OpenSSL makes them (`samples/make.sh`).
+
+use super::authority::{Authority, Wanted};
+use super::*;
+use paxos_client::pem;
+use rcgen::CertificateParams;
+use std::fs;
+use std::io::Write;
+use std::os::fd::AsRawFd;
+use std::path::{Path, PathBuf};
+use tempfile::TempDir;
+
+fn sample(name: &str) -> String {
+    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("src/tls/samples").join(name)).unwrap()
+}
+
+/// The certificates of some samples, without their keys.
+fn chain(names: &[&str]) -> String {
+    let parts = names.iter().flat_map(|name| pem::parts(sample(&format!("{name}.pem")).as_bytes()).unwrap());
+    parts.filter(pem::Part::is_certificate).map(|part| part.text()).collect()
+}
+
+/// A directory with the files of node 0.
+struct Files(TempDir);
+
+impl Files {
+    fn new() -> Files {
+        Files(tempfile::tempdir().unwrap())
+    }
+
+    /// The files of a node that shows these samples, has the key of `own`, and trusts `ca`.
+    fn of(shown: &[&str], own: &str, ca: &[&str]) -> Files {
+        let files = Files::new();
+        files.write("node0.pem", chain(shown));
+        files.write("node0.key", sample(&format!("{own}.pem")));
+        files.write("ca.pem", chain(ca));
+        files
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    fn write(&self, name: &str, bytes: impl AsRef<[u8]>) {
+        fs::write(self.path(name), bytes).unwrap();
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.path(name)).unwrap()
+    }
+
+    /// Does what `node certs` does for node 0.
+    fn certify(&self) -> Result<Authority, String> {
+        let authority = Authority::open(self.0.path(), "orders")?;
+        authority.certify(&Wanted::Node(0, vec!["10.0.0.1".into()]), 90, false).map(|_| authority)
+    }
+
+    fn options(&self) -> TlsOptions {
+        TlsOptions {
+            certificate: self.path("node0.pem"),
+            key: self.path("node0.key"),
+            ca: Some(self.path("ca.pem")),
+            client_ca: None,
+            revoked: Some(self.path("revoked.pem")).filter(|file| file.exists()),
+            peers: TlsMode::Required,
+            clients: TlsMode::Required,
+        }
+    }
+
+    fn assert_refused(&self, file: &str, words: &str) {
+        let why = open(&self.options()).expect_err(words);
+        assert!(why.contains(&format!("{file}: ")) && why.contains(words), "{file}, {words}: {why}");
+    }
+}
+
+fn open(options: &TlsOptions) -> Result<Tls, String> {
+    Tls::open(options, Node { cluster: "orders".into(), number: 0, host: "10.0.0.1".into() })
+}
+
+#[test]
+fn a_bundle_is_used_whole_or_refused() {
+    let (files, first, second) = (Files::new(), chain(&["company"]), chain(&["p384"]));
+    let read = |bytes: &[u8]| {
+        files.write("ca.pem", bytes);
+        pem::read_pem(&files.path("ca.pem")).and_then(|text| pem::certificates(&text))
+    };
+    let both = read(chain(&["company", "p384"]).as_bytes()).unwrap();
+    assert_eq!(both.len(), 2);
+    let forms = |text: &str| -> [Vec<u8>; 9] {
+        [
+            text.trim_end().into(),
+            format!("\u{feff}{text}").into(),
+            text.replace('\n', "\r\n").into(),
+            text.replace('\n', "\r").into(),
+            text.replace('\n', " ").into(),
+            text.replace('\n', " \n\t").into(),
+            [b"# Z\xfcrich\nsubject=CN = x\n", text.as_bytes()].concat(),
+            format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        ]
+    };
+    for one in forms(&first) {
+        for other in forms(&second) {
+            assert_eq!(read(&[&one[..], &other[..]].concat()).as_ref(), Ok(&both));
+        }
+    }
+    for (damaged, words) in [
+        (second[1..].into(), "no beginning"),
+        (second.replace("-----", "\u{2014}").into(), "no beginning"),
+        (second.lines().filter(|line| !line.contains('-')).collect::<Vec<_>>().join("\n").into(), "no beginning"),
+        (second[..100].into(), "no end"),
+        (second.replace("-----END CERTIFICATE-----", "").into(), "no end"),
+        (format!("# {second}").into(), "in a comment"),
+        (second.replace('\n', "\\n").into(), "not base64"),
+        (second.replace("CERTIFICATE", "TRUSTED CERTIFICATE").into(), "openssl x509"),
+        (sample("empty.crl").into(), "`revoked`"),
+        (both[1].to_vec(), "not in the form PEM"),
+    ] {
+        for bytes in [[first.as_bytes(), &damaged[..]].concat(), [&damaged[..], first.as_bytes()].concat()] {
+            let why = read(&bytes).expect_err(words);
+            assert!(why.contains(words), "{words}: {why}");
+        }
+    }
+}
+
+#[test]
+fn every_revocation_list_counts() {
+    let files = Files::of(&["below-intermediate", "intermediate"], "below-intermediate", &["company"]);
+    let (empty, revoking) = (sample("empty.crl"), sample("intermediate.crl"));
+    files.write("revoked.pem", &empty);
+    open(&files.options()).expect("nothing is revoked");
+    for lists in [empty.trim_end().to_owned() + &revoking, revoking.clone() + &empty] {
+        files.write("revoked.pem", lists);
+        files.assert_refused("node0.pem", "it was revoked");
+    }
+    // A CA that is revoked does not count by being trusted, either.
+    files.write("node0.pem", chain(&["below-intermediate"]));
+    files.write("ca.pem", chain(&["company", "intermediate"]));
+    files.assert_refused("node0.pem", "it was revoked");
+
+    files.write("revoked.pem", empty + &chain(&["intermediate"]));
+    files.assert_refused("revoked.pem", "revoked by its CA");
+    files.write("ca.pem", chain(&["company", "intermediate"]) + &revoking);
+    files.assert_refused("ca.pem", "option `revoked`");
+    let shared = open(&TlsOptions { revoked: Some(files.path("ca.pem")), ..files.options() });
+    assert!(shared.is_err_and(|why| why.contains("it was revoked")));
+}
+
+#[test]
+fn a_refusal_names_the_file_the_cause_and_the_remedy() {
+    for (shown, own, ca, file, words) in [
+        (&["self"][..], "self", "self", "node0.pem", "self-signed"),
+        (&["version1"], "version1", "company", "node0.pem", "version 3 is needed"),
+        (&["nameless"], "nameless", "company", "node0.pem", "subjectAltName=IP:10.0.0.1"),
+        (&["p521"], "p521", "p521", "node0.key", "P-521"),
+        (&["below-p521"], "below-p521", "p521", "node0.pem", "P-521"),
+        (&["below-intermediate"], "below-intermediate", "company", "node0.pem", "intermediate certificates"),
+        (&["intermediate", "below-intermediate"], "below-intermediate", "company", "node0.pem", "wrong order"),
+        (&["nameless"], "self", "company", "node0.key", "does not belong"),
+    ] {
+        let files = Files::of(shown, own, &[ca]);
+        files.assert_refused(file, words);
+        // A client finds these faults of its own files before it connects.
+        if ["version 3 is needed", "wrong order"].contains(&words) || file == "node0.key" {
+            let TlsOptions { certificate, key, ca, .. } = files.options();
+            let why = agent::of_files(ca.as_deref(), Some((&certificate, &key))).expect_err(words);
+            assert!(why.contains(&format!("{file}: ")) && why.contains(words), "{why}");
+        }
+    }
+}
+
+#[test]
+fn a_ca_of_another_tool_signs_and_revokes_or_is_refused() {
+    let with = |cas: &[&str], key: &str| {
+        let files = Files::new();
+        files.write("ca.pem", chain(cas));
+        files.write("ca.key", sample(&format!("{key}.pem")));
+        files
+    };
+    for cas in [&["company"][..], &["p384"], &["ed25519"], &["company", "intermediate"]] {
+        let files = with(cas, cas[cas.len() - 1]);
+        let authority = files.certify().unwrap();
+        open(&files.options()).unwrap();
+        assert_eq!(
+            rcgen::KeyPair::from_pem(&files.read("node0.key")).unwrap().algorithm(),
+            &rcgen::PKCS_ECDSA_P256_SHA256
+        );
+        authority.revoke(&files.path("node0.pem")).unwrap();
+        files.assert_refused("node0.pem", "it was revoked");
+    }
+    for (ca, key, words) in [
+        ("company", "p384", "belongs to the key"),
+        ("p521", "p521", "P-521"),
+        ("nameless", "nameless", "it is no CA"),
+        ("expired", "expired", "has expired"),
+        ("constrained", "constrained", "name constraints"),
+    ] {
+        let files = with(&[ca], key);
+        let why = files.certify().expect_err(words);
+        assert!(why.contains(words) && !files.path("node0.pem").exists(), "{words}: {why}");
+    }
+    let files = with(&["company"], "company");
+    files.write("node0.pem", chain(&["below-p521"]));
+    assert!(files.certify().is_err_and(|why| why.contains("--renew replaces it")));
+    fs::remove_file(files.path("ca.pem")).unwrap();
+    assert!(files.certify().is_err_and(|why| why.contains("it has no certificate")));
+    assert_eq!(files.read("ca.key"), sample("company.pem"));
+}
+
+#[test]
+fn a_pipe_is_read_once() {
+    let files = Files::new();
+    files.certify().unwrap();
+    let pipe = || {
+        let (reader, mut writer) = io::pipe().unwrap();
+        writer.write_all((files.read("node0.pem") + &files.read("node0.key")).as_bytes()).unwrap();
+        (PathBuf::from(format!("/dev/fd/{}", reader.as_raw_fd())), reader)
+    };
+    let (both, _open) = pipe();
+    agent::of_files(Some(&files.path("ca.pem")), Some((&both, &both))).unwrap();
+    let (both, _open) = pipe();
+    let tls = open(&TlsOptions { certificate: both.clone(), key: both, ..files.options() }).unwrap();
+    let before = tls.present();
+    files.write("ca.pem", files.read("ca.pem") + &chain(&["company"]));
+    tls.look(false);
+    assert!(!Arc::ptr_eq(&before, &tls.present()), "the other files are still read again");
+}
+
+#[test]
+#[allow(clippy::disallowed_methods, reason = "certificates are valid by the clock")]
+fn a_certificate_is_taken_as_soon_as_it_is_valid() {
+    let files = Files::new();
+    let authority = files.certify().unwrap();
+    let nodes = [TlsMode::Required, TlsMode::Off].map(|peers| open(&TlsOptions { peers, ..files.options() }).unwrap());
+    let before = nodes.each_ref().map(Tls::present);
+    let (mut params, begins) =
+        (CertificateParams::new(["10.0.0.1".into()]).unwrap(), SystemTime::now() + Duration::from_secs(2));
+    params.not_before = begins.into();
+    authority.sign("node0", params).unwrap();
+    let mut taken = [false; 2];
+    while taken != [true; 2] {
+        for (at, node) in nodes.iter().enumerate() {
+            let is_due = SystemTime::now() > begins;
+            node.look(false);
+            taken[at] = !Arc::ptr_eq(&before[at], &node.present());
+            // A certificate has whole seconds.
+            let is_early = SystemTime::now() + Duration::from_secs(1) < begins;
+            assert!(if taken[at] { !is_early } else { !is_due }, "{at}: {taken:?}");
+        }
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
