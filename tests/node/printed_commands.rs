@@ -88,4 +88,8 @@ fn a_recovered_node_listens_where_it_did_and_may_do_so_without_tls() {
     let said = node(&cluster, &["recover", "moved.json", "0", "--into", "new", "--accept-lost-writes"]);
     assert!(said.contains("--rpc 192.0.2.1:1 ") && said.contains("--listen-http '[::]:3' --config "), "{said}");
     assert!(said.ends_with(" --insecure"), "{said}");
+    // A release leaves no record of its options.
+    fs::remove_file(cluster.data(0).join("started_with.json")).unwrap();
+    let said = node(&cluster, &["recover", "data0", "--into", "bare", "--accept-lost-writes"]);
+    assert!(said.contains("without TLS") && said.contains("--config FILE"), "{said}");
 }

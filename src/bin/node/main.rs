@@ -69,6 +69,10 @@ struct Cli {
     /// for `node init`, or until a peer admits it after `node replace`.
     #[arg(long)]
     require_init: bool,
+    /// The number and the host of a member that was added while this node was down, for
+    /// certificates that name only hosts. Repeat the option for each such member.
+    #[arg(long, value_name = "N=HOST", value_parser = peer)]
+    peer_host: Vec<(u64, String)>,
     #[command(flatten)]
     allowed: Allowed,
 }
@@ -316,7 +320,8 @@ fn run(cli: Cli) -> Result<(), String> {
         Some(Task::Token { from, index, user }) => token::token(&from, index, &user),
         None => match (cli.config, cli.index) {
             (Some(file), Some(index)) => {
-                let config = (Config::read(&file).map_err(|error| error.to_string())?, Some(&*file));
+                let config = Config::read(&file).and_then(|config| config.with_peer_hosts(cli.peer_host));
+                let config = (config.map_err(|error| error.to_string())?, Some(&*file));
                 serve::block_on(serve::one_node(config, Seat::InFile(index), cli.require_init, &cli.trace, cli.allowed))
             }
             _ => unreachable!("the command line requires both"),

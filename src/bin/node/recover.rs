@@ -135,6 +135,11 @@ impl Recovery {
                 "The node keeps TLS. Its certificate counts if it names the host in {rpc}, as those of `node certs` do, or else {}",
                 names::of_node(&name, node)
             ));
+        } else if started.config.is_none() {
+            print_line(format_args!(
+                "No file of options is known, so the command below starts the node without TLS. To keep TLS and other \
+                 options, repeat this command with --config FILE"
+            ));
         }
         print_line(format_args!(
             "The new cluster is called {name:?} and has this node alone. Start it, and add others with `kv member add`:"

@@ -93,8 +93,8 @@ impl fmt::Display for Rejection {
                 write!(
                     f,
                     "the sender says that it is node {node}, and its certificate names neither that nor its host. If the node \
-                     has moved, run `kv member set-address {node} HOST:PORT`. If a node that joins does not \
-                     know the host, give it `--peer-host {node}=HOST`"
+                     has moved, run `kv member set-address {node} HOST:PORT`. If the receiver joins, or was down while node {node} was \
+                     added, start it with `--peer-host {node}=HOST`"
                 )
             }
             Rejection::Removed(node) => write!(
