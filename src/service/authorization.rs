@@ -37,6 +37,10 @@ impl Service {
         let record = self.published_permissions(context).await?;
         let (mut users, is_confirmed) = cache.newest(&record);
         if consistency == Consistency::Linearizable && !is_confirmed {
+            // A removed node answers with the addresses of the members, which are not for anybody.
+            if self.is_removed() && !context.caller.has_credentials() {
+                context.caller.identify(&users?)?;
+            }
             self.confirm(context.deadline, consistency).await?;
             (users, _) = cache.newest(&record);
         }

@@ -76,6 +76,41 @@ fn an_encrypted_cluster_is_recovered_and_grows_with_certificates_for_hosts() {
     assert_eq!(done(&cluster, &format!("{} get --raw k", kv(&http))), "secret");
 }
 
+/// The certificates are made for another cluster's name, so of each only the host counts.
+#[test]
+fn an_empty_disk_is_fenced_by_a_member_whose_host_it_does_not_know() {
+    let mut options = tls("required", "off");
+    options.as_object_mut().unwrap().remove("revoked");
+    let mut cluster = Cluster::new(1, &[("tls", options)]);
+    let directory = cluster.directory.path().to_owned();
+    for name in ["node", "kv"] {
+        symlink(program(name), directory.join(format!("paxos-{name}"))).unwrap();
+    }
+    let mut other: Value = serde_json::from_slice(&fs::read(&cluster.config).unwrap()).unwrap();
+    other["cluster"] = json!("other");
+    fs::write(directory.join("other.json"), other.to_string()).unwrap();
+    node(&cluster, &["certs", "other.json", "--node", "1=127.0.0.1"]);
+    cluster.init(0);
+    cluster.start(0);
+    let (rpc, http) = (cluster.address(), cluster.address());
+    let added = done(&cluster, &format!("paxos-kv --endpoint {} member add {rpc} --http {http}", cluster.stores[0]));
+    let added: Value = serde_json::from_str(&added).unwrap();
+    let command = added["command"].as_str().unwrap().replace(" FILE", " config.json");
+    let _joined = Started(shell(&cluster, &command).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
+    until("the node to vote", || {
+        cluster.ask(0, "GET", "/members", None).filter(|told| told.body["members"][1]["role"] == "voter")
+    });
+    // On a loaded machine the call may come after the listening time. Then the test tries again.
+    until("the fence", || {
+        cluster.kill(0);
+        fs::remove_dir_all(cluster.data(0)).unwrap();
+        cluster.start(0);
+        let has_ended = |status: &Value| status["fenced"].is_string() || status["role"] == "leader";
+        let status = until("the end of the listening", || cluster.status(0).filter(has_ended));
+        status["fenced"].is_string().then_some(())
+    });
+}
+
 #[test]
 fn a_recovered_node_listens_where_it_did_and_may_do_so_without_tls() {
     let mut cluster = Cluster::started(1, &[]);

@@ -55,6 +55,8 @@ fn of_certificate(error: &CertificateError) -> String {
             let kind = if name.parse::<std::net::IpAddr>().is_ok() { "IP" } else { "DNS" };
             let cause = if presented.is_empty() {
                 "it has no subject alternative names, and the common name does not count".into()
+            } else if presented.iter().any(|other| *other == name) {
+                format!("it has {name} as a name of another kind than {kind}")
             } else {
                 format!("it belongs to {}, and not to {name}", presented.join(", "))
             };

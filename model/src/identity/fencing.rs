@@ -63,6 +63,17 @@ impl Identity {
         slot > record.registered && !is_about_to_register
     }
 
+    /// Takes the greeting of a caller that cannot prove its number: its certificate names a host
+    /// that this node does not know. An empty store knows no host of a member that has joined, so
+    /// it yields to such evidence, instead of founding. The caller can do nothing else.
+    pub fn overhear(&mut self, peer: &Greeting, view: &View) {
+        if self.may_be_lost_disk(view) && !self.is_excluded() {
+            let mut heard = self.clone();
+            heard.heed(peer, Contact::default(), view);
+            self.record.fence = heard.record.fence;
+        }
+    }
+
     /// Takes what `peer` says of this node's number.
     pub(super) fn heed(&mut self, peer: &Greeting, contact: Contact, view: &View) {
         let Some(told) = peer.testimony.as_ref().filter(|told| !told.is_excluded) else { return };

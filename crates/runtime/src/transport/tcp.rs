@@ -403,11 +403,13 @@ async fn welcome(stream: TcpStream, book: &AddressBook, pins: &Pins) -> Result<(
         (Some(tls), Some(chain)) => tls.is_node(&chain, hello.from, pins.roster.host(hello.from, book).as_deref()),
         _ => true,
     };
-    let names = if is_named {
-        book.check_names(hello, peer.told.cluster_id != 0, pins)
-    } else {
-        Err(Rejection::Certificate(hello.from))
-    };
+    let mut names = book.check_names(hello, peer.told.cluster_id != 0, pins);
+    if !is_named {
+        if names.is_ok() && !peer.is_probe() {
+            pins.apply_in(book.me.nodes, |identity, view| identity.overhear(&peer.greeting(), view));
+        }
+        names = Err(Rejection::Certificate(hello.from));
+    }
     let mut contact = Contact::new(pins.roster.is_address_of(hello.from, &peer.told.address, book), false);
     let checked = match names {
         Err(rejection) => Err(Refused::Outright(rejection)),

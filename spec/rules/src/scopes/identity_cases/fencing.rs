@@ -7,6 +7,7 @@ use paxos_model::identity::{Fence, History, Holder, Known, Refusal};
 
 pub(super) fn cases(tables: &Tables<'_>) {
     other_stores(tables);
+    unproven_callers(tables);
     removals(tables);
     verdicts(tables);
     own_log(tables);
@@ -64,6 +65,22 @@ fn other_stores(tables: &Tables<'_>) {
     awaits.is("the peer awaits a successor, and has met no store", None);
     awaits.case("it has met an older one", |c| c.told.pinned_created = 49, other_store(Some(Expected)));
     old.given(|c| c.told.pinned_created = 60).case("its log has that store", |c| c.says(Registered(OTHER, 9)), later);
+}
+
+fn unproven_callers(tables: &Tables<'_>) {
+    let t = tables.ask("the fence after a caller that cannot prove its number; whether all else stays", |c| {
+        let mut identity = c.identity();
+        identity.overhear(&c.greeting(), &c.view);
+        let mut record = identity.record().clone();
+        (std::mem::replace(&mut record.fence, c.record.fence), record == c.record)
+    });
+    t.case("a store with data is said to be removed", |c| c.told.of_receiver = Known::Removed, (None, true));
+    let blank = t.given(|c| c.blank().says(Met(OTHER)));
+    blank.is("a blank store", (other_store(Some(Met(OTHER))), true));
+    blank.case("it awaits admission", |c| c.record.origin = Awaiting, (None, true));
+    let admitted = blank.given(|c| c.says(Holder::Admitted(OWN)));
+    admitted.is("it is said to be admitted", (None, true));
+    admitted.case("it is fenced", |c| c.record.fence = other_store(None), (other_store(None), true));
 }
 
 fn removals(tables: &Tables<'_>) {
