@@ -107,7 +107,7 @@ fn longest_pause(cluster: &Cluster, other: usize, name: &str, change: impl FnOnc
 fn a_leader_that_stops_or_is_moved_hands_over() {
     const TIMEOUT: Duration = Duration::from_millis(1500);
     let mut cluster = raised(&[("election_timeout_ms", json!([1500, 3000]))]);
-    let mut pauses = [[Duration::ZERO; 3]; 2];
+    let mut pauses = [Vec::new(), Vec::new()];
     for round in 0..3 {
         let leader = until("a leader", || {
             let leader = cluster.status(0)?["leader"].as_u64()? as usize;
@@ -125,7 +125,8 @@ fn a_leader_that_stops_or_is_moved_hands_over() {
         println!(
             "round {round}: the longest pause between two answers, when stopped and when moved: {stopped:?} {moved:?}"
         );
-        (pauses[0][round], pauses[1][round]) = (stopped, moved);
+        pauses[0].push(stopped);
+        pauses[1].push(moved);
     }
     pauses.iter_mut().for_each(|rounds| rounds.sort());
     assert!(pauses.iter().all(|rounds| rounds[1] < TIMEOUT), "when stopped and when moved: {pauses:?}");
