@@ -1,18 +1,22 @@
-//! An idle node returns freed memory. That takes 10 s, so the test looks for the thread that does
-//! it.
-
-#![cfg(all(target_os = "linux", target_env = "gnu"))]
+//! An idle node returns freed memory.
 
 use paxos_harness::{Cluster, until};
-use std::fs;
+use serde_json::json;
 
 #[test]
-fn the_allocator_has_a_thread_that_returns_memory() {
-    let mut cluster = Cluster::new(1, &[]);
-    cluster.start(0);
-    until("the thread of jemalloc", || {
-        let threads = fs::read_dir(format!("/proc/{}/task", cluster.pid(0))).ok()?.flatten();
-        let mut names = threads.filter_map(|thread| fs::read_to_string(thread.path().join("comm")).ok());
-        names.find(|name| name.starts_with("jemalloc"))
-    });
+fn an_idle_node_returns_the_memory_of_deleted_values() {
+    const VALUES: u64 = 60;
+    let cluster = Cluster::started(1, &[("snapshot_every", json!(16)), ("tail", json!(4))]);
+    let put = |key: &str, val: &str| until("a write", || cluster.put(0, key, val, None).filter(|it| it.status == 200));
+    let mib = || cluster.memory_kib(0, "RssAnon") >> 10;
+    put("small", "v");
+    let empty = mib();
+    (0..VALUES).for_each(|key| drop(put(&format!("k{key}"), &"x".repeat(1_000_000))));
+    assert!(mib() > empty + VALUES / 2, "{} MiB, after {empty} MiB", mib());
+    for key in 0..VALUES {
+        until("a delete", || cluster.ask(0, "DELETE", &format!("/kvstore/k{key}"), None).filter(|it| it.status < 500));
+    }
+    // Snapshots take the values out of the log.
+    (0..40).for_each(|_| drop(put("small", "v")));
+    until("the memory to be returned", || (mib() < empty + VALUES / 3).then_some(()));
 }

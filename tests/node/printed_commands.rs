@@ -79,7 +79,7 @@ fn an_encrypted_cluster_is_recovered_and_grows_with_certificates_for_hosts() {
 /// The certificates are made for another cluster's name, so of each only the host counts.
 #[test]
 fn an_empty_disk_is_fenced_by_a_member_whose_host_it_does_not_know() {
-    let mut options = tls("required", "off");
+    let mut options = tls("required", "optional");
     options.as_object_mut().unwrap().remove("revoked");
     let mut cluster = Cluster::new(1, &[("tls", options)]);
     let directory = cluster.directory.path().to_owned();
@@ -93,7 +93,8 @@ fn an_empty_disk_is_fenced_by_a_member_whose_host_it_does_not_know() {
     cluster.init(0);
     cluster.start(0);
     let (rpc, http) = (cluster.address(), cluster.address());
-    let added = done(&cluster, &format!("paxos-kv --endpoint {} member add {rpc} --http {http}", cluster.stores[0]));
+    let added =
+        done(&cluster, &format!("paxos-kv --endpoint http://{} member add {rpc} --http {http}", cluster.stores[0]));
     let added: Value = serde_json::from_str(&added).unwrap();
     let command = added["command"].as_str().unwrap().replace(" FILE", " config.json");
     let _joined = Started(shell(&cluster, &command).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
@@ -123,8 +124,7 @@ fn a_recovered_node_listens_where_it_did_and_may_do_so_without_tls() {
     let said = node(&cluster, &["recover", "moved.json", "0", "--into", "new", "--accept-lost-writes"]);
     assert!(said.contains("--rpc 192.0.2.1:1 ") && said.contains("--listen-http '[::]:3' --config "), "{said}");
     assert!(said.ends_with(" --insecure"), "{said}");
-    // A release leaves no record of its options.
-    fs::remove_file(cluster.data(0).join("started_with.json")).unwrap();
+    // A release leaves no record of its options, and neither has this node.
     let said = node(&cluster, &["recover", "data0", "--into", "bare", "--accept-lost-writes"]);
     assert!(said.contains("without TLS") && said.contains("--config FILE"), "{said}");
 }

@@ -5,8 +5,9 @@
 //! is left of one, `certs.rs` makes certificates, `token.rs` makes the first token, and
 //! `signals.rs` handles signals. `log.rs` selects the messages to log, `output.rs` writes them, and
 //! `service_manager.rs` reports the node's status to systemd. `started_with.rs` records where a
-//! node's options are.
+//! node's options are, and `allocator.rs` returns free memory.
 
+mod allocator;
 #[path = "../shared/arguments.rs"]
 mod arguments;
 mod certs;
@@ -31,17 +32,6 @@ use serve::Seat;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
-
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
-
-/// jemalloc's options. Without a thread of its own it returns freed pages to the system only during
-/// later allocations, so an idle node would keep them.
-#[cfg(all(target_os = "linux", target_env = "gnu"))]
-#[allow(unsafe_code, reason = "jemalloc reads this symbol as a C string, and defines it only weakly")]
-#[unsafe(export_name = "_rjem_malloc_conf")]
-#[used]
-static ALLOCATOR_OPTIONS: &u8 = &c"background_thread:true,max_background_threads:1".to_bytes_with_nul()[0];
 
 /// Runs a node of a replicated key-value store.
 ///

@@ -36,6 +36,7 @@ pub(crate) fn block_on(work: impl Future<Output = Result<(), String>>) -> Result
     let workers = processors.saturating_sub(1).max(1);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build();
     let runtime = runtime.map_err(|error| format!("cannot start: {error}"))?;
+    runtime.spawn(super::allocator::return_memory());
     let ended = runtime.block_on(work);
     // A thread may still be looking up a peer's name, which cannot be cancelled.
     runtime.shutdown_timeout(Duration::from_secs(1));
