@@ -1,5 +1,6 @@
 //! The commands that nodes print, run by a shell as they are printed.
 
+use super::members::member;
 use super::security::{node, tls};
 use paxos_harness::{Cluster, first_line, program, text, until};
 use serde_json::{Value, json};
@@ -82,22 +83,15 @@ fn an_empty_disk_is_fenced_by_a_member_whose_host_it_does_not_know() {
     let mut options = tls("required", "optional");
     options.as_object_mut().unwrap().remove("revoked");
     let mut cluster = Cluster::new(1, &[("tls", options)]);
-    let directory = cluster.directory.path().to_owned();
-    for name in ["node", "kv"] {
-        symlink(program(name), directory.join(format!("paxos-{name}"))).unwrap();
-    }
     let mut other: Value = serde_json::from_slice(&fs::read(&cluster.config).unwrap()).unwrap();
     other["cluster"] = json!("other");
-    fs::write(directory.join("other.json"), other.to_string()).unwrap();
+    fs::write(cluster.directory.path().join("other.json"), other.to_string()).unwrap();
     node(&cluster, &["certs", "other.json", "--node", "1=127.0.0.1"]);
     cluster.init(0);
     cluster.start(0);
     let (rpc, http) = (cluster.address(), cluster.address());
-    let added =
-        done(&cluster, &format!("paxos-kv --endpoint http://{} member add {rpc} --http {http}", cluster.stores[0]));
-    let added: Value = serde_json::from_str(&added).unwrap();
-    let command = added["command"].as_str().unwrap().replace(" FILE", " config.json");
-    let _joined = Started(shell(&cluster, &command).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
+    let added = member(&cluster, &["add", &rpc, "--http", &http]);
+    cluster.join(&added["command"].as_str().unwrap().replace(" FILE", " config.json"));
     until("the node to vote", || {
         cluster.ask(0, "GET", "/members", None).filter(|told| told.body["members"][1]["role"] == "voter")
     });
