@@ -5,10 +5,10 @@
 //! three functions (`on_start`, `on_msg`, `on_timeout`) and carries out their outputs. There is no
 //! second implementation of the protocol.
 //!
-//! Begin with [`replica`], which follows a write and a read step by step. [`kv`] is the key-value
-//! state machine, and [`machine`] says what another one must provide. [`identity`] decides which
-//! stores may take part. `docs/architecture.md` says where to look for what, and `spec/README.md`
-//! has the guarantees and a glossary.
+//! Begin with [`replica`], which follows a write and a read step by step. [`mvcc`] is the key-value
+//! state machine, [`kv`] its form below feature level 2, and [`machine`] says what another one must
+//! provide. [`identity`] decides which stores may take part. `docs/architecture.md` says where to
+//! look for what, and `spec/README.md` has the guarantees and a glossary.
 //!
 //! Sources of the protocol:
 //!
@@ -28,6 +28,7 @@ pub mod coverage;
 pub mod identity;
 pub mod kv;
 pub mod machine;
+pub mod mvcc;
 mod released_names;
 pub mod replica;
 pub mod trace;

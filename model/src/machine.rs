@@ -61,4 +61,30 @@ pub trait StateMachine: Clone + Debug + Default + Eq + Hash + Send + Sync + 'sta
 
     /// The approximate size of an item and its key in a message, in bytes.
     fn item_size(place: &Self::Place, item: &Self::Item) -> usize;
+
+    /// The highest [feature level](crate::replica::settings) that replicas of this machine support.
+    fn highest_level() -> u32 {
+        crate::replica::settings::LEVEL
+    }
+
+    /// The feature level that brought `command`. No leader proposes it at a lower one.
+    fn command_level(_command: &Self::Command) -> u32 {
+        0
+    }
+
+    /// The feature level that a node must support to read the items of this state. It rises with
+    /// the first such item that is [put](StateMachine::put).
+    fn level(&self) -> u32 {
+        0
+    }
+
+    /// Tells the machine that the cluster has `level` from the next command on.
+    fn raise_level(&mut self, _level: u32) {}
+
+    /// Whether `reply` ends its operation, so that the session keeps it. After any other reply, the
+    /// same operation can be applied with another command. Such a reply must have changed nothing,
+    /// and its command must never get another one.
+    fn is_final(_reply: &Self::Reply) -> bool {
+        true
+    }
 }

@@ -1,4 +1,4 @@
-//! How a new cluster starts at feature level 1 as soon as a majority runs.
+//! How a new cluster starts above feature level 0 as soon as a majority runs.
 //!
 //! A *founder* is a node whose store was created for a new cluster ([`Durable::of_founder`]). The
 //! store begins with the *founder's mark*: a no-op in slot 0, at the ballot below all others. The
@@ -13,6 +13,9 @@
 //!   to start at level 0. The candidate proposes the no-op, which settles the cluster at level 0.
 //!   A candidate of an earlier release takes the mark for a vote, and does the same.
 //!
+//! The mark of a store that wants feature level 2 is an empty batch instead of the no-op. The
+//! founding entry raises the level a second time if every promise reports that mark.
+//!
 //! The quorum that founds a cluster cannot see the other members. One of the first release is
 //! refused afterwards; it has applied nothing. An empty store cannot tell a first start from a lost
 //! disk, so a majority that lost its disks founds a second cluster if it hears no other member.
@@ -25,6 +28,9 @@ use super::proposer::Proposer;
 use super::settings::Settings;
 use super::{Handler, Role};
 use crate::machine::{StateMachine, Value};
+
+/// The founding entry opens a session and raises the level. Further operations raise it again.
+const OPERATIONS_TO_LEVEL_1: usize = 2;
 
 /// Whether a vote is the founder's mark.
 fn is_mark<C: Value>(vote: &Vote<C>) -> bool {
@@ -40,19 +46,34 @@ impl<S: StateMachine> Durable<S> {
         durable.log.insert(0, Entry::Noop);
         durable
     }
+
+    /// Like [`Durable::of_founder`], for a cluster that starts at `level`, which is 1 or 2.
+    pub fn of_founder_at(number: u64, level: u32) -> Self {
+        let mut durable = Durable::of_founder(number);
+        if level > 1 {
+            durable.log.insert(0, Entry::Batch([].into()));
+        }
+        durable
+    }
 }
 
 impl<C: Value> Proposer<C> {
     /// Whether every promise so far has reported the founder's mark.
     fn founds(&self) -> bool {
-        self.votes.get(&0).is_some_and(|(ballot, entry)| *ballot == Ballot::default() && *entry != Entry::Noop)
+        self.votes.get(&0).is_some_and(|(ballot, entry)| *ballot == Ballot::default() && !entry.operations().is_empty())
     }
 
     /// Gives up the founding entry for a no-op, unless the promise with these `votes` is a
-    /// founder's.
+    /// founder's. Gives up the raise to level 2 if that founder wants level 1.
     pub(super) fn heed_mark(&mut self, votes: &[Vote<C>]) {
         if self.founds() && !votes.iter().any(is_mark) {
             self.votes.insert(0, (Ballot::default(), Entry::Noop));
+        }
+        if self.founds()
+            && votes.iter().any(|vote| is_mark(vote) && vote.entry == Entry::Noop)
+            && let Some((_, entry)) = self.votes.get_mut(&0)
+        {
+            *entry = Entry::Batch(entry.operations().iter().take(OPERATIONS_TO_LEVEL_1).cloned().collect());
         }
     }
 }
@@ -63,7 +84,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     pub(super) fn votes_of_candidate(&self) -> Vec<Vote<S::Command>> {
         let mut votes = self.votes();
         if let Some(mark) = votes.iter_mut().find(|vote| is_mark(vote)) {
-            mark.entry = self.founding_entry();
+            mark.entry =
+                self.founding_entry(if mark.entry == Entry::Noop { 1 } else { self.replica.level.clamp(1, 2) });
         }
         votes
     }
@@ -73,13 +95,16 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// An act needs a session, so the entry opens one for this node. Its incarnation is 0, which no
     /// running node has: the node's first write replaces it. The cluster ID is this node's
     /// incarnation number, which is random in a new store.
-    fn founding_entry(&self) -> Entry<S::Command> {
+    fn founding_entry(&self, level: u32) -> Entry<S::Command> {
         let file = Settings::of_file(self.replica.configurations.at(0), &self.replica.options);
         let settings = Settings { cluster_id: self.state.durable.incarnation.max(1), ..file };
-        let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence: 1 };
-        let act = Act::RaiseLevel(settings.into());
+        let raise = |level: u32| {
+            let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence: level.into() };
+            let act = Act::RaiseLevel(Settings { level, ..settings.clone() }.into());
+            Operation::InSession { id, by_node: true, acknowledged_below: id.sequence, act }
+        };
         let open = Operation::Open { node: self.id, incarnation: 0 };
-        Entry::Batch([open, Operation::InSession { id, by_node: true, acknowledged_below: 1, act }].into())
+        Entry::Batch([open].into_iter().chain((1..=level).map(raise)).collect())
     }
 
     /// Whether this candidate would found a cluster although some voter has not promised yet. It

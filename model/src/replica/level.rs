@@ -12,6 +12,7 @@
 use super::ballot::{Ballot, Slot};
 use super::message::{Message, MessageOf, Payload};
 use super::operation::{Act, Entry, Operation};
+use super::settings::Settings;
 use super::snapshot_items::SnapshotItem;
 use super::{Handler, Role};
 use crate::coverage::CoveragePoint;
@@ -48,7 +49,10 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Whether this leader may propose an operation at the present feature level.
     pub(super) fn level_allows(&mut self, operation: &Operation<S::Command>) -> bool {
         match operation {
-            Operation::InSession { act: Act::RaiseLevel(settings), .. } => self.is_supported_by_all(settings.level),
+            Operation::InSession { act: Act::RaiseLevel(settings), .. } => self.is_supported_by_all(settings),
+            Operation::InSession { act: Act::Apply(command), .. } => {
+                S::command_level(command) <= self.state.executor.level()
+            }
             Operation::InSession { act: Act::ChangeMembers { members, .. }, .. } => {
                 self.state.executor.level() > 0 && self.have_caught_up(members)
             }
@@ -56,16 +60,21 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// Whether every member has said that it supports `level`. Asks those that have not.
-    fn is_supported_by_all(&mut self, level: u32) -> bool {
+    /// Whether every member has said that it supports the level of `settings`. Asks those that have
+    /// not. Above level 1, the members are those that `settings` name: the executor refuses the
+    /// raise if there are others by then.
+    fn is_supported_by_all(&mut self, settings: &Settings) -> bool {
         let Role::Leading(leader) = &self.state.role else { return false };
+        let level = settings.level;
         if level <= self.state.executor.level() {
             return true;
         }
         let mut is_supported = level <= self.replica.level;
-        for member in
-            self.all_configurations().clone().at(leader.next).members.keys().filter(|member| **member != self.id)
-        {
+        let members = match level {
+            1 => self.all_configurations().at(leader.next).members.keys().copied().collect(),
+            _ => settings.members_from(0),
+        };
+        for member in members.iter().filter(|member| **member != self.id) {
             if leader.levels.get(member).is_none_or(|supported| *supported < level) {
                 is_supported = false;
                 self.out.send(*member, Message::AskLevel { ballot: leader.ballot });
@@ -89,6 +98,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             Role::Leading(leader) if leader.ballot == ballot => {
                 let horizon = self.state.executor.horizon(&self.replica.options);
                 let is_near = decided.is_some_and(|decided| decided.saturating_add(horizon) >= leader.next);
+                // A learner of an older release cannot apply the log, however near it is.
+                let is_near = is_near && level >= self.state.executor.level();
                 let is_news = is_near && !leader.caught_up.contains(&src);
                 if leader.levels.get(&src) != Some(&level) || is_news {
                     let leader = self.leader_mut();

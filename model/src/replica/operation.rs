@@ -144,6 +144,16 @@ impl<C: Value> Operation<C> {
     }
 }
 
+/// The feature level that a node must support to apply `entry`.
+pub fn entry_level<S: StateMachine>(entry: &Entry<S::Command>) -> u32 {
+    let level = |operation: &Operation<S::Command>| match operation {
+        Operation::InSession { act: Act::RaiseLevel(settings), .. } => settings.level.max(operation.level()),
+        Operation::InSession { act: Act::Apply(command), .. } => S::command_level(command),
+        Operation::InSession { .. } | Operation::Open { .. } => operation.level(),
+    };
+    entry.operations().iter().map(level).max().unwrap_or(0)
+}
+
 /// The approximate size of an operation without its command, in bytes.
 const OPERATION_BYTES: usize = 64;
 /// The size of a change of a setting, or of a member, in a message, in bytes, at most.

@@ -31,7 +31,7 @@ pub struct Options {
     /// before them were decided.
     pub horizon: u64,
     /// The most operations in one entry of the log; at least 1. The entry that founds a cluster
-    /// always has two.
+    /// has two or three.
     pub batch_max: usize,
     /// A size limit in bytes; at least 1. It applies separately to:
     ///

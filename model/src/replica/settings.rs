@@ -5,10 +5,12 @@
 //! - *Level 1*: the settings that decide how entries are applied are part of the applied state. An
 //!   operation raises the level and sets their initial values, and further operations change them.
 //!   So nodes with different files still have one state. The settings travel in snapshots.
+//! - *Higher levels* belong to the state machine, such as [`crate::mvcc`]. Raising the level to one
+//!   of them changes no other setting.
 //!
 //! The cluster's level is never lowered. A leader proposes to raise it only once every member has
 //! said that it supports the next level ([`super::level`]). Until the level is raised, each node
-//! can be downgraded to the previous release. A new cluster starts at level 1: see
+//! can be downgraded to the previous release. A new cluster starts above level 0: see
 //! [`super::founding`].
 
 use super::ballot::Slot;
@@ -20,10 +22,12 @@ use crate::coverage::CoveragePoint;
 use crate::machine::StateMachine;
 use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-/// The highest feature level that this version of the replica supports.
+/// The highest feature level of the replica itself. A state machine may have higher ones: see
+/// [`StateMachine::highest_level`].
 pub const LEVEL: u32 = 1;
 /// The upper limit on `window`, the number of slots that a leader may have undecided at a time. The
 /// limit ensures that a `Promise` fits into one message: a promise reports at most `horizon` votes,
@@ -125,6 +129,12 @@ impl Settings {
         self.configurations.latest().1
     }
 
+    /// The members of `slot` and of all later slots.
+    pub fn members_from(&self, slot: Slot) -> BTreeSet<Id> {
+        let configurations = self.configurations.over(slot..Slot::MAX);
+        configurations.flat_map(|configuration| configuration.members.keys().copied()).collect()
+    }
+
     /// The size in a message, in bytes, at most.
     pub(super) fn bytes(&self) -> usize {
         let members = |(_, configuration): (Slot, &Configuration)| 32 + 16 * configuration.members.len();
@@ -223,11 +233,24 @@ impl<S: StateMachine> Executor<S> {
     /// Raises the feature level to `settings.level`, puts `settings` into effect from slot `since`
     /// on, and returns true. Returns false and changes nothing if the settings are invalid, or if
     /// their level is not exactly one above the current level.
+    ///
+    /// Above level 1, only the level changes. `settings` then name the members that were asked
+    /// whether they support it, so the raise is refused if another node has become a member since.
     pub(super) fn raise_level(&mut self, since: Slot, settings: &Settings) -> bool {
+        if let Some(present) = self.settings.clone() {
+            let asked = settings.members_from(0);
+            let is_allowed = settings.level == present.level + 1 && present.members_from(since).is_subset(&asked);
+            if is_allowed {
+                self.settings = Some(Arc::new(Settings { level: settings.level, ..Settings::clone(&present) }));
+                self.machine.raise_level(settings.level);
+            }
+            return is_allowed;
+        }
         let is_next = settings.level == self.level() + 1 && settings.are_valid();
         if is_next {
             CoveragePoint::LevelRaised.hit();
             self.set(Settings { since, ..settings.clone() });
+            self.machine.raise_level(settings.level);
         }
         is_next
     }

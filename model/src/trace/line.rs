@@ -25,6 +25,12 @@ use std::sync::Arc;
 /// changes its form.
 pub const FORMAT: u32 = 1;
 
+/// The format of the traces of a machine: [`FORMAT`], or 2 for [`crate::mvcc`], whose commands and
+/// digests are others.
+pub fn format_of<S: StateMachine>() -> u32 {
+    if S::highest_level() < crate::mvcc::LEVEL { FORMAT } else { 2 }
+}
+
 /// A digest, to tell whether two values are equal. It can be compared only between programs from
 /// the same compiler, and does not protect against forgery.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -90,7 +96,7 @@ pub enum Line<S: StateMachine> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(bound = "S: StateMachine")]
 pub struct Begin<S: StateMachine> {
-    /// The version of the format, [`FORMAT`].
+    /// The version of the format: see [`format_of`].
     pub format: u32,
     /// The digest of the protocol's sources from which the node was built.
     pub protocol: String,

@@ -1,0 +1,123 @@
+//! Idempotency keys: a request that is sent again with the same key, to any node, gets the first
+//! reply and is not done again.
+//!
+//! Each user has keys of its own. A request is also recognised if its first attempt was applied
+//! before its caller became a user, or before all users were removed.
+
+use super::Mvcc;
+use super::error::Error;
+use super::limits::{REMEMBERED_BYTES_MAX, REMEMBERED_MAX};
+use super::permission::Caller;
+use super::record::{Record, Revision};
+use super::request::{Request, Response};
+use super::txn::TxnResponse;
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// The owner of the keys of callers who are no user. Serial numbers begin with 1.
+const NOBODY: u64 = 0;
+
+/// The idempotency key of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct IdempotencyKey {
+    /// A cryptographic hash of the client's text.
+    pub name: (u64, u64),
+    /// A checksum of the request, which a repetition must have, too.
+    pub checksum: u32,
+}
+
+/// A request that was done.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Remembered {
+    owner: u64,
+    key: IdempotencyKey,
+    revision: Revision,
+    /// That of a [`Request::Write`] lacks the key and the value, which a repetition brings.
+    response: Response,
+}
+
+impl Remembered {
+    pub(super) fn size(&self) -> usize {
+        self.response.size() + 48
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Table {
+    /// By a serial number, so the oldest comes first.
+    pub(super) requests: OrdMap<u64, Arc<Remembered>>,
+    serials: OrdMap<(u64, (u64, u64)), u64>,
+}
+
+impl Table {
+    pub(super) fn insert(&mut self, serial: u64, request: Arc<Remembered>) {
+        self.serials.insert((request.owner, request.key.name), serial);
+        self.requests.insert(serial, request);
+    }
+
+    fn get(&self, owner: u64, key: &IdempotencyKey) -> Option<&Remembered> {
+        self.requests.get(self.serials.get(&(owner, key.name))?).map(|request| &**request)
+    }
+
+    /// Forgets the requests up to the serial number `until`, and the oldest beyond the limit.
+    pub(super) fn forget(&mut self, until: u64) {
+        while let Some((serial, oldest)) = self.requests.get_min().cloned()
+            && (serial <= until || self.requests.len() > REMEMBERED_MAX)
+        {
+            self.requests.remove(&serial);
+            self.serials.remove(&(oldest.owner, oldest.key.name));
+        }
+    }
+}
+
+impl Mvcc {
+    /// The serial number of the oldest request whose idempotency key is remembered.
+    pub fn oldest_remembered(&self) -> Option<u64> {
+        self.remembered.requests.get_min().map(|(serial, _)| *serial)
+    }
+
+    pub(super) fn owner(&self, caller: &Caller) -> u64 {
+        self.users.user_of(caller).or(self.users.former_user_of(caller)).map_or(NOBODY, |user| user.serial)
+    }
+
+    /// The revision and the response of an earlier attempt of `request`, if one was done.
+    pub(super) fn recall(
+        &self,
+        caller: &Caller,
+        key: &IdempotencyKey,
+        request: &Request,
+    ) -> Result<Option<(Revision, Response)>, Error> {
+        let own = self.remembered.get(self.owner(caller), key);
+        if own.is_some_and(|own| own.key != *key) {
+            return Err(Error::IdempotencyKeyReused);
+        }
+        // Another request with this text may be that of another client.
+        let earlier = own.or(self.remembered.get(NOBODY, key).filter(|earlier| earlier.key == *key));
+        Ok(earlier.map(|Remembered { revision, response, .. }| match (response, request) {
+            (Response::Written(record), Request::Write(write)) => {
+                let record = Record { key: write.key.clone(), value: write.value.clone(), ..record.clone() };
+                (*revision, Response::Written(record))
+            }
+            _ => (*revision, response.clone()),
+        }))
+    }
+
+    /// Remembers that a request of this owner was done. A conflict was not: a repetition tries
+    /// again. Of a large transaction, only the branch that it took is remembered.
+    pub(super) fn remember(&mut self, owner: u64, key: IdempotencyKey, response: &Response) {
+        let response = match response {
+            Response::Conflict(_) | Response::ConditionFailed(_) => return,
+            Response::Written(record) => {
+                Response::Written(Record { key: Default::default(), value: Default::default(), ..record.clone() })
+            }
+            _ if response.size() <= REMEMBERED_BYTES_MAX => response.clone(),
+            Response::Txn(txn) => Response::Txn(TxnResponse { succeeded: txn.succeeded, responses: Vec::new() }),
+            _ => Response::Done,
+        };
+        let request = Remembered { owner, key, revision: self.revision(), response };
+        let serial = self.next_serial();
+        self.remembered.insert(serial, Arc::new(request));
+        self.remembered.forget(0);
+    }
+}

@@ -1,0 +1,257 @@
+//! The store as the items of a snapshot.
+//!
+//! The items of the base come first, in the released form. Records are keyed by their position, so
+//! a snapshot appends to what the disk has, and its keys there are short.
+
+use super::idempotency::Remembered;
+use super::keyspace::{Marks, Version};
+use super::lease::Lease;
+use super::record::{LeaseId, Position, Record};
+use super::users::Users;
+use super::{Bytes, Head, Mvcc};
+use crate::kv::{Kv, StoreKey, Versioned};
+use crate::machine::StateMachine;
+use imbl::OrdMap;
+use imbl::ordmap::DiffItem;
+use serde::de::value::MapAccessDeserializer;
+use serde::de::{Error, MapAccess, SeqAccess, Visitor};
+use serde::ser::SerializeStruct;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::fmt;
+use std::ops::Bound::{Excluded, Unbounded};
+use std::sync::Arc;
+
+/// The key of a snapshot item. It begins with the variants of [`StoreKey`].
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum ItemKey {
+    /// [`StoreKey::Floor`].
+    Floor,
+    /// [`StoreKey::Key`]: a key of the base.
+    Key(Arc<str>),
+    /// The level and the counters. It comes before all other items of feature level 2.
+    Head,
+    /// The users.
+    Users,
+    /// A record of the history.
+    Record(Position),
+    /// A deleted key.
+    Deleted(Bytes),
+    /// A lease.
+    Lease(LeaseId),
+    /// A request with an idempotency key, by its serial number.
+    Remembered(u64),
+}
+
+/// An item of a snapshot.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub enum Item {
+    /// An item of the base. Its bytes and its JSON are those of [`Versioned`].
+    Released(Versioned),
+    /// An item of feature level 2.
+    Table(TableItem),
+}
+
+/// An item of feature level 2, for the [`ItemKey`] of the same name.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum TableItem {
+    /// The level and the counters.
+    Head(Arc<HeadItem>),
+    /// The users.
+    Users(Arc<Users>),
+    /// A record.
+    Record(Arc<Record>),
+    /// The `ver` of a deleted key.
+    Deleted(u64),
+    /// A lease.
+    Lease(Lease),
+    /// A request that was done.
+    Remembered(Arc<Remembered>),
+}
+
+/// The level and the counters of the store.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct HeadItem(Head, Marks);
+
+/// [`Versioned`] is a struct, and so has no tag. No key has this `ver`, which says that a
+/// [`TableItem`] follows.
+const TABLE_FOLLOWS: u64 = u64::MAX;
+
+impl Serialize for Item {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Item::Released(item) => item.serialize(serializer),
+            Item::Table(item) => {
+                let mut fields = serializer.serialize_struct("Versioned", 3)?;
+                fields.serialize_field("val", "")?;
+                fields.serialize_field("ver", &TABLE_FOLLOWS)?;
+                fields.serialize_field("table", item)?;
+                fields.end()
+            }
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for Item {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Item, D::Error> {
+        deserializer.deserialize_struct("Versioned", &["val", "ver", "table"], ItemVisitor)
+    }
+}
+
+struct ItemVisitor;
+
+impl<'de> Visitor<'de> for ItemVisitor {
+    type Value = Item;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an item of a snapshot")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut fields: A) -> Result<Item, A::Error> {
+        let val = fields.next_element()?.ok_or_else(|| Error::missing_field("val"))?;
+        match fields.next_element()?.ok_or_else(|| Error::missing_field("ver"))? {
+            TABLE_FOLLOWS => fields.next_element()?.map(Item::Table).ok_or_else(|| Error::missing_field("table")),
+            ver => Ok(Item::Released(Versioned { val, ver })),
+        }
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, fields: A) -> Result<Item, A::Error> {
+        #[derive(Deserialize)]
+        struct Fields {
+            val: Arc<str>,
+            ver: u64,
+            table: Option<TableItem>,
+        }
+        let Fields { val, ver, table } = Fields::deserialize(MapAccessDeserializer::new(fields))?;
+        Ok(table.map_or(Item::Released(Versioned { val, ver }), Item::Table))
+    }
+}
+
+impl From<StoreKey> for ItemKey {
+    fn from(key: StoreKey) -> ItemKey {
+        match key {
+            StoreKey::Floor => ItemKey::Floor,
+            StoreKey::Key(key) => ItemKey::Key(key),
+        }
+    }
+}
+
+impl ItemKey {
+    /// The same key of [`Kv`], if that has it.
+    pub fn released(&self) -> Option<StoreKey> {
+        match self {
+            ItemKey::Floor => Some(StoreKey::Floor),
+            ItemKey::Key(key) => Some(StoreKey::Key(key.clone())),
+            _ => None,
+        }
+    }
+}
+
+pub(super) fn size(place: &ItemKey, item: &Item) -> usize {
+    let item = match item {
+        Item::Released(item) => return Kv::item_size(&place.released().unwrap_or(StoreKey::Floor), item),
+        Item::Table(TableItem::Head(_)) => 96,
+        Item::Table(TableItem::Users(users)) => users.size(),
+        Item::Table(TableItem::Record(record)) => record.size(),
+        Item::Table(TableItem::Remembered(request)) => request.size(),
+        Item::Table(TableItem::Deleted(_) | TableItem::Lease(_)) => 24,
+    };
+    item + 32 + if let ItemKey::Deleted(key) = place { key.len() } else { 0 }
+}
+
+/// How the rows of one table become items.
+type Form<K, V> = (fn(K) -> ItemKey, fn(V) -> TableItem);
+
+/// The rows of `table` whose places are above `after`. If `after` is in this table, `key` is its
+/// key.
+fn rows<'a, K: Ord + Clone, V: Clone>(
+    table: &'a OrdMap<K, V>,
+    (place, item): Form<K, V>,
+    after: Option<&ItemKey>,
+    key: Option<&K>,
+) -> impl Iterator<Item = (ItemKey, Item)> + use<'a, K, V> {
+    let is_passed = key.is_none() && table.get_min().is_some_and(|(first, _)| after > Some(&place(first.clone())));
+    let rows = (!is_passed).then(|| table.range((key.cloned().map_or(Unbounded, Excluded), Unbounded)));
+    rows.into_iter().flatten().map(move |(key, row)| (place(key.clone()), Item::Table(item(row.clone()))))
+}
+
+fn changed<'a, K: Ord + Clone, V: Clone + PartialEq>(
+    before: &'a OrdMap<K, V>,
+    after: &'a OrdMap<K, V>,
+    (place, item): Form<K, V>,
+) -> impl Iterator<Item = (ItemKey, Option<Item>)> + 'a {
+    before.diff(after).map(move |change| match change {
+        DiffItem::Add(key, row) | DiffItem::Update { new: (key, row), .. } => {
+            (place(key.clone()), Some(Item::Table(item(row.clone()))))
+        }
+        DiffItem::Remove(key, _) => (place(key.clone()), None),
+    })
+}
+
+const RECORDS: Form<Position, Version> = (ItemKey::Record, |version| TableItem::Record(version.record));
+const DELETED: Form<Bytes, u64> = (ItemKey::Deleted, TableItem::Deleted);
+const LEASES: Form<LeaseId, Lease> = (ItemKey::Lease, TableItem::Lease);
+const REMEMBERED: Form<u64, Arc<Remembered>> = (ItemKey::Remembered, TableItem::Remembered);
+
+impl Mvcc {
+    /// The items that exist once, from feature level 2 on.
+    fn single_items(&self) -> [(ItemKey, Option<Item>); 2] {
+        let exists = self.check_level().is_ok();
+        let head = || TableItem::Head(Arc::new(HeadItem(self.head, self.keyspace.marks)));
+        [
+            (ItemKey::Head, exists.then(|| Item::Table(head()))),
+            (ItemKey::Users, exists.then(|| Item::Table(TableItem::Users(self.users.clone())))),
+        ]
+    }
+
+    pub(super) fn items_after(&self, after: Option<&ItemKey>) -> impl Iterator<Item = (ItemKey, Item)> {
+        let in_base = after.map_or(Some(None), |after| after.released().map(Some));
+        let base = in_base.map(|after| self.keyspace.base.items_after(after)).into_iter().flatten();
+        let single = self.single_items().into_iter().filter(move |(place, _)| Some(place) > after);
+        let (position, key, lease, serial) = match after {
+            Some(ItemKey::Record(position)) => (Some(position), None, None, None),
+            Some(ItemKey::Deleted(key)) => (None, Some(key), None, None),
+            Some(ItemKey::Lease(id)) => (None, None, Some(id), None),
+            Some(ItemKey::Remembered(serial)) => (None, None, None, Some(serial)),
+            _ => (None, None, None, None),
+        };
+        base.map(|(key, item)| (key.into(), Item::Released(item)))
+            .chain(single.filter_map(|(place, item)| Some((place, item?))))
+            .chain(rows(&self.keyspace.history, RECORDS, after, position))
+            .chain(rows(&self.keyspace.deleted, DELETED, after, key))
+            .chain(rows(&self.leases, LEASES, after, lease))
+            .chain(rows(&self.remembered.requests, REMEMBERED, after, serial))
+    }
+
+    /// The items that differ from those of `before`, in order; `None` for one that is gone. It
+    /// takes time for what has changed, and not for what exists.
+    pub fn changes<'a>(&'a self, before: &'a Mvcc) -> impl Iterator<Item = (ItemKey, Option<Item>)> + 'a {
+        let base = self.keyspace.base.changes(&before.keyspace.base);
+        let single = self.single_items().into_iter().zip(before.single_items());
+        base.map(|(key, item)| (key.into(), item.map(Item::Released)))
+            .chain(single.filter_map(|(now, before)| (now != before).then_some(now)))
+            .chain(changed(&before.keyspace.history, &self.keyspace.history, RECORDS))
+            .chain(changed(&before.keyspace.deleted, &self.keyspace.deleted, DELETED))
+            .chain(changed(&before.leases, &self.leases, LEASES))
+            .chain(changed(&before.remembered.requests, &self.remembered.requests, REMEMBERED))
+    }
+
+    /// Items may come in any order. One that does not fit its place is ignored.
+    pub(super) fn put_item(&mut self, place: ItemKey, item: Item) {
+        let item = match item {
+            Item::Table(item) => item,
+            Item::Released(item) => return place.released().map_or((), |key| self.keyspace.base.put(key, item)),
+        };
+        match (place, item) {
+            (ItemKey::Head, TableItem::Head(head)) => (self.head, self.keyspace.marks) = (head.0, head.1),
+            (ItemKey::Users, TableItem::Users(users)) => self.set_users(Arc::unwrap_or_clone(users)),
+            (ItemKey::Record(position), TableItem::Record(record)) => drop(self.keyspace.insert(position, record)),
+            (ItemKey::Deleted(key), TableItem::Deleted(ver)) => self.keyspace.put_deleted(key, ver),
+            (ItemKey::Lease(id), TableItem::Lease(lease)) => drop(self.leases.insert(id, lease)),
+            (ItemKey::Remembered(serial), TableItem::Remembered(request)) => self.remembered.insert(serial, request),
+            _ => {}
+        }
+    }
+}

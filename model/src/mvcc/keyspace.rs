@@ -1,0 +1,428 @@
+//! All keys with their history.
+//!
+//! Each write adds a record to the history. Below the history is the *base*: the store of feature
+//! level 1 as it was at the raise, whose keys have revision 1. A key with a record hides its entry
+//! in the base. So the raise rewrites nothing.
+//!
+//! An index has the latest record of each key, and each record links to the one that it replaced.
+//! So a write searches one tree, and a read of an old revision follows the links.
+//!
+//! A compaction only moves a number. The records that it has made invisible are removed afterwards,
+//! in bounded steps: see [`Keyspace::sweep`].
+
+use super::record::{KeyRange, LeaseId, Position, Record, Revision};
+use super::{Bytes, limits};
+use crate::kv::{FLOOR_MAX, Kv, Versioned};
+use imbl::{OrdMap, OrdSet};
+use serde::{Deserialize, Serialize};
+use std::cmp::Ordering;
+use std::hash::{Hash, Hasher};
+use std::ops::Bound::{self, Excluded, Included, Unbounded};
+use std::sync::Arc;
+
+/// About what a record takes in memory beside [`Record::size`], in bytes.
+const OVERHEAD_BYTES: u64 = 128;
+
+/// The numbers that describe the history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub(super) struct Marks {
+    pub(super) revision: Revision,
+    /// Reads and watches below this revision are refused.
+    pub(super) compacted: Revision,
+    /// The highest revision that a client has compacted to.
+    pub(super) compacted_by_client: Revision,
+    /// The sweep has passed all records below this position.
+    pub(super) swept: Position,
+    /// The size of all records that are not the present value of a key.
+    pub(super) history_bytes: u64,
+    pub(super) history_bytes_max: u64,
+}
+
+impl Default for Marks {
+    fn default() -> Marks {
+        Marks {
+            revision: 1,
+            compacted: -1,
+            compacted_by_client: -1,
+            swept: Position::default(),
+            history_bytes: 0,
+            history_bytes_max: limits::HISTORY_BYTES,
+        }
+    }
+}
+
+/// A record in the history.
+#[derive(Clone, Debug, Eq)]
+pub(super) struct Version {
+    pub(super) record: Arc<Record>,
+    /// Where the record was that this one replaced. It may have been freed since, so the link is
+    /// not stored, and does not tell two versions apart.
+    previous: Position,
+}
+
+impl PartialEq for Version {
+    fn eq(&self, other: &Version) -> bool {
+        self.record == other.record
+    }
+}
+
+impl Hash for Version {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.record.hash(state);
+    }
+}
+
+/// The latest record of a key. Its other fields let a count do without reading the record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Latest {
+    revision: Revision,
+    index: u32,
+    exists: bool,
+    record: Arc<Record>,
+}
+
+impl Latest {
+    fn position(&self) -> Position {
+        Position { revision: self.revision, index: self.index }
+    }
+}
+
+/// Only the first four fields are stored. The others are indexes of them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Keyspace {
+    pub(super) marks: Marks,
+    pub(super) base: Kv,
+    pub(super) history: OrdMap<Position, Version>,
+    /// The `ver` of deleted keys. It is kept until they are collected, whatever is compacted.
+    pub(super) deleted: OrdMap<Bytes, u64>,
+    latest: OrdMap<Bytes, Latest>,
+    deleted_by_ver: OrdSet<(u64, Bytes)>,
+    leased: OrdMap<LeaseId, OrdSet<Bytes>>,
+}
+
+fn weight(record: &Record) -> u64 {
+    record.size() as u64 + OVERHEAD_BYTES
+}
+
+/// Seeks bytes among keys that are text.
+#[derive(PartialEq, Eq)]
+struct Sought<'a>(&'a [u8]);
+
+impl equivalent::Equivalent<Arc<str>> for Sought<'_> {
+    fn equivalent(&self, key: &Arc<str>) -> bool {
+        self.0 == key.as_bytes()
+    }
+}
+
+impl equivalent::Comparable<Arc<str>> for Sought<'_> {
+    fn compare(&self, key: &Arc<str>) -> Ordering {
+        self.0.cmp(key.as_bytes())
+    }
+}
+
+/// An entry of the base as a record.
+fn of_base((key, entry): (&Arc<str>, &Versioned)) -> Record {
+    let (key, ver) = (key.clone().into(), entry.ver);
+    if entry.val.is_empty() {
+        return Record { key, ver, ..Record::default() };
+    }
+    Record { key, value: entry.val.clone().into(), create_revision: 1, mod_revision: 1, version: 1, lease: 0, ver }
+}
+
+/// Merges two sequences that are ordered by key. A record of `upper` hides that of `lower`.
+pub(super) fn overlay(
+    lower: impl Iterator<Item = Record>,
+    upper: impl Iterator<Item = Record>,
+) -> impl Iterator<Item = Record> {
+    let (mut lower, mut upper) = (lower.peekable(), upper.peekable());
+    std::iter::from_fn(move || match lower.peek().zip(upper.peek()).map(|(lower, upper)| lower.key.cmp(&upper.key)) {
+        Some(Ordering::Less) => lower.next(),
+        Some(Ordering::Equal) => lower.next().and(upper.next()),
+        Some(Ordering::Greater) | None => upper.next().or_else(|| lower.next()),
+    })
+}
+
+impl Keyspace {
+    fn in_base(&self, key: &[u8]) -> Option<Record> {
+        self.base.entries().get_key_value(&Sought(key)).map(of_base)
+    }
+
+    /// The present record of `key`. That of an absent key has nothing but the key and its `ver`.
+    pub(super) fn get(&self, key: &Bytes) -> Record {
+        match self.latest.get(key) {
+            Some(latest) if latest.exists => Record::clone(&latest.record),
+            _ => match self.deleted.get(key) {
+                Some(ver) => Record { key: key.clone(), ver: *ver, ..Record::default() },
+                None => {
+                    // A deletion whose `ver` was collected still hides the base.
+                    let in_base = self.in_base(key).filter(|_| !self.latest.contains_key(key));
+                    in_base.unwrap_or_else(|| Record { key: key.clone(), ver: self.base.floor(), ..Record::default() })
+                }
+            },
+        }
+    }
+
+    /// The records that the key of the record at `position` had before it, the newest first.
+    fn before(&self, position: Position) -> impl Iterator<Item = (Position, &Version)> {
+        let first = self.history.get(&position).map(|version| (position, version));
+        let versions = std::iter::successors(first, |(position, Version { record, previous })| {
+            // A restore may have given a freed position to another key.
+            let version = self.history.get(previous).filter(|it| previous < position && it.record.key == record.key);
+            Some((*previous, version?))
+        });
+        versions.skip(1)
+    }
+
+    /// What `key`, which has a record at `position`, was at an earlier `revision`. Calls `visit`
+    /// for each record that it looks at.
+    pub(super) fn earlier(&self, key: &Bytes, position: Position, revision: Revision, visit: impl Fn()) -> Record {
+        let found = self.before(position).inspect(|_| visit()).find(|(older, _)| older.revision <= revision);
+        let found = found.map(|(_, version)| Record::clone(&version.record)).or_else(|| self.in_base(key));
+        found.unwrap_or_else(|| Record { key: key.clone(), ..Record::default() })
+    }
+
+    fn at(&self, latest: &Latest, revision: Revision, visit: impl Fn()) -> Record {
+        if latest.revision <= revision {
+            return Record::clone(&latest.record);
+        }
+        self.earlier(&latest.record.key, latest.position(), revision, visit)
+    }
+
+    /// A record for each key of `range` that the store knows of, as it was at `revision`.
+    pub(super) fn scan<'a>(&'a self, range: &'a KeyRange, revision: Revision) -> impl Iterator<Item = Record> + 'a {
+        self.scan_counted(range, revision, || ())
+    }
+
+    /// [`Keyspace::scan`] for a caller who counts its work: keys that did not exist then are among
+    /// the records, and `visit` is called for each further record that it looks at.
+    pub(super) fn scan_counted<'a>(
+        &'a self,
+        range: &'a KeyRange,
+        revision: Revision,
+        visit: impl Fn() + Copy + 'a,
+    ) -> impl Iterator<Item = Record> + 'a {
+        let at = move |latest| self.at(latest, revision, visit);
+        let one = range.is_one().then(|| self.latest.get(&range.key).map(at).or_else(|| self.in_base(&range.key)));
+        let many = one.is_none().then(|| {
+            let written = self.latest.range::<_, Bytes>((Included(&range.key), Unbounded));
+            let written = written.take_while(|(key, _)| range.contains(key)).map(move |(_, latest)| at(latest));
+            overlay(self.base_of(range), written)
+        });
+        one.flatten().into_iter().chain(many.into_iter().flatten())
+    }
+
+    fn base_of<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = Record> + 'a {
+        let base = self.base.entries().range((Included(Sought(&range.key)), Bound::<Sought<'_>>::Unbounded));
+        base.take_while(|(key, _)| range.contains(key.as_bytes())).map(of_base)
+    }
+
+    /// How many keys of `range` existed at `revision`. Each page of a listing counts all that
+    /// follow it, so this avoids looking at keys and records.
+    pub(super) fn count(&self, range: &KeyRange, revision: Revision) -> usize {
+        let is_written = || self.latest.get_next(&range.key).is_some_and(|(key, _)| range.contains(key));
+        if range.is_one() || !is_written() || self.base_of(range).next().is_some() {
+            return self.scan(range, revision).filter(Record::exists).count();
+        }
+        let end = if *range.end == [0] { Unbounded } else { Excluded(&range.end) };
+        let existed =
+            |it: &Latest| if it.revision <= revision { it.exists } else { self.at(it, revision, || ()).exists() };
+        self.latest.range::<_, Bytes>((Included(&range.key), end)).filter(|(_, latest)| existed(latest)).count()
+    }
+
+    /// The present record of each key of `range` that exists, or whose `ver` is remembered.
+    pub(super) fn with_deleted<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = Record> + 'a {
+        // A deletion in the history stays after its `ver` was collected. One in the base does not.
+        let found = self.scan(range, self.marks.revision).filter(|record| record.exists() || record.mod_revision == 0);
+        let deleted = self.deleted.range::<_, Bytes>((Included(&range.key), Unbounded));
+        let deleted = deleted.take_while(|(key, _)| range.contains(key));
+        overlay(found, deleted.map(|(key, ver)| Record { key: key.clone(), ver: *ver, ..Record::default() }))
+    }
+
+    /// The keys of a lease.
+    pub(super) fn leased(&self, lease: LeaseId) -> OrdSet<Bytes> {
+        self.leased.get(&lease).cloned().unwrap_or_default()
+    }
+
+    /// Applies `records`, which have the next revision. Without any, the revision stays.
+    pub(super) fn commit(&mut self, records: Vec<Record>) {
+        for (index, record) in (0..).zip(records) {
+            self.marks.revision = record.mod_revision;
+            let (key, ver, exists) = (record.key.clone(), record.ver, record.exists());
+            if !exists {
+                self.marks.history_bytes += weight(&record);
+            }
+            let replaced = match self.insert(Position { revision: record.mod_revision, index }, Arc::new(record)) {
+                Some(replaced) => replaced.exists().then(|| weight(&replaced)),
+                None => self.in_base(&key).filter(Record::exists).map(|replaced| weight(&replaced)),
+            };
+            self.marks.history_bytes += replaced.unwrap_or(0);
+            self.set_deleted(&key, (!exists).then_some(ver));
+        }
+    }
+
+    /// Adds a record to the history and to its indexes, in any order. Returns the record that was
+    /// the latest of its key and is not any more.
+    pub(super) fn insert(&mut self, position: Position, record: Arc<Record>) -> Option<Arc<Record>> {
+        let (key, lease, Position { revision, index }) = (record.key.clone(), record.lease, position);
+        let latest = Latest { revision, index, exists: record.exists(), record: record.clone() };
+        let replaced = match self.latest.insert(key.clone(), latest) {
+            Some(newer) if newer.position() > position => {
+                self.insert_before(newer.position(), position, record);
+                self.latest.insert(key, newer);
+                return None;
+            }
+            replaced => replaced,
+        };
+        let previous = replaced.as_ref().map(Latest::position).unwrap_or_default();
+        self.history.insert(position, Version { record, previous });
+        self.move_key(&key, replaced.as_ref().map_or(0, |replaced| replaced.record.lease), lease);
+        replaced.map(|replaced| replaced.record)
+    }
+
+    /// Links `record` in among the older records of the key whose `latest` one is given.
+    fn insert_before(&mut self, latest: Position, position: Position, record: Arc<Record>) {
+        let next = self.before(latest).map(|(older, _)| older).take_while(|older| *older > position).last();
+        let next = self.history.get_mut(&next.unwrap_or(latest));
+        let previous = next.map(|next| std::mem::replace(&mut next.previous, position)).unwrap_or_default();
+        self.history.insert(position, Version { record, previous });
+    }
+
+    fn move_key(&mut self, key: &Bytes, from: LeaseId, to: LeaseId) {
+        if from == to {
+            return;
+        }
+        if let Some(keys) = self.leased.get_mut(&from) {
+            keys.remove(key);
+            if keys.is_empty() {
+                self.leased.remove(&from);
+            }
+        }
+        if to != 0 {
+            self.leased.entry(to).or_default().insert(key.clone());
+        }
+    }
+
+    /// Remembers the `ver` of a deleted key, or with `None` forgets it.
+    pub(super) fn set_deleted(&mut self, key: &Bytes, ver: Option<u64>) {
+        if self.base.tombstones() > 0 && self.in_base(key).is_some_and(|record| !record.exists()) {
+            self.remove_from_base(key);
+        }
+        // A removal copies the path to the key even if it finds nothing.
+        if let Some(before) = self.deleted.get(key).copied() {
+            self.deleted.remove(key);
+            self.deleted_by_ver.remove(&(before, key.clone()));
+        }
+        if let Some(ver) = ver {
+            self.put_deleted(key.clone(), ver);
+        }
+    }
+
+    pub(super) fn put_deleted(&mut self, key: Bytes, ver: u64) {
+        self.deleted.insert(key.clone(), ver);
+        self.deleted_by_ver.insert((ver, key));
+    }
+
+    fn remove_from_base(&mut self, key: &Bytes) {
+        if let Some(key) = key.as_text() {
+            self.base.remove(key);
+        }
+    }
+
+    /// The number of deleted keys whose `ver` is remembered.
+    pub(super) fn tombstones(&self) -> usize {
+        self.base.tombstones() + self.deleted.len()
+    }
+
+    /// Forgets deleted keys as [`crate::kv::Command::Collect`] does.
+    pub(super) fn collect(&mut self, keep: u64) {
+        while self.tombstones() as u64 > keep {
+            let in_base = self.base.lowest_tombstone().map(|(ver, key)| (ver, key.into()));
+            let lowest = in_base.into_iter().chain(self.deleted_by_ver.get_min().cloned()).min();
+            let Some((ver, key)) = lowest.filter(|(ver, _)| *ver <= FLOOR_MAX) else { return };
+            self.set_deleted(&key, None);
+            self.base.raise_floor(ver);
+        }
+    }
+
+    /// Makes all revisions below `revision` unreadable. The present revision rises to it if need
+    /// be.
+    pub(super) fn compact(&mut self, revision: Revision) {
+        self.marks.compacted = self.marks.compacted.max(revision);
+        self.marks.revision = self.marks.revision.max(revision);
+    }
+
+    /// The record that the sweep visits next, if it has work. It stops before the compacted
+    /// revision, unless the history is too large. It never reaches the newest revision.
+    pub(super) fn next_to_sweep(&self) -> Option<(Position, Arc<Record>)> {
+        let Marks { revision, compacted, swept, history_bytes, history_bytes_max, .. } = self.marks;
+        let end = if history_bytes > history_bytes_max { revision } else { compacted };
+        if swept.revision >= end {
+            return None;
+        }
+        let (position, version) = self.history.get_next(&swept)?;
+        (position.revision < end).then(|| (*position, version.record.clone()))
+    }
+
+    /// Visits up to `budget` records. Each one frees the record that it has replaced, and a
+    /// deletion frees itself. So an event that can still be watched keeps its previous value.
+    pub(super) fn sweep(&mut self, budget: usize) {
+        for _ in 0..budget {
+            let Some((position, record)) = self.next_to_sweep() else { return };
+            self.compact(position.revision + 1);
+            self.marks.swept = Position { index: position.index.saturating_add(1), ..position };
+            self.free_before(&record.key, position);
+            if !record.exists() {
+                self.free_last(&record.key, position);
+            }
+        }
+    }
+
+    /// Removes all that `key` had before `position`, where it has a record.
+    fn free_before(&mut self, key: &Bytes, position: Position) {
+        let mut next = self.before(position).next().map(|(older, _)| older);
+        while let Some(older) = next {
+            next = self.before(older).next().map(|(oldest, _)| oldest);
+            self.free(older);
+        }
+        if let Some(hidden) = self.in_base(key) {
+            self.marks.history_bytes = self.marks.history_bytes.saturating_sub(weight(&hidden));
+            self.remove_from_base(key);
+        }
+    }
+
+    /// Removes a record that is not the present value of its key.
+    fn free(&mut self, position: Position) {
+        let freed = self.history.remove(&position).map_or(0, |version| weight(&version.record));
+        self.marks.history_bytes = self.marks.history_bytes.saturating_sub(freed);
+    }
+
+    /// [`Keyspace::free`] for a record that may be the latest of `key`.
+    fn free_last(&mut self, key: &Bytes, position: Position) {
+        self.free(position);
+        if self.latest.get(key).is_some_and(|latest| latest.position() == position) {
+            self.latest.remove(key);
+        }
+    }
+
+    /// Replaces all that the store has of a key by `record`, which keeps its revisions. They must
+    /// be compacted, so that no reader sees the past change.
+    pub(super) fn replace(&mut self, record: &Record) {
+        let key = &record.key;
+        if let Some((position, latest)) = self.latest.get(key).map(|it| (it.position(), it.record.clone())) {
+            self.free_before(key, position);
+            if latest.exists() {
+                self.marks.history_bytes += weight(&latest);
+            }
+            self.move_key(key, latest.lease, 0);
+            self.free_last(key, position);
+        }
+        self.remove_from_base(key);
+        self.set_deleted(key, (!record.exists()).then_some(record.ver));
+        if record.exists() {
+            let last = self.history.get_prev(&Position::last_of(record.mod_revision));
+            let last = last.filter(|(last, _)| last.revision == record.mod_revision);
+            let index = last.map_or(0, |(last, _)| last.index.saturating_add(1));
+            self.insert(Position { revision: record.mod_revision, index }, Arc::new(record.clone()));
+        }
+    }
+}

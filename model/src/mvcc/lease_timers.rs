@@ -1,0 +1,89 @@
+//! When a node proposes that a lease has expired.
+//!
+//! Every node times every lease from the moment at which it saw the last renewal applied. That is
+//! after the holder sent the renewal. So a lease lasts at least its TTL from then, whoever leads
+//! and however long a node was paused, unless a node's clock runs fast.
+
+use super::Mvcc;
+use super::lease::{Expiry, Lease};
+use super::limits::LEASE_BATCH_MAX;
+use super::record::LeaseId;
+use imbl::OrdMap;
+use imbl::ordmap::DiffItem;
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{Hash, Hasher};
+
+/// How much later than the leader the other nodes propose an expiry, in milliseconds.
+pub const FOLLOWER_DELAY_MS: u64 = 500;
+/// The most that one tick counts, in milliseconds. After a longer one the node was paused, and does
+/// not know whether holders could renew meanwhile.
+pub const TICK_MS_MAX: u64 = 500;
+
+/// The timers of one node. They are lost in a restart.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LeaseTimers {
+    /// The milliseconds that have counted.
+    now: u64,
+    /// The leases of the newest state that was seen, and its last serial number.
+    seen: (OrdMap<LeaseId, Lease>, u64),
+    deadlines: BTreeMap<LeaseId, u64>,
+    by_deadline: BTreeSet<(u64, LeaseId)>,
+}
+
+/// The deadlines have the number of leases, which `imbl` does not hash.
+impl Hash for LeaseTimers {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        (self.now, &self.deadlines, &self.seen).hash(state);
+    }
+}
+
+impl LeaseTimers {
+    /// Lets time pass, and then starts the timers of what `store` has granted or renewed.
+    ///
+    /// Take `store` first, and read the clock afterwards: `elapsed_ms` is the time since the last
+    /// such reading. It counts only if the node `has_quorum`, since nobody can renew without one.
+    pub fn tick(&mut self, elapsed_ms: u64, has_quorum: bool, store: &Mvcc) {
+        if has_quorum {
+            self.now = self.now.saturating_add(elapsed_ms.min(TICK_MS_MAX));
+        }
+        // The applied state goes back when the disk is full. Its timers must not begin again.
+        if store.head.last_serial < self.seen.1 {
+            return;
+        }
+        let (before, _) = std::mem::replace(&mut self.seen, (store.leases.clone(), store.head.last_serial));
+        for change in before.diff(&store.leases) {
+            match change {
+                DiffItem::Add(id, lease) | DiffItem::Update { new: (id, lease), .. } => {
+                    self.stop(*id);
+                    let deadline = self.now.saturating_add(lease.ttl.unsigned_abs().saturating_mul(1000));
+                    self.deadlines.insert(*id, deadline);
+                    self.by_deadline.insert((deadline, *id));
+                }
+                DiffItem::Remove(id, _) => self.stop(*id),
+            }
+        }
+    }
+
+    fn stop(&mut self, id: LeaseId) {
+        if let Some(deadline) = self.deadlines.remove(&id) {
+            self.by_deadline.remove(&(deadline, id));
+        }
+    }
+
+    /// The expiries that this node proposes now. They stay due until they are applied.
+    pub fn due(&self, leads: bool) -> Vec<Expiry> {
+        let delay = if leads { 0 } else { FOLLOWER_DELAY_MS };
+        let due = self.by_deadline.iter().take_while(|(deadline, _)| deadline.saturating_add(delay) <= self.now);
+        let expiry = |(_, id): &(u64, LeaseId)| Some(Expiry { lease: *id, serial: self.seen.0.get(id)?.serial });
+        due.take(LEASE_BATCH_MAX).filter_map(expiry).collect()
+    }
+
+    /// The milliseconds that `lease` has left by this node's timer. A renewal that the timers have
+    /// not seen yet has its whole TTL.
+    pub fn remaining_ms(&self, id: LeaseId, lease: Lease) -> u64 {
+        match self.deadlines.get(&id) {
+            Some(deadline) if self.seen.0.get(&id) == Some(&lease) => deadline.saturating_sub(self.now),
+            _ => lease.ttl.unsigned_abs().saturating_mul(1000),
+        }
+    }
+}

@@ -1,0 +1,299 @@
+//! What a client asks of the store at feature level 2, what that requires, and what comes back.
+
+use super::Bytes;
+use super::error::Error;
+use super::idempotency::IdempotencyKey;
+use super::lease::Lease;
+use super::limits::{LEASE_BATCH_MAX, REQUEST_BYTES_MAX};
+use super::permission::{Caller, Permission, Required};
+use super::range::{Range, RangeResponse};
+use super::record::{KeyRange, LeaseId, Record, Revision};
+use super::restore::Restore;
+use super::txn::{Operation, Txn, TxnResponse, check_key};
+use super::users::{Account, TokenChange, UserChange};
+use super::write::{WithLease, Write};
+use serde::{Deserialize, Serialize};
+
+/// The most that a call or its reply takes in a message beside its parts of any length, in bytes.
+const CALL_BYTES: usize = 96;
+
+/// A request with its caller. It is authorized when it is applied.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Call {
+    /// Who asks.
+    pub caller: Caller,
+    /// In a client's session, a random number that differs for each submission; otherwise 0. A
+    /// reply with another number is one that the session has kept: see [`super::Mvcc::may_show`].
+    pub attempt: u64,
+    /// With one, the request is done once however often it is sent.
+    pub idempotency_key: Option<IdempotencyKey>,
+    /// What is asked.
+    pub request: Request,
+}
+
+/// A request that goes through the log.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Request {
+    /// Writes one key: [`Response::Written`], [`Response::Conflict`] or
+    /// [`Response::ConditionFailed`].
+    Write(Write),
+    /// A transaction: [`Response::Txn`].
+    Txn(Txn),
+    /// Makes the revisions below this one unreadable: [`Response::Done`].
+    Compact(Revision),
+    /// Grants a lease: [`Response::Granted`].
+    Grant {
+        /// Its ID, or 0 for one that the store chooses.
+        id: LeaseId,
+        /// Its time to live, in seconds.
+        ttl: i64,
+    },
+    /// Renews leases: [`Response::Renewed`].
+    Renew(Vec<LeaseId>),
+    /// Ends a lease and deletes its keys: [`Response::Done`].
+    Revoke(LeaseId),
+    /// Changes the users: [`Response::User`] after [`UserChange::Set`], else [`Response::Done`].
+    /// Only an administrator may, also while permissions are not enforced.
+    Users {
+        /// The change.
+        change: UserChange,
+        /// Whether an administrator without a token can authenticate at the node that asks.
+        takes_certificates: bool,
+    },
+    /// Sets how many bytes of history are kept: [`Response::Done`].
+    SetHistory(u64),
+    /// Restores a part of a backup: [`Response::Restored`] or [`Response::Conflict`] for keys,
+    /// [`Response::Floor`] for the floor, else [`Response::Done`].
+    Restore(Restore),
+}
+
+/// A request that changes nothing.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Read {
+    /// One key, also if it is absent: [`Response::Record`].
+    Get(Bytes),
+    /// A range: [`Response::Range`].
+    Range(Range),
+    /// A transaction that [is read-only](Txn::is_read_only): [`Response::Txn`].
+    Txn(Txn),
+    /// A lease: [`Response::Lease`].
+    Lease {
+        /// Its ID.
+        id: LeaseId,
+        /// Whether its keys are wanted.
+        keys: bool,
+    },
+    /// The IDs of all leases: [`Response::Leases`].
+    Leases,
+}
+
+/// The result of a [`Request`] or a [`Read`].
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Response {
+    /// The request was done, and has no result.
+    Done,
+    /// The write was done. This is the new record.
+    Written(Record),
+    /// Nothing was done, because of the `ver` of this record.
+    Conflict(Record),
+    /// Nothing was done, because the condition does not hold for this record.
+    ConditionFailed(Record),
+    /// The result of a transaction.
+    Txn(TxnResponse),
+    /// A lease was granted.
+    Granted {
+        /// Its ID.
+        id: LeaseId,
+        /// Its time to live, in seconds.
+        ttl: i64,
+    },
+    /// For each lease its TTL, or `None` if there is no such lease.
+    Renewed(Vec<Option<i64>>),
+    /// The user after a change.
+    User(Account),
+    /// Keys of a backup were restored.
+    Restored {
+        /// How many were written.
+        written: u64,
+        /// How many were left out, since they were there or their lease has ended.
+        present: u64,
+    },
+    /// The `ver` that absent keys show.
+    Floor(u64),
+    /// The present record of a key.
+    Record(Record),
+    /// The result of a range.
+    Range(RangeResponse),
+    /// A lease if it exists, and its keys if they were asked for.
+    Lease(Option<Lease>, Vec<Bytes>),
+    /// The IDs of all leases.
+    Leases(Vec<LeaseId>),
+}
+
+/// The reply to a [`Call`] or a [`Read`].
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Returned {
+    /// The store's revision after the request.
+    pub revision: Revision,
+    /// The result. After an error, nothing has changed.
+    pub result: Result<Response, Error>,
+    /// Whether an earlier request with the same idempotency key was done, and not this one.
+    pub repeated: bool,
+    /// [`Call::attempt`].
+    pub attempt: u64,
+    /// What the request required, if its reply may be shown again: unless `attempt` is 0.
+    pub required: Vec<Required>,
+}
+
+impl Call {
+    /// A call outside of a client's session, without an idempotency key.
+    pub fn new(caller: Caller, request: Request) -> Call {
+        Call { caller, attempt: 0, idempotency_key: None, request }
+    }
+
+    pub(super) fn size(&self) -> usize {
+        let caller = match &self.caller {
+            Caller::Token(text) | Caller::Certificate(text) => text.len(),
+            Caller::Anonymous | Caller::Node => 0,
+        };
+        caller + self.request.size()
+    }
+}
+
+impl Request {
+    /// The size in a message, in bytes, at most.
+    pub fn size(&self) -> usize {
+        CALL_BYTES
+            + match self {
+                Request::Write(write) => write.size(),
+                Request::Txn(txn) => txn.size(),
+                Request::Renew(leases) => 16 * leases.len(),
+                Request::Users { change: UserChange::Set { name, permissions, token }, .. } => {
+                    let tokens = match token {
+                        TokenChange::KeepOr(hash) | TokenChange::Replace(hash) | TokenChange::Add(hash) => {
+                            vec![hash.clone()]
+                        }
+                        TokenChange::DropOld | TokenChange::None => Vec::new(),
+                    };
+                    Account { name: name.clone(), permissions: permissions.clone().unwrap_or_default(), tokens }.size()
+                }
+                Request::Users { change: UserChange::Remove(name), .. } => name.len(),
+                Request::Restore(part) => part.size(),
+                Request::Users { change: UserChange::RemoveAll | UserChange::Enforce(_), .. }
+                | Request::Compact(_)
+                | Request::Grant { .. }
+                | Request::Revoke(_)
+                | Request::SetHistory(_) => 0,
+            }
+    }
+
+    /// Refuses a request that is wrong whatever the state. Nodes ask before they propose it, and
+    /// the store asks again when it applies it.
+    pub fn validate(&self) -> Result<(), Error> {
+        match self {
+            Request::Write(write) => check_key(&write.key)?,
+            Request::Txn(txn) => txn.validate()?,
+            Request::Renew(leases) if leases.len() > LEASE_BATCH_MAX => return Err(Error::RequestTooLarge),
+            Request::Users { change: UserChange::Set { permissions: Some(permissions), .. }, .. } => {
+                permissions.iter().try_for_each(Permission::validate)?;
+            }
+            Request::Restore(part) => part.validate()?,
+            _ => {}
+        }
+        // The largest key and value that can be written must be restored with their revisions.
+        let revisions =
+            if matches!(self, Request::Restore(Restore::Records(_))) { Record::default().size() } else { 0 };
+        if self.size() > REQUEST_BYTES_MAX + revisions { Err(Error::RequestTooLarge) } else { Ok(()) }
+    }
+
+    /// What its caller must be allowed. Every API goes by this.
+    pub fn required(&self) -> Vec<Required> {
+        let mut required = match self {
+            Request::Write(Write { key, lease: WithLease::Existing(lease), .. }) => {
+                vec![Required::Write(KeyRange::one(key.clone())), Required::Lease(*lease)]
+            }
+            Request::Write(write) => vec![Required::Write(KeyRange::one(write.key.clone()))],
+            Request::Txn(txn) => txn.required(),
+            Request::Compact(_) => vec![Required::Write(KeyRange::all())],
+            Request::Grant { .. } => vec![Required::WriteAny],
+            Request::Renew(leases) => leases.iter().copied().map(Required::Lease).collect(),
+            Request::Revoke(lease) => vec![Required::Lease(*lease)],
+            Request::Users { .. } | Request::SetHistory(_) => vec![Required::Admin],
+            Request::Restore(part) => part.required(),
+        };
+        // Even an empty request shows the revision.
+        required.extend(required.is_empty().then_some(Required::User));
+        required
+    }
+
+    /// Whether it may make the store larger, so that a full disk refuses it.
+    pub fn adds_data(&self) -> bool {
+        match self {
+            Request::Write(write) => !write.value.is_empty(),
+            Request::Txn(txn) => txn.all_operations().any(|operation| matches!(operation, Operation::Put(_))),
+            Request::Grant { .. } | Request::Restore(_) => true,
+            Request::Compact(_)
+            | Request::Renew(_)
+            | Request::Revoke(_)
+            | Request::Users { .. }
+            | Request::SetHistory(_) => false,
+        }
+    }
+}
+
+impl Read {
+    /// Refuses a read that is wrong whatever the state.
+    pub fn validate(&self) -> Result<(), Error> {
+        let size = match self {
+            Read::Get(key) => return check_key(key),
+            Read::Range(range) => check_key(&range.keys.key).map(|()| range.keys.size())?,
+            Read::Txn(txn) => txn.validate().map(|()| txn.size())?,
+            Read::Lease { .. } | Read::Leases => 0,
+        };
+        if size > REQUEST_BYTES_MAX { Err(Error::RequestTooLarge) } else { Ok(()) }
+    }
+
+    /// What its caller must be allowed. Every API goes by this.
+    pub fn required(&self) -> Vec<Required> {
+        match self {
+            Read::Get(key) => vec![Required::Read(KeyRange::one(key.clone()))],
+            Read::Range(range) => vec![Required::Read(range.keys.clone())],
+            Read::Txn(txn) => [Required::User].into_iter().chain(txn.required()).collect(),
+            Read::Lease { id, keys: true } => vec![Required::ReadLease(*id)],
+            Read::Lease { keys: false, .. } | Read::Leases => vec![Required::User],
+        }
+    }
+}
+
+impl Response {
+    /// The size in a message, in bytes, at most.
+    pub fn size(&self) -> usize {
+        24 + match self {
+            Response::Written(record)
+            | Response::Conflict(record)
+            | Response::ConditionFailed(record)
+            | Response::Record(record) => record.size(),
+            Response::Txn(txn) => txn.size(),
+            Response::Renewed(ttls) => 16 * ttls.len(),
+            Response::User(account) => account.size(),
+            Response::Range(range) => range.records.iter().map(Record::size).sum(),
+            Response::Lease(_, keys) => keys.iter().map(|key| key.len() + 16).sum(),
+            Response::Leases(ids) => 16 * ids.len(),
+            Response::Done | Response::Granted { .. } | Response::Restored { .. } | Response::Floor(_) => 0,
+        }
+    }
+}
+
+impl Returned {
+    pub(super) fn size(&self) -> usize {
+        let result = match &self.result {
+            Ok(response) => response.size(),
+            Err(Error::Denied(name, required)) => name.len() + required.size(),
+            Err(_) => 0,
+        };
+        32 + result + self.required.iter().map(Required::size).sum::<usize>()
+    }
+}

@@ -1,0 +1,218 @@
+//! Restores a backup, part by part. Each part may be repeated.
+//!
+//! Clients of the old cluster may have seen revisions that the backup lacks. So a restore first
+//! raises the revision beyond them, and compacts up to there: a watcher is told that it has missed
+//! events, and a fencing token never goes back.
+
+use super::draft::{deletion, written};
+use super::error::Error;
+use super::limits::{JUMP_MAX, LEASE_BATCH_MAX, LEASES_MAX, RESTORE_BATCH_MAX, TTL_MAX, USERS_MAX};
+use super::permission::{Permission, Required};
+use super::record::{KeyRange, LeaseId, Record, Revision};
+use super::request::Response;
+use super::txn::check_key;
+use super::users::Account;
+use super::{Bytes, Mvcc};
+use crate::kv::{Entry, VERSION_MAX};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// More revisions than a cluster makes between its last backup or entry and its loss.
+const GAP: Revision = 1 << 30;
+
+/// A part of a restore.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Restore {
+    /// Comes first: see [`Mvcc::leave_revisions_behind`].
+    Begin {
+        /// The revision of the backup.
+        revision: Revision,
+        /// The time in microseconds since 1970.
+        clock: i64,
+    },
+    /// Leases with their TTLs, which begin again. They come before their keys.
+    Leases(Vec<(LeaseId, i64)>),
+    /// Keys with their revisions, and deleted keys with their `ver`. They make no events. A key
+    /// whose lease has ended meanwhile is left out.
+    Records(Vec<Record>),
+    /// Entries of a backup of format 1, which has no revisions. They are written like new values.
+    Entries(Vec<Entry>),
+    /// The `ver` that absent keys show.
+    Floor(u64),
+    /// Comes last. Adds the users whose names the cluster lacks. In a cluster without users, this
+    /// is allowed only if it had no keys at the beginning, or anybody could lock its owner out.
+    /// Without users it only ends the restore, which whoever may begin one may do.
+    Users {
+        /// The users.
+        accounts: Vec<Account>,
+        /// Whether permissions were enforced.
+        enforced: bool,
+        /// Random text, and not the secret of the old cluster, whose sessions must not count here.
+        secret: Arc<str>,
+    },
+}
+
+impl Restore {
+    pub(super) fn size(&self) -> usize {
+        match self {
+            Restore::Begin { .. } | Restore::Floor(_) => 0,
+            Restore::Leases(leases) => 24 * leases.len(),
+            Restore::Records(records) => records.iter().map(Record::size).sum(),
+            Restore::Entries(entries) => entries.iter().map(|entry| entry.key.len() + entry.val.len() + 24).sum(),
+            Restore::Users { accounts, secret, .. } => secret.len() + accounts.iter().map(Account::size).sum::<usize>(),
+        }
+    }
+
+    pub(super) fn required(&self) -> Vec<Required> {
+        match self {
+            Restore::Entries(entries) if !entries.is_empty() => {
+                entries.iter().map(|entry| Required::Write(KeyRange::one(entry.key.clone().into()))).collect()
+            }
+            Restore::Users { accounts, .. } if !accounts.is_empty() => vec![Required::Admin],
+            _ => vec![Required::Write(KeyRange::all())],
+        }
+    }
+
+    pub(super) fn validate(&self) -> Result<(), Error> {
+        let is_entry = |key: &[u8], ver| check_key(key).is_ok() && (1..=VERSION_MAX).contains(&ver);
+        let is_record = |record: &Record| {
+            let Record { key, value, create_revision, mod_revision, version, lease, ver } = record;
+            let is_whole = match version {
+                0 => value.is_empty() && *lease == 0,
+                _ => *version > 0 && (1..=*mod_revision).contains(create_revision),
+            };
+            is_whole && is_entry(key, *ver)
+        };
+        let (fits, is_valid) = match self {
+            Restore::Begin { revision, .. } => (true, *revision <= JUMP_MAX - GAP),
+            Restore::Floor(_) => (true, true),
+            Restore::Leases(leases) => {
+                (leases.len() <= LEASE_BATCH_MAX, leases.iter().all(|(id, ttl)| *id != 0 && *ttl <= TTL_MAX))
+            }
+            Restore::Records(records) => {
+                let keys: BTreeSet<&Bytes> = records.iter().map(|record| &record.key).collect();
+                (records.len() <= RESTORE_BATCH_MAX, keys.len() == records.len() && records.iter().all(is_record))
+            }
+            Restore::Entries(entries) => {
+                let is_valid = entries.iter().all(|entry| is_entry(entry.key.as_bytes(), entry.ver));
+                (entries.len() <= RESTORE_BATCH_MAX, is_valid)
+            }
+            Restore::Users { accounts, .. } => {
+                accounts.iter().flat_map(|account| &account.permissions).try_for_each(Permission::validate)?;
+                (accounts.len() <= USERS_MAX, true)
+            }
+        };
+        match (fits, is_valid) {
+            (false, _) => Err(Error::RequestTooLarge),
+            (true, false) => Err(Error::InvalidBackup),
+            (true, true) => Ok(()),
+        }
+    }
+}
+
+/// Whether a key of a backup must be written over `present`: `Some(false)` if the store has it, and
+/// `None` if the store has another value with the same or a higher `ver`.
+fn is_lacking(present: &Record, value: Option<&Bytes>, ver: u64) -> Option<bool> {
+    // The store may have collected the key's tombstone, and then shows the floor.
+    let is_there =
+        value.map_or(!present.exists(), |value| present.exists() && (value, ver) == (&present.value, present.ver));
+    if ver > present.ver { Some(true) } else { is_there.then_some(false) }
+}
+
+impl Mvcc {
+    /// Raises the revision and the serial numbers beyond all that a lost cluster can have used, and
+    /// compacts up to there. `known` is the last revision that is known of that cluster. `clock` is
+    /// the time in microseconds since 1970: with it, the same backup can be restored again later.
+    /// Does nothing below feature level 2.
+    pub fn leave_revisions_behind(&mut self, known: Revision, clock: i64) {
+        if self.check_level().is_ok() {
+            let to = known.saturating_add(GAP).max(clock).min(JUMP_MAX);
+            self.keyspace.compact(to.max(self.revision() + 1));
+            self.head.last_serial = self.head.last_serial.max(to.unsigned_abs());
+        }
+    }
+
+    pub(super) fn restore(&mut self, part: &Restore) -> Result<Response, Error> {
+        match part {
+            Restore::Begin { revision, clock } => {
+                let is_empty = self.records(&KeyRange::all()).next().is_none();
+                self.head.is_restoring |= is_empty;
+                self.leave_revisions_behind(*revision, *clock);
+            }
+            Restore::Leases(leases) => {
+                let lacking: BTreeMap<_, _> =
+                    leases.iter().copied().filter(|(id, _)| self.lease(*id).is_none()).collect();
+                if self.leases.len() + lacking.len() > LEASES_MAX {
+                    return Err(Error::TooManyLeases);
+                }
+                lacking.into_iter().try_for_each(|(id, ttl)| self.grant(id, ttl).map(drop))?;
+            }
+            Restore::Records(records) => return self.restore_records(records),
+            Restore::Entries(entries) => return Ok(self.restore_entries(entries)),
+            Restore::Floor(floor) => {
+                self.keyspace.base.raise_floor(*floor);
+                return Ok(Response::Floor(self.floor()));
+            }
+            Restore::Users { accounts, enforced, secret } => {
+                if !accounts.is_empty() {
+                    self.set_users(self.users.with(|users| users.restore(accounts, *enforced, secret))?);
+                }
+                self.head.is_restoring = false;
+            }
+        }
+        Ok(Response::Done)
+    }
+
+    fn restore_records(&mut self, records: &[Record]) -> Result<Response, Error> {
+        let (mut lacking, mut added) = (Vec::new(), BTreeMap::<LeaseId, isize>::new());
+        for record in records.iter().filter(|record| record.lease == 0 || self.lease(record.lease).is_some()) {
+            if record.mod_revision >= self.compacted() {
+                return Err(Error::InvalidBackup);
+            }
+            let present = self.get(&record.key);
+            match is_lacking(&present, record.exists().then_some(&record.value), record.ver) {
+                Some(true) => lacking.push(record),
+                Some(false) => continue,
+                // Its lease has ended since an earlier attempt, and this attempt has granted it again.
+                None if record.lease != 0 && !present.exists() => continue,
+                None => return Ok(Response::Conflict(present)),
+            }
+            if record.lease != 0 && record.lease != present.lease {
+                let added = added.entry(record.lease).or_default();
+                self.check_room(record.lease, *added)?;
+                *added += 1;
+            }
+        }
+        if !lacking.is_empty() {
+            // No watcher sees these keys come, so each must be told that it has missed something.
+            self.keyspace.compact(self.revision() + 2);
+        }
+        lacking.iter().for_each(|record| self.keyspace.replace(record));
+        Ok(Response::Restored { written: lacking.len() as u64, present: (records.len() - lacking.len()) as u64 })
+    }
+
+    fn restore_entries(&mut self, entries: &[Entry]) -> Response {
+        let revision = self.revision() + 1;
+        let (mut lacking, mut count) = (BTreeMap::<Bytes, Record>::new(), 0);
+        for Entry { key, val, ver } in entries {
+            let (key, value) = (Bytes::from(key.clone()), Bytes::from(val.clone()));
+            let stored = self.get(&key);
+            let present = lacking.get(&key).unwrap_or(&stored);
+            let record = match is_lacking(present, Some(&value).filter(|value| !value.is_empty()), *ver) {
+                Some(true) if value.is_empty() => deletion(key.clone(), revision, *ver),
+                Some(true) => written(&stored, value, 0, revision, *ver),
+                Some(false) => continue,
+                None => return Response::Conflict(stored),
+            };
+            lacking.insert(key, record);
+            count += 1;
+        }
+        let (changes, absent): (Vec<_>, Vec<_>) =
+            lacking.into_values().partition(|record| record.exists() || self.get(&record.key).exists());
+        absent.iter().for_each(|record| self.keyspace.set_deleted(&record.key, Some(record.ver)));
+        self.commit(changes);
+        Response::Restored { written: count, present: entries.len() as u64 - count }
+    }
+}

@@ -1,0 +1,321 @@
+//! Transactions: their form, and what is wrong with one whatever the state.
+
+use super::Bytes;
+use super::error::Error;
+use super::limits::{DEPTH_MAX, KEY_BYTES_MAX, OPERATIONS_IN_ALL_MAX, OPERATIONS_MAX};
+use super::permission::Required;
+use super::range::{Range, RangeResponse};
+use super::record::{KeyRange, LeaseId, Record, Revision};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// If all compares hold, the operations of `success` are done, and otherwise those of `failure`.
+/// All writes have one revision. Compares, nested ones too, see the state before the transaction.
+/// Reads see its earlier writes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Txn {
+    /// The conditions.
+    pub compares: Vec<Compare>,
+    /// What is done if they hold.
+    pub success: Vec<Operation>,
+    /// What is done if one does not.
+    pub failure: Vec<Operation>,
+}
+
+/// A condition on every key of a range. If there is no key, it is a condition on zeros, and fails
+/// if it is about the value.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Compare {
+    /// The keys.
+    pub keys: KeyRange,
+    /// How the field of each key must relate to the target.
+    pub relation: Relation,
+    /// The field, and what it is compared with.
+    pub target: Target,
+}
+
+/// How a field relates to a target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Relation {
+    /// The field equals the target.
+    Equal,
+    /// The field is greater.
+    Greater,
+    /// The field is less.
+    Less,
+    /// The field differs.
+    NotEqual,
+}
+
+/// A field of a record, with the value that it is compared with.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Target {
+    /// [`Record::version`].
+    Version(i64),
+    /// [`Record::create_revision`].
+    Create(Revision),
+    /// [`Record::mod_revision`].
+    Mod(Revision),
+    /// [`Record::value`].
+    Value(Bytes),
+    /// [`Record::lease`].
+    Lease(LeaseId),
+}
+
+/// One step of a transaction.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Operation {
+    /// Reads keys.
+    Range(Box<Range>),
+    /// Writes a key.
+    Put(Put),
+    /// Deletes keys.
+    Delete(Delete),
+    /// A nested transaction.
+    Txn(Box<Txn>),
+}
+
+/// A write of one key.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Put {
+    /// The key.
+    pub key: Bytes,
+    /// The value. An empty one is a value, too.
+    pub value: Bytes,
+    /// The lease of the key from now on.
+    pub lease: LeaseId,
+    /// Returns the record that is replaced.
+    pub previous: bool,
+    /// Keeps the present value. The key must exist.
+    pub ignore_value: bool,
+    /// Keeps the present lease. The key must exist.
+    pub ignore_lease: bool,
+}
+
+/// A deletion of keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Delete {
+    /// The keys.
+    pub keys: KeyRange,
+    /// Returns the records that are deleted.
+    pub previous: bool,
+}
+
+/// The result of a [`Txn`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct TxnResponse {
+    /// Whether all compares held.
+    pub succeeded: bool,
+    /// The result of each operation of the branch that was taken.
+    pub responses: Vec<OperationResponse>,
+}
+
+/// The result of an [`Operation`]. Its revision is the old one until the transaction's first write.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum OperationResponse {
+    /// What a read has found.
+    Range(RangeResponse),
+    /// A key was written.
+    Put {
+        /// The revision of the write.
+        revision: Revision,
+        /// The record before, if the key existed and the put asked for it.
+        previous: Option<Box<Record>>,
+    },
+    /// Keys were deleted.
+    Delete {
+        /// The revision after the deletion.
+        revision: Revision,
+        /// How many keys were deleted.
+        deleted: i64,
+        /// Their records, if the deletion asked for them.
+        previous: Vec<Record>,
+    },
+    /// The result of a nested transaction.
+    Txn(TxnResponse),
+}
+
+/// The most that a compare, an operation or a response takes in a message beside its keys, values
+/// and records, in bytes.
+const STEP_BYTES: usize = 80;
+
+pub(super) fn check_key(key: &[u8]) -> Result<(), Error> {
+    match key.len() {
+        0 => Err(Error::EmptyKey),
+        1..=KEY_BYTES_MAX => Ok(()),
+        _ => Err(Error::KeyTooLong),
+    }
+}
+
+impl Compare {
+    /// Whether it holds for one record.
+    pub(super) fn holds(&self, record: &Record) -> bool {
+        let order = match &self.target {
+            Target::Version(version) => record.version.cmp(version),
+            Target::Create(revision) => record.create_revision.cmp(revision),
+            Target::Mod(revision) => record.mod_revision.cmp(revision),
+            Target::Value(_) if !record.exists() => return false,
+            Target::Value(value) => record.value.cmp(value),
+            Target::Lease(lease) => record.lease.cmp(lease),
+        };
+        match self.relation {
+            Relation::Equal => order.is_eq(),
+            Relation::Greater => order.is_gt(),
+            Relation::Less => order.is_lt(),
+            Relation::NotEqual => order.is_ne(),
+        }
+    }
+}
+
+impl Txn {
+    /// A transaction without conditions.
+    pub fn of(success: Vec<Operation>) -> Txn {
+        Txn { success, ..Txn::default() }
+    }
+
+    /// This transaction and all that are nested in either branch, each with its depth. It does not
+    /// recurse, so it is safe before the depth is checked.
+    fn nested(&self) -> impl Iterator<Item = (&Txn, usize)> {
+        // Most transactions have no nested one, and then this allocates nothing.
+        let (mut first, mut open) = (Some((self, 1)), Vec::new());
+        std::iter::from_fn(move || {
+            let (txn, depth) = first.take().or_else(|| open.pop())?;
+            for operation in txn.success.iter().chain(&txn.failure) {
+                if let Operation::Txn(nested) = operation {
+                    open.push((nested, depth + 1));
+                }
+            }
+            Some((txn, depth))
+        })
+    }
+
+    fn all_compares(&self) -> impl Iterator<Item = &Compare> {
+        self.nested().flat_map(|(txn, _)| &txn.compares)
+    }
+
+    /// The operations of all branches, nested ones included.
+    pub fn all_operations(&self) -> impl Iterator<Item = &Operation> {
+        self.nested().flat_map(|(txn, _)| txn.success.iter().chain(&txn.failure))
+    }
+
+    /// Whether no branch writes, so that it need not go through the log.
+    pub fn is_read_only(&self) -> bool {
+        self.all_operations().all(|operation| matches!(operation, Operation::Range(_) | Operation::Txn(_)))
+    }
+
+    pub(super) fn size(&self) -> usize {
+        let compares = self.all_compares().map(|compare| match &compare.target {
+            Target::Value(value) => compare.keys.size() + value.len(),
+            Target::Version(_) | Target::Create(_) | Target::Mod(_) | Target::Lease(_) => compare.keys.size(),
+        });
+        let operations = self.all_operations().map(|operation| match operation {
+            Operation::Range(range) => range.keys.size(),
+            Operation::Put(put) => put.key.len() + put.value.len(),
+            Operation::Delete(delete) => delete.keys.size(),
+            Operation::Txn(_) => 0,
+        });
+        compares.chain(operations).map(|bytes| bytes + STEP_BYTES).sum()
+    }
+
+    /// What its caller must be allowed, whichever branches are taken.
+    pub(super) fn required(&self) -> Vec<Required> {
+        let mut required: Vec<_> = self.all_compares().map(|compare| Required::Read(compare.keys.clone())).collect();
+        for operation in self.all_operations() {
+            match operation {
+                Operation::Range(range) => required.push(Required::Read(range.keys.clone())),
+                Operation::Put(put) => {
+                    required.push(Required::Write(KeyRange::one(put.key.clone())));
+                    required.extend((put.lease != 0).then_some(Required::Lease(put.lease)));
+                }
+                Operation::Delete(delete) => required.push(Required::Write(delete.keys.clone())),
+                Operation::Txn(_) => {}
+            }
+        }
+        required
+    }
+
+    /// Refuses a transaction that is wrong in any branch.
+    pub(super) fn validate(&self) -> Result<(), Error> {
+        if self.nested().any(|(_, depth)| depth > DEPTH_MAX) {
+            return Err(Error::TooDeep);
+        }
+        if self.all_compares().count() + self.all_operations().count() > OPERATIONS_IN_ALL_MAX {
+            return Err(Error::TooManyOperations);
+        }
+        self.validate_steps(OPERATIONS_MAX)?;
+        Writes::of(&self.success).and(Writes::of(&self.failure)).map(drop)
+    }
+
+    fn validate_steps(&self, allowed: usize) -> Result<(), Error> {
+        let longest = self.compares.len().max(self.success.len()).max(self.failure.len());
+        let left = allowed.checked_sub(longest).ok_or(Error::TooManyOperations)?;
+        self.compares.iter().try_for_each(|compare| check_key(&compare.keys.key))?;
+        self.success.iter().chain(&self.failure).try_for_each(|operation| match operation {
+            Operation::Range(range) => check_key(&range.keys.key),
+            Operation::Put(put) => check_key(&put.key).and(match put {
+                Put { ignore_value: true, value, .. } if !value.is_empty() => Err(Error::ValueProvided),
+                Put { ignore_lease: true, lease, .. } if *lease != 0 => Err(Error::LeaseProvided),
+                _ => Ok(()),
+            }),
+            Operation::Delete(delete) => check_key(&delete.keys.key),
+            Operation::Txn(nested) => nested.validate_steps(left),
+        })
+    }
+}
+
+/// What a list of operations may write.
+#[derive(Default)]
+struct Writes<'a> {
+    puts: BTreeSet<&'a Bytes>,
+    deletes: Vec<&'a KeyRange>,
+}
+
+impl<'a> Writes<'a> {
+    /// Refuses a put of a key that is also put or deleted. This is etcd's check with its gaps: it
+    /// misses a range without an end, and a deletion in a later nested transaction than the put.
+    fn of(operations: &'a [Operation]) -> Result<Writes<'a>, Error> {
+        let mut writes = Writes::default();
+        for operation in operations {
+            if let Operation::Delete(delete) = operation
+                && *delete.keys.end != [0]
+            {
+                writes.deletes.push(&delete.keys);
+            }
+        }
+        for operation in operations {
+            if let Operation::Txn(nested) = operation {
+                let (success, failure) = (Writes::of(&nested.success)?, Writes::of(&nested.failure)?);
+                success.puts.union(&failure.puts).try_for_each(|key| writes.put(key))?;
+                writes.deletes.extend(success.deletes.into_iter().chain(failure.deletes));
+            }
+        }
+        for operation in operations {
+            if let Operation::Put(put) = operation {
+                writes.put(&put.key)?;
+            }
+        }
+        Ok(writes)
+    }
+
+    fn put(&mut self, key: &'a Bytes) -> Result<(), Error> {
+        let is_deleted = self.deletes.iter().any(|keys| keys.contains(key));
+        if is_deleted || !self.puts.insert(key) { Err(Error::DuplicateKey) } else { Ok(()) }
+    }
+}
+
+impl TxnResponse {
+    /// The size in a message, in bytes, at most.
+    pub(super) fn size(&self) -> usize {
+        let sizes = self.responses.iter().map(|response| match response {
+            OperationResponse::Range(RangeResponse { records, .. })
+            | OperationResponse::Delete { previous: records, .. } => records.iter().map(Record::size).sum(),
+            OperationResponse::Put { previous, .. } => previous.as_deref().map_or(0, Record::size),
+            OperationResponse::Txn(nested) => nested.size(),
+        });
+        sizes.map(|bytes| bytes + STEP_BYTES).sum()
+    }
+}

@@ -1,0 +1,347 @@
+//! The table of users, and how it changes.
+//!
+//! Users can be prepared before their permissions are enforced. Each has a serial number that no
+//! other user ever gets, and to which its idempotency keys and sessions belong.
+
+use super::error::Error;
+use super::limits::{PERMISSIONS_MAX, USERS_BYTES_MAX, USERS_MAX};
+use super::permission::{Caller, Permission};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The longest name of a user, hash of a token and secret, in bytes.
+const NAME_BYTES_MAX: usize = 64;
+/// A user has two tokens during a rotation.
+const TOKENS_MAX: usize = 2;
+/// The most nodes whose last first token is remembered.
+const FIRST_TOKENS_MAX: usize = 1024;
+
+/// A user as an administrator or a backup describes one.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Account {
+    /// The name, which is also that in the user's certificates.
+    pub name: Arc<str>,
+    /// What the user may do.
+    pub permissions: Vec<Permission>,
+    /// The hashes of the user's tokens, the newest last. Without one, the user needs a certificate.
+    pub tokens: Vec<Arc<str>>,
+}
+
+/// A user of the table.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct User {
+    /// The name, the permissions and the tokens.
+    pub account: Account,
+    /// The serial number.
+    pub serial: u64,
+    /// The text that stands for this user in the names of sessions. No other user has had it.
+    pub owner: Arc<str>,
+}
+
+impl std::ops::Deref for User {
+    type Target = Account;
+
+    fn deref(&self) -> &Account {
+        &self.account
+    }
+}
+
+/// All users of a cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Users {
+    version: u64,
+    enforced: bool,
+    secret: Arc<str>,
+    last_serial: u64,
+    /// In the order of their names.
+    users: Vec<User>,
+    /// While there are no users: the last ones, so that their repeated writes are recognised.
+    former: Vec<User>,
+    /// For each node, the number of the last first token that it has brought.
+    first_tokens: Vec<(u64, Arc<str>)>,
+}
+
+/// A change of the users by an administrator.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum UserChange {
+    /// Adds or changes a user.
+    Set {
+        /// The user.
+        name: Arc<str>,
+        /// The permissions from now on; `None` keeps those of a user that exists.
+        permissions: Option<Vec<Permission>>,
+        /// What becomes of the tokens.
+        token: TokenChange,
+    },
+    /// Removes a user.
+    Remove(Arc<str>),
+    /// Removes all users. Then everybody may do everything.
+    RemoveAll,
+    /// Begins or ends the enforcement of permissions. The users stay.
+    Enforce(bool),
+}
+
+/// What becomes of a user's tokens. The texts are hashes of new tokens.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum TokenChange {
+    /// They stay. A new user gets this one.
+    KeepOr(Arc<str>),
+    /// This one replaces them.
+    Replace(Arc<str>),
+    /// Begins a rotation: this one counts beside the oldest one, which is the one in use.
+    Add(Arc<str>),
+    /// Ends a rotation: only the newest one stays.
+    DropOld,
+    /// The user has none.
+    None,
+}
+
+/// An administrator's token that was made at a node, by somebody who can write its directory.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct FirstToken {
+    /// The node.
+    pub node: u64,
+    /// Tells this token from the node's earlier ones, so that it counts once.
+    pub number: Arc<str>,
+    /// The user, who becomes an administrator and loses all other tokens.
+    pub name: Arc<str>,
+    /// The hash of the token.
+    pub hash: Arc<str>,
+    /// Random text, which becomes [`Users::secret`] if there is none.
+    pub secret: Arc<str>,
+    /// Whether permissions are enforced from now on. If not, that stays as it is.
+    pub enforce: bool,
+}
+
+impl Account {
+    pub(super) fn size(&self) -> usize {
+        let permissions = self.permissions.iter().map(|permission| permission.to_string().len() + 2);
+        self.name.len() + 8 + permissions.chain(self.tokens.iter().map(|hash| hash.len() + 2)).sum::<usize>()
+    }
+
+    fn is_valid(&self) -> bool {
+        (1..=NAME_BYTES_MAX).contains(&self.name.len())
+            && !self.name.chars().any(|c| c.is_control() || c == '/')
+            && self.permissions.len() <= PERMISSIONS_MAX
+            && self.tokens.len() <= TOKENS_MAX
+            && self.tokens.iter().all(|hash| hash.len() <= NAME_BYTES_MAX)
+    }
+}
+
+/// The user among `users` that `caller` is.
+fn find<'a>(users: &'a [User], caller: &Caller) -> Option<&'a User> {
+    match caller {
+        Caller::Token(hash) => users.iter().find(|user| user.tokens.contains(hash)),
+        Caller::Certificate(name) => users.iter().find(|user| user.name == *name),
+        Caller::Anonymous | Caller::Node => None,
+    }
+}
+
+impl Users {
+    /// Rises with each change.
+    pub fn version(&self) -> u64 {
+        self.version
+    }
+
+    /// Whether callers need permissions.
+    pub fn are_enforced(&self) -> bool {
+        self.enforced
+    }
+
+    /// Random text, by which nodes recognise each other's token and whose session is whose.
+    pub fn secret(&self) -> &str {
+        &self.secret
+    }
+
+    /// All users, in the order of their names.
+    pub fn all(&self) -> &[User] {
+        &self.users
+    }
+
+    /// The user that `caller` is.
+    pub fn user_of(&self, caller: &Caller) -> Option<&User> {
+        find(&self.users, caller)
+    }
+
+    /// The user that `caller` was when all users were removed.
+    pub fn former_user_of(&self, caller: &Caller) -> Option<&User> {
+        find(&self.former, caller)
+    }
+
+    pub(super) fn named(&self, name: &str) -> Option<&User> {
+        self.users.iter().find(|user| *user.name == *name)
+    }
+
+    /// The size in a message, in bytes, at most.
+    pub(super) fn size(&self) -> usize {
+        let users = self.users.iter().chain(&self.former).map(|user| user.size() + user.owner.len() + 16);
+        let first_tokens = self.first_tokens.iter().map(|(_, number)| number.len() + 16);
+        self.secret.len() + 48 + users.chain(first_tokens).sum::<usize>()
+    }
+
+    /// The next version of the table, with `change` made to it.
+    pub(super) fn with(&self, change: impl FnOnce(&mut Users) -> Result<(), Error>) -> Result<Users, Error> {
+        let mut next = Users { version: self.version.saturating_add(1), ..self.clone() };
+        change(&mut next)?;
+        let bytes: usize = next.users.iter().map(|user| user.size()).sum();
+        if next.users.len() > USERS_MAX || bytes > USERS_BYTES_MAX || next.secret.len() > NAME_BYTES_MAX {
+            return Err(Error::InvalidUser);
+        }
+        Ok(next)
+    }
+
+    fn set(&mut self, account: Account) -> Result<(), Error> {
+        if !account.is_valid() {
+            return Err(Error::InvalidUser);
+        }
+        self.former.clear();
+        match self.users.binary_search_by(|user| user.name.cmp(&account.name)) {
+            Ok(index) => self.users[index].account = account,
+            Err(index) => {
+                self.last_serial = self.last_serial.saturating_add(1);
+                let owner = format!("{}/{}", account.name, self.last_serial).into();
+                self.users.insert(index, User { account, serial: self.last_serial, owner });
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses users among whom no administrator can authenticate.
+    fn check_administrator(&self, takes_certificates: bool) -> Result<(), Error> {
+        let can_enter = |user: &User| takes_certificates || !user.tokens.is_empty();
+        let has_one = self.users.iter().any(|user| user.permissions.contains(&Permission::Admin) && can_enter(user));
+        if has_one { Ok(()) } else { Err(Error::NoAdministrator) }
+    }
+
+    pub(super) fn change(&mut self, change: &UserChange, takes_certificates: bool) -> Result<(), Error> {
+        match change {
+            UserChange::Set { name, permissions, token } => {
+                let before = self.named(name);
+                let kept = before.map(|user| user.permissions.clone());
+                let permissions = permissions.clone().or(kept).ok_or(Error::NoSuchUser)?;
+                let old = before.map_or(&[][..], |user| &user.tokens);
+                let tokens = match token {
+                    TokenChange::KeepOr(_) if before.is_some() => old.to_vec(),
+                    TokenChange::KeepOr(new) | TokenChange::Replace(new) => vec![new.clone()],
+                    TokenChange::Add(new) => old.first().into_iter().chain([new]).cloned().collect(),
+                    TokenChange::DropOld => old.last().into_iter().cloned().collect(),
+                    TokenChange::None => Vec::new(),
+                };
+                self.set(Account { name: name.clone(), permissions, tokens })?;
+            }
+            UserChange::Remove(name) => {
+                self.named(name).ok_or(Error::NoSuchUser)?;
+                self.users.retain(|user| user.name != *name);
+            }
+            UserChange::RemoveAll => {
+                (self.former, self.enforced) = (std::mem::take(&mut self.users), false);
+                return Ok(());
+            }
+            UserChange::Enforce(enforced) => self.enforced = *enforced,
+        }
+        self.check_administrator(takes_certificates)
+    }
+
+    /// Whether this token has counted before.
+    pub(super) fn has_had(&self, token: &FirstToken) -> bool {
+        self.first_tokens.iter().any(|(node, number)| *node == token.node && *number == token.number)
+    }
+
+    pub(super) fn add_first_token(&mut self, token: &FirstToken) -> Result<(), Error> {
+        if token.number.len() > NAME_BYTES_MAX {
+            return Err(Error::InvalidUser);
+        }
+        self.first_tokens.retain(|(node, _)| *node != token.node);
+        self.first_tokens.drain(..(self.first_tokens.len() + 1).saturating_sub(FIRST_TOKENS_MAX));
+        self.first_tokens.push((token.node, token.number.clone()));
+        let mut permissions = self.named(&token.name).map_or_else(Vec::new, |user| user.permissions.clone());
+        if !permissions.contains(&Permission::Admin) {
+            permissions.push(Permission::Admin);
+        }
+        self.keep_secret_or(&token.secret);
+        self.enforced |= token.enforce;
+        self.set(Account { name: token.name.clone(), permissions, tokens: vec![token.hash.clone()] })
+    }
+
+    /// Adds those of `accounts` whose names no user has.
+    pub(super) fn restore(&mut self, accounts: &[Account], enforced: bool, secret: &Arc<str>) -> Result<(), Error> {
+        for account in accounts {
+            if self.named(&account.name).is_none() {
+                self.set(account.clone())?;
+            }
+        }
+        self.keep_secret_or(secret);
+        self.enforced |= enforced;
+        if self.users.is_empty() && !self.enforced { Ok(()) } else { self.check_administrator(true) }
+    }
+
+    fn keep_secret_or(&mut self, secret: &Arc<str>) {
+        if self.secret.is_empty() {
+            self.secret = secret.clone();
+        }
+    }
+
+    /// The table as JSON, which [`Users::parse`] reads.
+    pub(super) fn record(&self) -> Arc<str> {
+        serde_json::to_string(self).expect("users have a form in JSON").into()
+    }
+
+    /// Reads [`Mvcc::permissions`](super::Mvcc::permissions), of any feature level. What cannot be
+    /// read lets nobody in.
+    pub fn parse(version: u64, record: &str) -> Users {
+        if record.is_empty() {
+            return Users { version, ..Users::default() };
+        }
+        let released = |_| serde_json::from_str(record).map(|users: ReleasedUsers| users.table(version));
+        serde_json::from_str(record).or_else(released).unwrap_or(Users { version, enforced: true, ..Users::default() })
+    }
+}
+
+/// The users below feature level 2, where they are the value of the empty key.
+#[derive(Deserialize)]
+struct ReleasedUsers {
+    users: BTreeMap<Arc<str>, ReleasedUser>,
+    secret: Arc<str>,
+    #[serde(default)]
+    first_tokens: BTreeMap<u64, Arc<str>>,
+}
+
+#[derive(Deserialize)]
+struct ReleasedUser {
+    rights: Vec<Permission>,
+    #[serde(default)]
+    token: Option<Arc<str>>,
+}
+
+/// They are JSON in `first_tokens`, under a number that no node has.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ReleasedSerials {
+    last: u64,
+    by_name: BTreeMap<Arc<str>, u64>,
+    former: Vec<(Arc<str>, Option<Arc<str>>)>,
+}
+
+impl ReleasedUsers {
+    fn table(mut self, version: u64) -> Users {
+        let serials = self.first_tokens.remove(&u64::MAX).and_then(|text| serde_json::from_str(&text).ok());
+        let ReleasedSerials { last: mut last_serial, by_name, former } = serials.unwrap_or_default();
+        let mut user = |name: Arc<str>, permissions, token: Option<Arc<str>>, owner| {
+            last_serial = last_serial.saturating_add(1);
+            User { account: Account { name, permissions, tokens: Vec::from_iter(token) }, serial: last_serial, owner }
+        };
+        let users = self.users.into_iter().map(|(name, ReleasedUser { rights, token })| {
+            let owner = by_name.get(&name).map_or_else(|| name.clone(), |serial| format!("{name}/{serial}").into());
+            user(name, rights, token, owner)
+        });
+        let users: Vec<User> = users.collect();
+        let former = former.into_iter().map(|(owner, token)| {
+            user(owner.split('/').next().unwrap_or_default().into(), Vec::new(), token, owner.clone())
+        });
+        let (former, first_tokens) = (former.collect(), self.first_tokens.into_iter().collect());
+        Users { version, enforced: !users.is_empty(), secret: self.secret, last_serial, users, former, first_tokens }
+    }
+}

@@ -1,0 +1,109 @@
+//! The write of `/kvstore/`: one key, with the rules of [`crate::kv`] for its `ver`.
+
+use super::draft::{deletion, next_ver, written};
+use super::error::Error;
+use super::record::{LeaseId, Record};
+use super::request::Response;
+use super::{Bytes, Mvcc};
+use crate::kv::VERSION_MAX;
+use serde::{Deserialize, Serialize};
+
+/// A write of one key.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Write {
+    /// The key.
+    pub key: Bytes,
+    /// The value. The empty value deletes the key.
+    pub value: Bytes,
+    /// The `ver` to write, which must be above the present one. `None` takes the next.
+    pub ver: Option<u64>,
+    /// The lease of the key from now on.
+    pub lease: WithLease,
+    /// The write is done only if the key has one of these.
+    pub one_of: Option<Versions>,
+    /// The write is done only if the key has none of these.
+    pub none_of: Option<Versions>,
+}
+
+/// The lease that a [`Write`] gives its key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum WithLease {
+    /// None: the key stays until it is deleted.
+    #[default]
+    None,
+    /// This lease.
+    Existing(LeaseId),
+    /// A new lease with this time to live, in seconds.
+    New(i64),
+}
+
+/// Values that are not empty, by their `ver`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Versions {
+    /// All.
+    Any,
+    /// These.
+    Listed(Vec<u64>),
+}
+
+impl Versions {
+    /// Whether `record` is among them.
+    pub fn include(&self, record: &Record) -> bool {
+        let is_listed = match self {
+            Versions::Any => true,
+            Versions::Listed(versions) => versions.contains(&record.ver),
+        };
+        is_listed && !record.value.is_empty()
+    }
+}
+
+impl Write {
+    pub(super) fn size(&self) -> usize {
+        let listed = [&self.one_of, &self.none_of].map(|versions| match versions {
+            Some(Versions::Listed(versions)) => 16 * versions.len(),
+            Some(Versions::Any) | None => 0,
+        });
+        self.key.len() + self.value.len() + listed[0] + listed[1]
+    }
+
+    /// The `ver` that this write gives a key, or `None` if it conflicts with the `present` one.
+    pub(super) fn ver_after(&self, present: &Record) -> Option<u64> {
+        match self.ver {
+            Some(ver) => (ver > present.ver && ver <= VERSION_MAX).then_some(ver),
+            None => (present.ver < VERSION_MAX || self.value.is_empty()).then(|| next_ver(present)),
+        }
+    }
+}
+
+impl Mvcc {
+    pub(super) fn write(&mut self, write: &Write) -> Result<Response, Error> {
+        let present = self.get(&write.key);
+        if write.one_of.as_ref().is_some_and(|versions| !versions.include(&present))
+            || write.none_of.as_ref().is_some_and(|versions| versions.include(&present))
+        {
+            return Ok(Response::ConditionFailed(present));
+        }
+        let Some(ver) = write.ver_after(&present) else { return Ok(Response::Conflict(present)) };
+        let revision = self.revision() + 1;
+        if write.value.is_empty() && !present.exists() {
+            // No key changes, so there is no revision and no event.
+            self.keyspace.set_deleted(&write.key, Some(ver));
+            return Ok(Response::Written(Record { ver, ..present }));
+        }
+        let record = if write.value.is_empty() {
+            deletion(write.key.clone(), revision, ver)
+        } else {
+            let lease = match write.lease {
+                WithLease::None => 0,
+                WithLease::Existing(lease) if lease == 0 || lease == present.lease => lease,
+                WithLease::Existing(lease) => self.check_room(lease, 0).map(|()| lease)?,
+                WithLease::New(ttl) => self.grant(0, ttl)?.0,
+            };
+            written(&present, write.value.clone(), lease, revision, ver)
+        };
+        self.commit(vec![record.clone()]);
+        Ok(Response::Written(record))
+    }
+}
