@@ -37,6 +37,7 @@ RESULTS = {
     r"(\w+::)?Result<\(\).*": ["Ok(())"],
 }
 NOT_RUN = ("const_item", "static_item", "function_item", "type_arguments", "macro_invocation", "attribute_item")
+STORE_STEPS = ("apply", "raise_level", "read", "poll", "get")
 
 
 @dataclass(frozen=True)
@@ -78,9 +79,9 @@ def operator(node: Node | None) -> str:
 
 
 def method(node: Node | None) -> str:
-    """The name of the method, if `node` calls one."""
+    """The name of the method, if `node` calls one. An `all` without a predicate is not the iterator's."""
     function = node.child_by_field_name("function") if node and node.type == "call_expression" else None
-    return text(function.child_by_field_name("field")) if function else ""
+    return text(function.child_by_field_name("field")) if function and not text(node).endswith(".all()") else ""
 
 
 def quoted(node: Node) -> str:
@@ -168,7 +169,9 @@ def operations(node: Node) -> Iterator[Mutant]:
 
 def deletions(node: Node) -> Iterator[Mutant]:
     is_statement = node.type == "call_expression" and result_type(node) == "" and "CoveragePoint::" not in text(node)
-    if is_statement or node.type in ("assignment_expression", "compound_assignment_expr"):
+    # The parser takes the range `..=end` for an assignment.
+    is_assignment = node.type in ("assignment_expression", "compound_assignment_expr") and text(node)[:3] != "..="
+    if is_statement or is_assignment:
         yield mutant(node, f"without {quoted(node)}", f"if !{SWITCH}::on({NUMBER}) {{ ", "; }")
     if node.type == "struct_expression":
         fields = parts(field(node, "body"))
@@ -245,7 +248,8 @@ def numbered(wrap: Wrap, number: int) -> Wrap:
 
 
 def steps(source: bytes) -> Iterator[Wrap]:
-    """Makes steps for `switch.rs` of the replica's handlers and the identity's public methods."""
+    """Makes steps for `switch.rs` of the replica's handlers, the identity's public methods, and
+    what the store applies and answers."""
     for function in functions(parse(source)):
         name, body = text(field(function, "name")), field(function, "body")
         block = function.parent and function.parent.parent
@@ -257,7 +261,8 @@ def steps(source: bytes) -> Iterator[Wrap]:
             before = f"{{ {SWITCH}::handler::<Self>(state, out, &|state, out| {{ {copy} "
             yield Wrap(body.start_byte, body.end_byte, before, " }) }")
         is_value = not re.search("&|impl ", text(function.child_by_field_name("return_type")))
-        if owner == "Identity" and text(function).startswith("pub fn") and receiver.endswith("self") and is_value:
+        of_identity = owner == "Identity" and text(function).startswith("pub fn")
+        if (of_identity or (owner == "Mvcc" and name in STORE_STEPS)) and receiver.endswith("self") and is_value:
             arguments = ", ".join(text(field(parameter, "pattern")) for parameter in parameters[1:])
             call = f"{SWITCH}::method(&*self, |this| this.{name}({arguments}))"
             keep = "*self = after;" if receiver == "&mut self" else ""

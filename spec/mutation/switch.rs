@@ -2,7 +2,7 @@
 //!
 //! - `MUTANT=N` runs mutant N.
 //! - `PROBE=N,M,...` runs the original, and prints `differs N` once mutant N could make a
-//!   difference. In a *step*, which is a call of the replica or of the identity, that means
+//!   difference. In a *step*, which is a call of the replica, the identity or the store, that means
 //!   another result when the step is repeated with the mutant. Elsewhere it means that the
 //!   mutated code runs, or has another value if that is known. A mutant that is never printed has
 //!   the same states and verdicts as the original.
@@ -15,7 +15,9 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// A step that runs its mutated code more often than this is taken for an endless loop.
-const RUNS_MAX: u32 = 20_000;
+const HANDLER_RUNS_MAX: u32 = 20_000;
+/// The same for a method. The store is also checked with as many keys as its limits allow.
+const METHOD_RUNS_MAX: u32 = 2_000_000;
 
 fn numbers(variable: &str) -> Vec<usize> {
     let text = std::env::var(variable).unwrap_or_default();
@@ -30,7 +32,7 @@ static PROBED: LazyLock<Vec<AtomicBool>> = LazyLock::new(|| {
 });
 
 thread_local! {
-    /// How often the mutated code has run in this step; `None` outside of a step.
+    /// How often the mutated code may still run in this step; `None` outside of a step.
     static RUNS: Cell<Option<u32>> = const { Cell::new(None) };
     /// The mutant with which this step is repeated.
     static REPEATED: Cell<Option<usize>> = const { Cell::new(None) };
@@ -51,8 +53,8 @@ fn is_on(number: usize, matters: bool) -> bool {
         if running == number
             && let Some(runs) = RUNS.get()
         {
-            assert!(runs < RUNS_MAX, "the step does not end");
-            RUNS.set(Some(runs + 1));
+            assert!(runs > 0, "the step does not end");
+            RUNS.set(Some(runs - 1));
         }
         return running == number;
     }
@@ -88,10 +90,10 @@ impl Drop for End {
 }
 
 /// Runs a step, and repeats it with each probed mutant that it reaches.
-fn compared<R>(step: impl Fn() -> R, is_same: impl Fn(&R, &R) -> bool) -> R {
+fn compared<R>(runs_max: u32, step: impl Fn() -> R, is_same: impl Fn(&R, &R) -> bool) -> R {
     let run = |repeated| {
         let _end = End;
-        RUNS.set(Some(0));
+        RUNS.set(Some(runs_max));
         REPEATED.set(repeated);
         step()
     };
@@ -110,7 +112,7 @@ pub(crate) fn method<T: Clone + PartialEq, R: PartialEq>(of: &T, call: impl Fn(&
         let mut after = of.clone();
         (call(&mut after), after)
     };
-    (MUTANT.is_none() && RUNS.get().is_none()).then(|| compared(step, PartialEq::eq))
+    RUNS.get().is_none().then(|| compared(METHOD_RUNS_MAX, step, PartialEq::eq))
 }
 
 /// Takes a call of an actor's handler as a step.
@@ -124,8 +126,9 @@ pub(crate) fn handler<A: Actor>(
         handler(&mut after, &mut outputs);
         (matches!(after, Cow::Owned(_)).then(|| after.into_owned()), outputs)
     };
-    let (after, mut outputs) =
-        compared(step, |(a, x), (b, y)| a == b && x.len() == y.len() && x.iter().zip(y.iter()).all(is_same));
+    let (after, mut outputs) = compared(HANDLER_RUNS_MAX, step, |(a, x), (b, y)| {
+        a == b && x.len() == y.len() && x.iter().zip(y.iter()).all(is_same)
+    });
     if let Some(after) = after {
         *state = Cow::Owned(after);
     }

@@ -19,6 +19,7 @@ pub(crate) mod catalogue;
 mod check;
 mod combinations;
 pub(crate) mod console;
+mod events;
 mod explore;
 pub(crate) mod nearest;
 mod original;
@@ -29,6 +30,7 @@ mod runs;
 
 pub use arguments::SUBCOMMANDS;
 pub use catalogue::{Catalogue, Exhibit, RunOptions, ScopeInfo, ScopeRun, SimulateOptions};
+pub use events::{Events, Rejoin};
 pub use paxos_rules::bounds::{Ballots, Bounds, Crashes, TimerNames};
 
 use arguments::{Arguments, Command};
@@ -92,7 +94,14 @@ pub(crate) fn run(
     }
     let outcome = match parsed.command {
         None => check::run(catalogue, &parsed.check, console),
-        Some(Command::Explore { scope, address }) => explore::explore(catalogue, &scope, &address, console),
+        Some(Command::Explore { write: Some(directory), .. }) => explore::write_gallery(catalogue, &directory, console),
+        Some(Command::Explore { scope, address, .. }) => {
+            let address = address.unwrap_or_else(|| explore::usual_or_free(crate::explorer::ADDRESS, console));
+            match scope {
+                Some(scope) => explore::explore(catalogue, &scope, &address, console),
+                None => explore::gallery(catalogue, &address, console),
+            }
+        }
         Some(Command::Simulate { scope, seconds, seed, run, threads }) => {
             let threads = threads.unwrap_or_else(|| RunOptions::default().threads);
             let options = SimulateOptions { seconds, seed, threads };

@@ -26,6 +26,7 @@
 mod catalogues;
 pub mod cli;
 pub mod explorer;
+mod gallery;
 pub mod mutants;
 pub mod record;
 mod released_names;

@@ -1,26 +1,29 @@
 #!/usr/bin/env python3
-"""Walks through a scope on the page of the Explorer, in a real browser (Chromium with its driver).
+"""Tests the pages of the Explorer in a real browser (Chromium with its driver)."""
 
-Usage: spec/tests/browser.py [DIRECTORY]
-
-Screenshots go to the directory, if one is given.
-"""
-
+import argparse
 import base64
+import collections
+import contextlib
 import json
+import math
 import os
 import re
 import shutil
+import struct
 import subprocess
-import sys
 import tarfile
 import tempfile
 import time
 import urllib.request
+import zlib
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 PATIENCE = 60
+CHECK = ROOT / "target/debug/check"
+LAYOUT = Path(__file__).with_name("layout.js").read_text(encoding="utf-8")
+PICTURE = ROOT / "docs/explorer.png"
 SCOPE = "two-slots-two-ballots"
 # WebDriver's codes for keys.
 KEYS = {
@@ -40,13 +43,13 @@ def until(what, question):
 
 
 class Browser:
-    """A window of 1440 by 900, by the protocol WebDriver."""
+    """A window, by the protocol WebDriver. Screenshots go to `pictures`, unless that is None."""
 
-    def __init__(self, driver, dark, profile):
-        self.driver = driver
+    def __init__(self, driver, size, dark, profile, pictures):
+        self.driver, self.pictures = driver, pictures
         flags = [
             "--headless=new", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-sync",
-            "--disable-background-networking", "--disable-component-update", "--window-size=1440,900",
+            "--disable-background-networking", "--disable-component-update", "--disable-lcd-text",
             f"--user-data-dir={profile}", "--force-prefers-reduced-motion",
         ]
         if dark:
@@ -57,8 +60,9 @@ class Browser:
         wanted = {"browserName": "chrome", "goog:chromeOptions": {"args": flags}}
         begun = self.ask("POST", "/session", {"capabilities": {"alwaysMatch": wanted}})
         self.session = f"/session/{begun['sessionId']}"
-        frame = self.run("return outerHeight - innerHeight")
-        self.ask("POST", f"{self.session}/window/rect", {"width": 1440, "height": 900 + frame})
+        metrics = {"width": size[0], "height": size[1], "deviceScaleFactor": 1, "mobile": False}
+        command = {"cmd": "Emulation.setDeviceMetricsOverride", "params": metrics}
+        self.ask("POST", f"{self.session}/goog/cdp/execute", command)
 
     def ask(self, method, path, body=None):
         data = None if body is None else json.dumps(body).encode()
@@ -120,22 +124,39 @@ class Browser:
     def steps(self):
         return self.run("return data.moments.length - 1")
 
-    def save(self, directory, name):
-        if directory:
-            picture = self.ask("GET", f"{self.session}/screenshot")
-            (directory / f"{name}.png").write_bytes(base64.b64decode(picture))
+    def reaches(self, number):
+        """Waits until the page shows the state after this many steps."""
+        until(f"state {number}", lambda: self.run("return first() + at") == number)
+
+    def back(self):
+        self.ask("POST", f"{self.session}/back", {})
+
+    def point_at(self, place):
+        element = self.ask("POST", f"{self.session}/element", {"using": "css selector", "value": place})
+        moves = [{"type": "pointerMove", "origin": element, "x": 0, "y": 0}]
+        self.ask("POST", f"{self.session}/actions", {"actions": [{"type": "pointer", "id": "mouse", "actions": moves}]})
+
+    def screenshot(self):
+        return base64.b64decode(self.ask("GET", f"{self.session}/screenshot"))
+
+    def inspect(self, name):
+        """Demands a flawless layout, and that no script has failed."""
+        if self.pictures:
+            (self.pictures / f"{name}.png").write_bytes(self.screenshot())
+        flaws = self.run(LAYOUT)
+        assert not flaws, f"{name}: {flaws}"
+        log = self.ask("POST", f"{self.session}/se/log", {"type": "browser"})
+        assert not [line for line in log if line["level"] == "SEVERE"], f"{name}: {log}"
 
     def close(self):
         self.ask("DELETE", self.session)
 
 
-def walk(browser, url, pictures):
+def walk(browser, url):
     browser.open(f"{url}/walk")
     until("page", lambda: SCOPE in browser.text("#name"))
     assert "1+1+0 ballots" in browser.text("#bounds")
-    fits = "const {scrollWidth, scrollHeight} = document.documentElement; "
-    fits += "return scrollWidth <= innerWidth && scrollHeight <= innerHeight"
-    assert browser.run(fits), "the page does not fit into one screen"
+    browser.inspect("first-state")
 
     # A timer by its button, and then messages by their arrows.
     browser.enter("#choices button")
@@ -144,35 +165,61 @@ def walk(browser, url, pictures):
     for count, message in enumerate(["deliver prepare(1.0) to node 1", "deliver promise(1.0"], start=2):
         browser.click("#steps .loose", message)
         until("step", lambda count=count: browser.steps() == count)
-    assert "leads 1.0" in browser.text("#log"), browser.text("#log")
+    assert "leads 1.0" in browser.text("#ring"), browser.text("#ring")
     assert browser.count("#steps [aria-label^=step][tabindex='0']") == 1, "Tab skips earlier steps"
     disabled = browser.run("return [...document.querySelectorAll('.choice')].map((one) => one.disabled)")
-    assert disabled == sorted(disabled) and "beyond the bounds" in browser.text("#choices")
+    assert disabled == sorted(disabled)
+    idle = browser.run("return [...document.querySelectorAll('#choices details')].map((one) => one.textContent)")
+    assert [text.split(" (")[0] for text in idle] == ["No effect", "Beyond the bounds"], idle
+    assert "election timer" in idle[1], "node 2 may begin no ballot"
+
+    # The browser's Back button goes back a step, and keeps the steps after it.
+    browser.back()
+    browser.reaches(2)
+    assert browser.steps() == 3
+    browser.ask("POST", f"{browser.session}/forward", {})
+    browser.reaches(3)
+
+    # A property explains itself under the pointer, and with the keyboard's focus.
+    meanings = browser.run("return data.about.properties")
+    browser.point_at(".rule")
+    until("tip", lambda: meanings[browser.text(".rule").removeprefix("✓ ")] in browser.text("#tip:not([hidden])"))
+    browser.point_at("#name")
+    browser.run("document.querySelector('.rule').focus()")
+    browser.press("Tab")
+    assert meanings[browser.text(".rule:focus").removeprefix("✓ ")] in browser.text("#tip:not([hidden])")
 
     # The rules fill one line, and a button shows the rest.
     assert "✓ promises-kept" in browser.text("#rules") and "snapshots: not exercised" in browser.text("#rules")
     assert browser.sees("#more") and browser.count(".rule[hidden]")
     browser.enter("#more")
-    assert not browser.count(".rule[hidden]") and browser.run(fits)
+    assert not browser.count(".rule[hidden]")
+    browser.inspect("properties")
     browser.press("Enter")
     assert browser.count(".rule[hidden]")
 
+    browser.press("/")
+    assert browser.has_focus("#watch")
     browser.enter("#watch", "1.promised, 1.typo")
     assert "no field 1.typo " in browser.text("#mistake")
     browser.press("Escape")
     assert browser.has_focus("#steps")
-    assert "1.0" in browser.text("#steps [aria-label^='step 2']")
-    browser.save(pictures, "walk")
+    assert browser.text("#steps [aria-label^='step 2'] .watched") == "1.0 | ?"
+    browser.inspect("walk")
 
     # Back by the keyboard, and on in another way. The first way is kept.
     browser.press("ArrowLeft")
     browser.press("ArrowLeft")
     assert browser.run("return at") == 1
-    browser.click("#choices button", "prepare(1.0) from node 0")
+    browser.click("#choices .group:last-of-type button", "prepare(1.0) from node 0")
     until("other path", lambda: browser.text("#branches"))
     assert browser.steps() == 2
     browser.click("#branches button", "path 2")
     until("first path", lambda: browser.steps() == 3)
+    browser.back()
+    until("other path again", lambda: browser.steps() == 2)
+    browser.ask("POST", f"{browser.session}/forward", {})
+    until("first path again", lambda: browser.steps() == 3)
 
     # A link leads to the same state, and says so if it cannot.
     browser.press("End")
@@ -193,6 +240,8 @@ def walk(browser, url, pictures):
         html, walked = page.read().decode(), json.load(got)
     # The steps of a script have neither links nor alternatives.
     moments = [{name: it[name] for name in it.keys() - {"actions", "link"}} for it in walked["moments"]]
+    markup = "<img src=x></script><b id=injected>"
+    walked["about"]["description"] = walked["moments"][3]["say"] = walked["moments"][3]["step"]["label"] = markup
     for data, heading in [(walked, "What can happen next"), ({**walked, "moments": moments, "script": True}, "Step 3")]:
         with tempfile.NamedTemporaryFile("w", suffix=".html", encoding="utf-8") as file:
             file.write(html.replace("/*DATA*/null", json.dumps(data).replace("<", "\\u003c"), 1))
@@ -201,14 +250,147 @@ def walk(browser, url, pictures):
             until("page from a file", lambda: SCOPE in browser.text("#name"))
             assert "promised" in browser.text("#log")
             assert heading.lower() in browser.text("#choices").lower(), browser.text("#choices")
+            assert markup in browser.text("#steps") and not browser.count("img, #injected")
 
 
-def look_at_trace(browser, url, pictures):
+def show_me(browser, url):
+    """A script is shown as steps, and a witness plays from its end."""
+    browser.follow(f"{url}/scope/overruled-leader/walk")
+    script = browser.steps()
+    assert script > 0 and browser.count("#steps [aria-label^='step s']") == script
+    browser.press("ArrowLeft")
+    browser.follow(browser.run("return location.href"))
+    assert browser.run("return at") == script - 1 and "script" in browser.text("#choices")
+    assert not browser.count("#log .gold")
+    browser.run("document.querySelector('#speed').value = 8")
+    browser.click("#witnesses button", "a value is chosen")
+    until("end of the path", lambda: browser.steps() > script and browser.run("return at === last() && !playing"))
+    assert browser.text("#log .gold") in ("A", "B")
+    assert browser.count("#gallery[href]:not([hidden])")
+    browser.inspect("five-nodes")
+
+    browser.follow(f"{url}/scope/members-amid-decisions/walk")
+    assert "voter" in browser.text("#log") and "learner" in browser.text("#log") and browser.count("#ring .learner")
+    browser.inspect("members")
+
+    browser.follow(f"{url}/scope/two-disks-lost/walk")
+    browser.run("document.querySelector('#speed').value = 8")
+    browser.click("#witnesses button", "Show me")
+    until("end of the path", lambda: browser.steps() and browser.run("return at === last() && !playing"))
+    assert browser.count(".card") and not browser.count("#log table")
+    browser.inspect("identity")
+
+
+def visit_stateright(browser, url):
+    """Goes to stateright's page and back. It says "holds" only of what its search has exercised."""
+    def verdict(name):
+        script = "return [...document.querySelectorAll('nav li')].map((one) => one.innerText.trim())"
+        return next((line for line in browser.run(script) if line.endswith(f"Always {name}")), "")
+
+    browser.open(f"{url}/walk#/steps/0/0")
+    until("link to stateright", lambda: "/steps/0/0." in browser.run("return $('stateright').href"))
+    browser.run("$('stateright').click()")
+    until("the same state", lambda: "node 0: election timer" in browser.text(".is-selected-state"))
+    browser.run("app.showCurrentStateProperties(true)")
+    until("verdict", lambda: "Not searched yet" in verdict("agreement"))
+    assert "holds" not in browser.text("nav")
+    browser.click("button", "Run to completion")
+    until("end of the search", lambda: "Safety holds" in verdict("promises-kept"))
+    assert "Not exercised" in verdict("agreement"), verdict("agreement")
+    browser.run("document.getElementById('walk').click()")
+    until("our page", lambda: "step-down" in browser.text("#name"))
+    browser.reaches(1)
+
+
+def read_stories(browser, index):
+    """Goes through each step of each story. Returns the address of the duel."""
+    browser.open(index)
+    browser.inspect("gallery")
+    stories = browser.run("return [...document.querySelectorAll('#stories a')].map((one) => one.href)")
+    assert len(stories) >= 6
+    every_step = f"""
+        const measure = () => {{ {LAYOUT} }};
+        const flaws = [];
+        while (at < last()) {{
+          stand(at + 1, 'glide');
+          const isTold = $('sentence').textContent === data.moments[at].say;
+          flaws.push(...[...measure(), ...(isTold ? [] : ['no sentence'])].map((flaw) => `step ${{at}}: ${{flaw}}`));
+        }}
+        return flaws;"""
+    for story in stories:
+        browser.follow(story)
+        name = browser.run("return data.story.name")
+        assert browser.text("#sentence") == browser.run("return data.story.intro"), name
+        browser.inspect(f"{name}-intro")
+        flaws = browser.run(every_step)
+        assert not flaws, f"{name}: {flaws}"
+        assert browser.sees("#moral") and (story == stories[-1] or browser.sees("#next")), name
+        browser.inspect(f"{name}-moral")
+    return next(story for story in stories if "duel" in story)
+
+
+def play(browser, story):
+    """Plays a story, and goes back through the history."""
+    browser.follow(story)
+    begin, end = browser.run("return at"), browser.steps()
+    browser.enter("#forward")
+    browser.reaches(begin + 1)
+    browser.run("document.querySelector('#speed').value = 0.5")
+    browser.enter("#play")
+    until("next step", lambda: browser.run("return at") > begin + 1)
+    browser.press("Enter")
+    assert "Play" in browser.text("#play") and browser.run("return playing") is None
+    paused = browser.run("return at")
+    browser.run("document.querySelector('#speed').value = 8")
+    browser.press("Escape", " ")
+    until("end", lambda: "Replay" in browser.text("#play"))
+    for number in (end - 1, paused):
+        browser.back()
+        browser.reaches(number)
+    scrub = """
+        const scrubber = document.querySelector('#scrubber');
+        scrubber.value = arguments[0];
+        for (const kind of ['input', 'change']) scrubber.dispatchEvent(new Event(kind));"""
+    browser.run(scrub, end - 2)
+    until("address", lambda: browser.run("return location.hash") == f"#step={end - 2}")
+    browser.follow(browser.run("return location.href"))
+    browser.reaches(end - 2)
+
+    colours = "return [...document.querySelectorAll('#steps .ballot')].map((one) => "
+    colours += "[one.textContent.split('.')[1], getComputedStyle(one).backgroundColor].join(' '))"
+    pairs = {tuple(pair.split(" ", 1)) for pair in browser.run(colours)}
+    assert len(pairs) == len({owner for owner, _ in pairs}) == len({colour for _, colour in pairs}) == 2, pairs
+
+    # The measurement can fail: this moves the arrows onto the labels.
+    browser.run("document.querySelector('#lanes').style.left = 'calc(var(--numbers) + var(--lanes))'")
+    assert any("an arrow strikes" in flaw for flaw in browser.run(LAYOUT))
+
+
+def leave_story(browser, story):
+    browser.follow(story)
+    browser.press("End", "ArrowLeft", "ArrowLeft", "ArrowLeft")
+    left, end = browser.run("return at"), browser.steps()
+    browser.enter(".choice:enabled:not(.planned)")
+    until("way back", lambda: browser.count("#return:not([hidden])"))
+    assert browser.steps() == left + 1 and browser.text("#sentence") and not browser.count("#moral:not([hidden])")
+    browser.inspect("off-the-path")
+    browser.follow(browser.run("return location.href"))
+    browser.enter("#return")
+    until("story", lambda: browser.steps() == end)
+    browser.reaches(left)
+
+
+def look_at_trace(browser, url):
     """Finds a slot in the traces of real nodes, folds what repeats, and hides a node."""
     browser.open(f"{url}/walk")
     until("page of the trace", lambda: "steps of 3 nodes" in browser.text("#bounds"))
-    assert browser.sees("#top [role=button]") and browser.sees("#log th:nth-child(2)")
+    assert browser.sees("#timeline") and browser.sees("#top button") and browser.sees("#log th:nth-child(2)")
     assert browser.count("#log .chosen")
+    browser.press("Home")
+    until("first step", lambda: browser.run("return first() + at") == 0)
+    browser.click("#timeline button", "node 2 is elected")
+    until("election", lambda: "leader in 1.2" in browser.text("#choices"))
+    assert browser.count("#timeline .kept .leading") == 1
     browser.press("Home")
     until("first step", lambda: browser.run("return first() + at") == 0)
     browser.enter("#find", "slot 3")
@@ -220,19 +402,19 @@ def look_at_trace(browser, url, pictures):
     assert browser.count("#log .voted:not(.chosen)") == 1, "only the leader has voted in slot 3"
     browser.enter("#watch", "0.log")
     assert "0: session" in browser.text("#steps") and "[object" not in browser.text("#steps")
-    whole = browser.run("return document.querySelectorAll('#steps svg g').length")
+    whole = browser.count("#steps .row")
     browser.run("document.querySelector('#fold').click()")
-    until("fewer steps", lambda: browser.run("return document.querySelectorAll('#steps svg g').length") < whole)
+    until("fewer steps", lambda: browser.count("#steps .row") < whole)
     lanes = "return document.querySelectorAll('#steps .lane').length"
     before = browser.run(lanes)
-    browser.click("#steps [role=button]", "Hides node 0")
+    browser.click("#top button", "Hides node 0")
     until("fewer nodes", lambda: browser.run(lanes) == before - 1)
     browser.press("Escape", "Home")
     for _ in range(10):
         browser.press("ArrowRight")
         assert browser.run("return actorOf(at)") > 0 and browser.run(lanes) == before - 1
     browser.press("End")
-    browser.save(pictures, "trace")
+    browser.inspect("trace")
     browser.press("Home")
     browser.enter("#find", "starts")
     until("hidden node", lambda: browser.run(lanes) == before)
@@ -246,71 +428,129 @@ def look_at_trace(browser, url, pictures):
     assert "not among these steps" in browser.text("#say")
 
 
-def forge(check, directory):
+def forge(directory):
     """Replays traces in which node 1 receives a message that was never sent. Returns the page."""
     shutil.copytree(directory / "traces", directory / "forged")
     file = next((directory / "forged").glob("node1-*"))
     file.write_text(file.read_text().replace('"slot":5,"entry"', '"slot":6,"entry"', 1))
-    command = [check, "replay", "forged"]
+    command = [CHECK, "replay", "forged"]
     said = subprocess.run(command, capture_output=True, text=True, cwd=directory, check=False).stdout
     for verdict in ("VIOLATED +sent-before-received", "holds +agreement", "not exercised +members"):
         assert re.search(verdict, said), said
     return shutil.copy(directory / re.search(r"\S+\.html", said).group(), directory / "forged.html")
 
 
-def read_violation(browser, page, pictures):
+def read_violation(browser, page):
     browser.follow(f"file://{page}")
     assert browser.sees("#why") and browser.text("#why").count("sent-before-received") == 1
     assert browser.text(".rule.broken") == "✗ sent-before-received"
     assert not browser.count("#steps .bad"), "the step before the forged one broke nothing"
-    browser.save(pictures, "violation")
+    browser.inspect("violation")
     browser.enter("#find", "slot 4")
     assert browser.run("return at") < browser.steps() and browser.sees("#fold")
 
 
-def started(program):
-    """The address that a program of the Explorer prints."""
-    addresses = (re.search(r"http://[\d.:]+", line) for line in program.stdout)
-    return next(found.group() for found in addresses if found)
+def start(stack, command, pattern, directory=ROOT):
+    """Runs a program until `stack` is closed. Returns the first match of `pattern` in its output."""
+    program = stack.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE, text=True, cwd=directory))
+    stack.callback(program.terminate)
+    return next(found.group(1) for line in program.stdout if (found := re.search(pattern, line)))
+
+
+def serve(stack, *arguments, directory=ROOT):
+    return start(stack, [CHECK, *arguments, "--address", "127.0.0.1:0"], r"(http://[\d.:]+)", directory)
+
+
+@contextlib.contextmanager
+def window(size, dark=False, pictures=None):
+    with contextlib.ExitStack() as stack:
+        profile = stack.enter_context(tempfile.TemporaryDirectory(ignore_cleanup_errors=True))
+        port = start(stack, ["chromedriver", "--port=0"], r"successfully on port (\d+)")
+        browser = Browser(f"http://127.0.0.1:{port}", size, dark, profile, pictures)
+        stack.callback(browser.close)
+        yield browser
+
+
+def with_palette(browser, png):
+    """The same picture in 256 colours at most, which makes a far smaller file."""
+    decode = """
+        const image = new Image();
+        image.src = `data:image/png;base64,${arguments[0]}`;
+        return image.decode().then(() => {
+          const canvas = new OffscreenCanvas(image.width, image.height).getContext('2d');
+          canvas.drawImage(image, 0, 0);
+          const {data} = canvas.getImageData(0, 0, image.width, image.height);
+          return [image.width, image.height, btoa(Array.from(data, (byte) => String.fromCharCode(byte)).join(''))];
+        });"""
+    width, height, encoded = browser.run(decode, base64.b64encode(png).decode())
+    pixels = list(struct.iter_unpack("BBBx", base64.b64decode(encoded)))
+    counts = collections.Counter(pixels)
+    palette = []
+    for colour, count in counts.most_common():
+        # Rare colours are the edges of letters. Similar ones share an entry.
+        if len(palette) < 256 and (count > 2000 or all(math.dist(colour, one) > 12 for one in palette)):
+            palette.append(colour)
+    nearest = {colour: min((math.dist(colour, one), n) for n, one in enumerate(palette))[1] for colour in counts}
+    indexes = bytes(nearest[pixel] for pixel in pixels)
+    rows = b"".join(b"\0" + indexes[begin : begin + width] for begin in range(0, len(indexes), width))
+    chunks = [
+        b"IHDR" + struct.pack(">IIBBBBB", width, height, 8, 3, 0, 0, 0),
+        b"PLTE" + b"".join(map(bytes, palette)),
+        b"IDAT" + zlib.compress(rows, 9),
+        b"IEND",
+    ]
+    framed = (struct.pack(">I", len(chunk) - 4) + chunk + struct.pack(">I", zlib.crc32(chunk)) for chunk in chunks)
+    return png[:8] + b"".join(framed)
+
+
+def take_picture(stack):
+    """The duel, at the step in which the second leader finds the first one's value."""
+    gallery = serve(stack, "explore")
+    with window((1340, 790)) as browser:
+        browser.follow(f"{gallery}/story/duel/walk")
+        second = "data.moments.findIndex(({nodes}) => nodes.filter(isLeading).length === 2)"
+        browser.run(f"stand(data.story.decisive ?? {second})")
+        assert "must" in browser.text("#sentence"), browser.text("#sentence")
+        browser.inspect("picture")
+        PICTURE.write_bytes(with_palette(browser, browser.screenshot()))
+    print(f"wrote {PICTURE.relative_to(ROOT)}")
+
+
+def test(stack, pictures):
+    directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+    with tarfile.open(ROOT / "tests/released/06fb914.tar.xz") as archive:
+        archive.extractall(directory, filter="data")
+    scope, gallery = serve(stack, "explore", SCOPE), serve(stack, "explore")
+    trace = serve(stack, "replay", "traces", "--explore", directory=directory)
+    violation = forge(directory)
+    subprocess.run([CHECK, "explore", "--write", directory / "stories"], stdout=subprocess.DEVNULL, check=True)
+    # One window reads the stories from the server, and the other from the files.
+    files = f"file://{directory}/stories/index.html"
+    for size, dark, index in [((1440, 900), False, gallery), ((1024, 768), True, files)]:
+        place = pictures and pictures / str(size[0])
+        if place:
+            place.mkdir(parents=True, exist_ok=True)
+        with window(size, dark, place) as browser:
+            walk(browser, scope)
+            show_me(browser, gallery)
+            play(browser, read_stories(browser, index))
+            leave_story(browser, f"{gallery}/story/duel/walk")
+            look_at_trace(browser, trace)
+            read_violation(browser, violation)
+            visit_stateright(browser, serve(stack, "explore", "step-down"))
+    print("the Explorer works in a browser")
 
 
 def main():
-    pictures = Path(sys.argv[1]) if len(sys.argv) > 1 else None
-    check = ROOT / "target/debug/check"
-    explorer = subprocess.Popen(
-        [check, "explore", SCOPE, "--address", "127.0.0.1:0"], stdout=subprocess.PIPE, text=True, cwd=ROOT
-    )
-    traces = tempfile.TemporaryDirectory()
-    with tarfile.open(ROOT / "tests/released/06fb914.tar.xz") as archive:
-        archive.extractall(traces.name, filter="data")
-    replay = subprocess.Popen(
-        [check, "replay", "traces", "--explore", "--address", "127.0.0.1:0"],
-        stdout=subprocess.PIPE, text=True, cwd=traces.name,
-    )
-    driver = subprocess.Popen(["chromedriver", "--port=0"], stdout=subprocess.PIPE, text=True)
-    try:
-        url, of_trace = started(explorer), started(replay)
-        violation = forge(check, Path(traces.name))
-        ports = (re.search(r"successfully on port (\d+)", line) for line in driver.stdout)
-        port = next(found.group(1) for found in ports if found)
-        for dark in (False, True):
-            with tempfile.TemporaryDirectory() as profile:
-                browser = Browser(f"http://127.0.0.1:{port}", dark, profile)
-                try:
-                    place = pictures and pictures / ("dark" if dark else "light")
-                    if place:
-                        place.mkdir(parents=True, exist_ok=True)
-                    walk(browser, url, place)
-                    look_at_trace(browser, of_trace, place)
-                    read_violation(browser, violation, place)
-                finally:
-                    browser.close()
-    finally:
-        for process in (explorer, replay, driver):
-            process.terminate()
-            process.wait()
-        traces.cleanup()
-    print("the Explorer works in a browser")
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("directory", nargs="?", type=Path, help="where to save screenshots")
+    parser.add_argument("--picture", action="store_true", help="write docs/explorer.png, and run no tests")
+    options = parser.parse_args()
+    with contextlib.ExitStack() as stack:
+        if options.picture:
+            take_picture(stack)
+        else:
+            test(stack, options.directory)
 
 
 if __name__ == "__main__":

@@ -40,7 +40,7 @@ fn pages() -> Vec<String> {
         files.map(move |file| format!("{directory}/{}", file.expect("an entry").file_name().to_string_lossy()))
     });
     let others = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", GUARANTEES, "spec/tla/README.md"];
-    others.map(String::from).into_iter().chain(listed).collect()
+    others.map(String::from).into_iter().chain(listed.filter(|file| file.ends_with(".md"))).collect()
 }
 
 fn set(names: impl IntoIterator<Item = impl Into<String>>) -> BTreeSet<String> {
@@ -164,6 +164,7 @@ fn scopes_of(judged_in: &str) -> BTreeSet<String> {
         "scopes in which members change" => those(&|scope| scope.judge().names_members),
         "scopes with stores for a new cluster" => those(&|scope| scope.bounds().contains("a new store at")),
         "scopes of identity" => set(paxos_rules::scopes::identity::scopes().iter().map(|scope| scope.name)),
+        "scopes of level 2" => set(paxos_rules::scopes::level_2::scopes().iter().map(|scope| scope.name)),
         "scopes with a script" => those(&|scope| !scope.prefix.is_empty()),
         "scopes whose bounds say so" => those(&|scope| scope.bounds().contains("progress checked")),
         "scopes whose bounds name recovery" => those(&|scope| scope.bounds().contains("recovery checked")),
@@ -213,7 +214,8 @@ fn every_rule_of_a_replay_has_its_row() {
 fn every_name_in_backquotes_exists() {
     let packages = set(["paxos-client", "paxos-digest", "paxos-model", "paxos-rules", "paxos-runtime", "paxos-spec"]);
     let programs = set(["paxos-check", "paxos-kv", "paxos-logcat", "paxos-node"]);
-    let known = [scope_names(), mutant_names(), properties(), packages, programs, set(replay::names())];
+    let values = set(["new-number", "no-op", "too-late"]);
+    let known = [scope_names(), mutant_names(), properties(), packages, programs, values, set(replay::names())];
     let known: BTreeSet<String> = known.into_iter().flatten().collect();
     for file in pages() {
         let text = read(&file);
@@ -313,7 +315,9 @@ fn every_command_in_the_documentation_exists() {
             let words: Vec<&str> = command.split_whitespace().skip_while(|word| word.contains('=')).collect();
             match words.as_slice() {
                 ["cargo", "run", "--bin", "check"] => {}
-                ["cargo", "run", "--bin", "check", "--", rest @ ..] => check_takes(rest, &names, line),
+                ["cargo", "run", "--bin", "check", "--", rest @ ..] | ["cargo", "run", "--bin", "check", rest @ ..] => {
+                    check_takes(rest, &names, line);
+                }
                 ["cargo", "run", "--bin", name, ..] => {
                     let is = |path: String| root().join(path).exists();
                     let exists = is(format!("src/bin/{name}.rs")) || is(format!("src/bin/{name}/main.rs"));

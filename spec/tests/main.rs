@@ -10,5 +10,6 @@ mod explorer;
 mod ledger;
 mod levels;
 mod members;
+mod readme;
 mod released;
 mod rules;

@@ -78,7 +78,8 @@ pub(super) fn present_file(file: &Path) -> PathBuf {
 
 /// A line of `file` with the present names in place of the old ones.
 pub(super) fn present_line(line: &str, file: &Path) -> String {
-    if !file.starts_with("model/src") {
+    // The store of feature level 2 never had the old names, and uses some of these words itself.
+    if !file.starts_with("model/src") || file.starts_with("model/src/mvcc") {
         return line.to_string();
     }
     let is_part_of_word = |character: char| character.is_alphanumeric() || character == '_';

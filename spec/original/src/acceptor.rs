@@ -35,6 +35,18 @@ pub fn quorum(nodes: usize) -> usize {
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Value(pub u8);
 
+impl Value {
+    /// Its name in a trace: A for the value of node 1, B for that of node 2, and C for that of node
+    /// 0, which writes in few scopes.
+    pub fn letter(self) -> char {
+        match self.0 {
+            1 => 'A',
+            2 => 'B',
+            _ => 'C',
+        }
+    }
+}
+
 impl fmt::Display for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "v{}", self.0)

@@ -3,7 +3,8 @@
 //!
 //! The model covers one slot of the log. `acceptor` transcribes the original's acceptor, and
 //! `actor` transcribes its proposer's function `Write`. This module searches within bounds for the
-//! shortest run in which two values are chosen. `trace` describes that run in words.
+//! shortest run in which two values are chosen. `run` takes a run step by step, `trace` has the
+//! words for its states, and `lesson` says why each step matters.
 //!
 //! # The mistake
 //!
@@ -56,12 +57,16 @@ use stateright::{Checker, Model, Property};
 
 mod acceptor;
 mod actor;
+mod lesson;
+mod run;
 #[cfg(test)]
 mod tests;
 mod trace;
 
 pub use acceptor::{COMMITTED, INITIAL, PROPOSAL_STEP, Promise, Repair, Value, compose, decompose, quorum};
 pub use actor::{Calls, Ghost, Msg, Node, NodeState, Tally, Timer, Write};
+pub use run::{Event, Run, Step};
+pub use trace::ballot;
 
 /// How many nodes every scope has.
 pub const NODES: usize = 3;
@@ -274,7 +279,12 @@ fn committed(state: &State) -> Vec<Value> {
 /// violation it finds is the shortest. So the search is repeated with a lower depth limit until it
 /// finds no violation.
 pub fn find_disagreement(mechanism: Mechanism, scope: Scope, property: &'static str) -> Option<Exhibit> {
-    let mut found: Option<Exhibit> = None;
+    find_run(mechanism, scope, property).map(|(exhibit, _)| exhibit)
+}
+
+/// Like [`find_disagreement`], with the events that a [`Run`] must take to get there.
+pub fn find_run(mechanism: Mechanism, scope: Scope, property: &'static str) -> Option<(Exhibit, Vec<Event>)> {
+    let mut found = None;
     let mut length = None;
     loop {
         let mut checker = Bounded::new(scope, &[property]).checker();
@@ -288,17 +298,19 @@ pub fn find_disagreement(mechanism: Mechanism, scope: Scope, property: &'static 
         let Some(path) = checker.discovery(property) else {
             return found;
         };
-        let states = path.into_vec();
-        length = Some(states.len() - 1);
-        found = Some(Exhibit {
+        let broken = trace::verdict(path.last_state());
+        let events: Vec<Event> = path.into_actions().iter().filter_map(Event::of).collect();
+        length = Some(events.len());
+        let exhibit = Exhibit {
             mechanism: mechanism.name(),
             scope: scope.name,
             property,
-            broken: trace::verdict(&states),
-            steps: trace::story(&states, scope),
+            broken,
+            steps: trace::story(scope, &events),
             unique_states: checker.unique_state_count(),
             generated_states: checker.state_count(),
-        });
+        };
+        found = Some((exhibit, events));
     }
 }
 

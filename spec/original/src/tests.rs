@@ -183,13 +183,13 @@ fn the_original_chooses_two_values_in_both_ways() {
     for exhibit in &exhibits {
         let broken = exhibit.steps.iter().filter(|step| step.contains("RULE BROKEN")).count();
         assert_eq!(broken, 1, "one step breaks the rule: {:#?}", exhibit.steps);
-        let tied = exhibit.steps.iter().any(|step| step.contains("`<=` lets the last win"));
+        let tied = exhibit.steps.iter().any(|step| step.contains("the later answer wins"));
         assert_eq!(tied, exhibit.mechanism == tie, "{:#?}", exhibit.steps);
     }
     assert_eq!(
         exhibits[4].broken,
-        "Two values for one slot: v1 was chosen at ballot 0.1, v2 was chosen at ballot 0.2, \
-         node 1 committed v1, node 2 committed v2."
+        "Two values for one slot: A was chosen at ballot 0.1, B was chosen at ballot 0.2, \
+         node 1 committed A, node 2 committed B."
     );
 }
 

@@ -17,6 +17,7 @@
 pub mod bounds;
 pub mod display;
 mod messages;
+mod mvcc_words;
 pub mod properties;
 pub mod recorded;
 pub mod refinement;

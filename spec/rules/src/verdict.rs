@@ -191,7 +191,7 @@ pub struct Counterexample {
     /// The steps, from the state in which the scope begins.
     pub steps: Vec<StoryStep>,
     /// The link to the counterexample's last state in the Explorer, relative to
-    /// `http://127.0.0.1:3000/`. Empty if the Explorer has no page for that state.
+    /// `http://127.0.0.1:8300/`. Empty if the Explorer has no page for that state.
     pub explore: String,
 }
 

@@ -1,8 +1,10 @@
 //! Scopes that work with any state machine. They check all rules of the protocol, using the sample
 //! commands and queries from the machine's `Checkable` implementation.
 
+use super::own::{self, Own};
 use super::single::{Single, info};
-use crate::cli::{Bounds, Catalogue, RunOptions, ScopeInfo, ScopeRun, SimulateOptions};
+use crate::cli::{Bounds, Catalogue, Events, RunOptions, ScopeInfo, ScopeRun, SimulateOptions};
+use crate::explorer::source::Source;
 use crate::properties::specified::Checkable;
 use crate::report::Counterexample;
 use crate::report::progress::Progress;
@@ -74,6 +76,10 @@ impl<M: Checkable> Catalogue for ScopesOf<M> {
         Self::find(name).explore(name, address)
     }
 
+    fn source(&self, name: &str) -> Result<Box<dyn Source>, String> {
+        Self::find(name).source(name)
+    }
+
     fn bounds(&self, name: &str) -> String {
         Self::find(name).bounds(name)
     }
@@ -83,7 +89,16 @@ impl<M: Checkable> Catalogue for ScopesOf<M> {
     }
 
     fn own(&self, bounds: &Bounds) -> Result<Box<dyn Catalogue>, String> {
-        Ok(Box::new(Single { scope: ScopeOf { default: false, ..ScopeOf::<M>::own(bounds)? }, search: |scope| scope }))
+        self.own_with(bounds, &Events::default())
+    }
+
+    fn own_with(&self, bounds: &Bounds, events: &Events) -> Result<Box<dyn Catalogue>, String> {
+        match own::scope::<M>(bounds, events)? {
+            Own::Replicas(scope) => Ok(Box::new(Single { scope: *scope, search: |scope| scope })),
+            Own::Identity(_) => {
+                Err("a wiped voter is checked with the key-value store, and not with this machine".into())
+            }
+        }
     }
 
     fn is_recorded(&self) -> bool {

@@ -1,13 +1,15 @@
 //! The scopes of the key-value store.
 
-use super::original::{ORIGINALS, run_original};
+use super::own::{self, Own};
 use super::single::{Single, info};
-use crate::cli::{Bounds, Catalogue, Exhibit, RunOptions, ScopeInfo, ScopeRun, SimulateOptions};
+use crate::cli::{Bounds, Catalogue, Events, Exhibit, RunOptions, ScopeInfo, ScopeRun, SimulateOptions};
+use crate::explorer::original::{ORIGINALS, Original};
+use crate::explorer::source::Source;
 use crate::report::progress::Progress;
 use crate::report::{Counterexample, files};
 use paxos_original as original;
 use paxos_rules::scopes::run::compiled;
-use paxos_rules::scopes::{Scope, catalogue, identity, standalone};
+use paxos_rules::scopes::{catalogue, identity, level_2, standalone};
 use paxos_rules::verdict::coverage_points;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -20,14 +22,23 @@ pub struct Scopes;
 impl Scopes {
     /// The catalogue with just this scope.
     fn find(name: &str) -> Box<dyn Catalogue> {
+        Self::only(name).expect("the command line asks only for scopes that are listed")
+    }
+
+    fn only(name: &str) -> Option<Box<dyn Catalogue>> {
         if let Some(alone) = standalone::find(name) {
-            return Box::new(alone);
+            return Some(Box::new(alone));
         }
         if let Some(scope) = identity::find(name) {
-            return Box::new(scope);
+            return Some(Box::new(scope));
         }
-        let scope = catalogue::find(name).expect("the command line asks only for scopes that are listed");
-        Box::new(Single { scope, search: compiled })
+        if let Some(scope) = level_2::find(name) {
+            return Some(Box::new(scope));
+        }
+        if let Some(original) = Original::find(name) {
+            return Some(Box::new(original));
+        }
+        Some(Box::new(Single { scope: catalogue::find(name)?, search: compiled }))
     }
 }
 
@@ -35,11 +46,12 @@ impl Catalogue for Scopes {
     fn scopes(&self) -> Vec<ScopeInfo> {
         let without_replicas = standalone::all().into_iter().flat_map(|alone| alone.scopes());
         let of_identity = identity::scopes().into_iter().flat_map(|scope| scope.scopes());
-        catalogue::scopes().iter().map(info).chain(of_identity).chain(without_replicas).collect()
+        let of_level_2 = level_2::scopes().into_iter().flat_map(|scope| scope.scopes());
+        catalogue::scopes().iter().map(info).chain(of_identity).chain(of_level_2).chain(without_replicas).collect()
     }
 
     fn run(&self, name: &str, options: &RunOptions, progress: &mut dyn FnMut(Progress)) -> ScopeRun {
-        run_original(name).unwrap_or_else(|| Self::find(name).run(name, options, progress))
+        Self::find(name).run(name, options, progress)
     }
 
     fn run_for(
@@ -53,12 +65,12 @@ impl Catalogue for Scopes {
     }
 
     fn simulate(&self, name: &str, options: &SimulateOptions, progress: &mut dyn FnMut(Progress)) -> ScopeRun {
-        run_original(name).unwrap_or_else(|| Self::find(name).simulate(name, options, progress))
+        Self::find(name).simulate(name, options, progress)
     }
 
     fn write(&self, directory: &Path, example: &Counterexample) -> Result<Vec<String>, String> {
-        match catalogue::find(&example.scope) {
-            Some(scope) => Single { scope, search: compiled }.write(directory, example),
+        match Self::only(&example.scope) {
+            Some(scope) => scope.write(directory, example),
             None => files::write_with_replay(directory, example, None::<()>),
         }
     }
@@ -75,16 +87,27 @@ impl Catalogue for Scopes {
         Self::find(name).explore(name, address)
     }
 
+    fn source(&self, name: &str) -> Result<Box<dyn Source>, String> {
+        Self::find(name).source(name)
+    }
+
     fn bounds(&self, name: &str) -> String {
         Self::find(name).bounds(name)
     }
 
     fn own(&self, bounds: &Bounds) -> Result<Box<dyn Catalogue>, String> {
-        Ok(Box::new(Single { scope: Scope { default: false, ..Scope::own(bounds)? }, search: compiled }))
+        self.own_with(bounds, &Events::default())
+    }
+
+    fn own_with(&self, bounds: &Bounds, events: &Events) -> Result<Box<dyn Catalogue>, String> {
+        Ok(match own::scope(bounds, events)? {
+            Own::Replicas(scope) => Box::new(Single { scope: *scope, search: compiled }),
+            Own::Identity(scope) => Box::new(scope),
+        })
     }
 
     fn exhibits(&self) -> Vec<Exhibit> {
-        let exhibit = |(name, claim): (&str, &str)| Exhibit {
+        let exhibit = |Original { name, claim, .. }| Exhibit {
             scope: name.into(),
             property: original::AGREEMENT.into(),
             claim: claim.into(),

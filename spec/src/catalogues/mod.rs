@@ -4,7 +4,8 @@
 //! counterexamples. It judges nothing.
 
 pub(crate) mod any_machine;
-mod identity;
+mod coarse;
 pub(crate) mod kv;
 mod original;
+mod own;
 mod single;

@@ -1,59 +1,69 @@
-//! The scopes of the Go original.
+//! The catalogue of one scope of the Go original.
 
-use crate::cli::ScopeRun;
+use crate::cli::{Catalogue, RunOptions, ScopeInfo, ScopeRun, SimulateOptions};
 use crate::engine;
-use crate::report::{Counterexample, PropertyReport, ScopeReport, StepKind, StoryStep, Verdict, collision_odds};
-use paxos_original as original;
+use crate::explorer::original::Original;
+use crate::explorer::source::Source;
+use crate::explorer::stepwise::{self, Steps};
+use crate::report::progress::Progress;
+use crate::report::{Counterexample, PropertyReport, ScopeReport, Verdict, collision_odds};
+use paxos_original::AGREEMENT;
+use std::net::SocketAddr;
+use std::path::Path;
 
-/// The scopes of the Go original: the name of each, and what its violation shows.
-pub(super) const ORIGINALS: [(&str, &str); 2] = [
-    ("original-tie", "the Go original: a tie between two answers, two proposers"),
-    ("original-overwritten", "the Go original: a promise overwrites the accepted ballot, three ballots"),
-];
+impl Catalogue for Original {
+    fn scopes(&self) -> Vec<ScopeInfo> {
+        vec![ScopeInfo { name: self.name.into(), description: self.claim.into(), default: false, small: false }]
+    }
 
-/// Runs a scope of the Go original. `None` if `name` is none.
-pub(super) fn run_original(name: &str) -> Option<ScopeRun> {
-    let index = ORIGINALS.iter().position(|(other, _)| *other == name)?;
-    let (mechanism, scope) = original::SCOPES[index];
-    let found = original::find_disagreement(mechanism, scope, original::AGREEMENT);
-    let verdict = if found.is_some() { Verdict::Violated } else { Verdict::Holds };
-    let (unique, generated) = found.as_ref().map_or((0, 0), |e| (e.unique_states as u64, e.generated_states as u64));
-    let report = ScopeReport {
-        name: name.into(),
-        description: ORIGINALS[index].1.into(),
-        bounds: "3 nodes, one slot".into(),
-        exhausted: found.is_none(),
-        why_incomplete: None,
-        unique_states: unique,
-        generated_states: generated,
-        depth: found.as_ref().map_or(0, |e| e.steps.len() as u64),
-        seconds: 0.0,
-        states_per_second: 0.0,
-        peak_memory_bytes: engine::resident_bytes(),
-        collision_odds: collision_odds(unique),
-        properties: vec![PropertyReport { name: original::AGREEMENT.into(), verdict }],
-    };
-    let counterexamples = found
-        .map(|exhibit| Counterexample {
-            scope: name.into(),
-            property: original::AGREEMENT.into(),
-            explanation: exhibit.broken,
-            beginning: Vec::new(),
-            steps: (1..)
-                .zip(exhibit.steps)
-                .map(|(number, line)| StoryStep {
-                    number,
-                    actor: "original".into(),
-                    kind: StepKind::Timeout { node: "original".into(), label: line.clone() },
-                    what: line,
-                    changes: Vec::new(),
-                    sends: Vec::new(),
-                    broke: Vec::new(),
-                })
-                .collect(),
-            explore: String::new(),
-        })
-        .into_iter()
-        .collect();
-    Some(ScopeRun { report, counterexamples })
+    fn run(&self, _: &str, _: &RunOptions, _: &mut dyn FnMut(Progress)) -> ScopeRun {
+        let (found, example) = self.refute().unzip();
+        let verdict = if found.is_some() { Verdict::Violated } else { Verdict::Holds };
+        let (unique, generated) =
+            found.as_ref().map_or((0, 0), |e| (e.unique_states as u64, e.generated_states as u64));
+        let report = ScopeReport {
+            name: self.name.into(),
+            description: self.claim.into(),
+            bounds: Original::bounds(self),
+            exhausted: found.is_none(),
+            why_incomplete: found.as_ref().map(|_| "stopped at a violation".into()),
+            unique_states: unique,
+            generated_states: generated,
+            depth: found.as_ref().map_or(0, |e| e.steps.len() as u64),
+            seconds: 0.0,
+            states_per_second: 0.0,
+            peak_memory_bytes: engine::resident_bytes(),
+            collision_odds: collision_odds(unique),
+            properties: vec![PropertyReport { name: AGREEMENT.into(), verdict }],
+        };
+        ScopeRun { report, counterexamples: example.into_iter().collect() }
+    }
+
+    fn simulate(&self, name: &str, _: &SimulateOptions, progress: &mut dyn FnMut(Progress)) -> ScopeRun {
+        self.run(name, &RunOptions::default(), progress)
+    }
+
+    fn write(&self, directory: &Path, example: &Counterexample) -> Result<Vec<String>, String> {
+        stepwise::write(&Steps(*self), directory, example)
+    }
+
+    fn properties(&self, _: &str, _: bool) -> Vec<String> {
+        vec![AGREEMENT.into()]
+    }
+
+    fn begin(&self, _: &str) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn explore(&self, _: &str, address: SocketAddr) -> Result<(), String> {
+        stepwise::serve(&Steps(*self), address)
+    }
+
+    fn source(&self, _: &str) -> Result<Box<dyn Source>, String> {
+        Ok(Box::new(Steps(*self)))
+    }
+
+    fn bounds(&self, _: &str) -> String {
+        Original::bounds(self)
+    }
 }

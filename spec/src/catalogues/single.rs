@@ -1,15 +1,15 @@
 //! Catalogues of one scope.
 
 use crate::cli::{Catalogue, RunOptions, ScopeInfo, ScopeRun, SimulateOptions};
-use crate::explorer;
+use crate::explorer::{self, Walk, source::Source};
 use crate::report::exact_steps::Replay;
 use crate::report::progress::Progress;
-use crate::report::{Counterexample, files};
+use crate::report::{Counterexample, OWN};
 use paxos_rules::properties::specified::Specified;
+use paxos_rules::scopes::ScopeOf;
 use paxos_rules::scopes::prefix::BEGINNING;
 use paxos_rules::scopes::run::Search;
 use paxos_rules::scopes::standalone::Alone;
-use paxos_rules::scopes::{ScopeOf, Variation};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
@@ -46,12 +46,8 @@ impl<M: Specified> Catalogue for Single<M> {
     }
 
     fn write(&self, directory: &Path, example: &Counterexample) -> Result<Vec<String>, String> {
-        let mut written = files::write_with_replay(directory, example, Replay::of_scope(&self.scope, example))?;
-        match explorer::page_of(&self.scope, example) {
-            Some(page) => written.insert(1, files::write_page(directory, example, &page)?),
-            None => files::remove_page(directory, example),
-        }
-        Ok(written)
+        let data = explorer::data_of(&self.scope, example);
+        explorer::files::write(directory, example, Replay::of_scope(&self.scope, example), data.as_ref())
     }
 
     fn properties(&self, _: &str, reductions: bool) -> Vec<String> {
@@ -64,11 +60,11 @@ impl<M: Specified> Catalogue for Single<M> {
     }
 
     fn explore(&self, _: &str, address: SocketAddr) -> Result<(), String> {
-        // The Explorer URL of a counterexample encodes a path of steps. That path may lead through
-        // states that violate other properties, so the served system must not stop at a violation.
-        let variation = Variation { sought: Some(BEGINNING), ..Variation::default() };
-        let system = self.scope.system(variation).map_err(|broken| broken.why())?.past_violations();
-        explorer::serve(&self.scope, system.with_svg(explorer::svg), address)
+        explorer::serve(&self.scope, explorer::system(&self.scope)?.with_svg(explorer::svg), address)
+    }
+
+    fn source(&self, _: &str) -> Result<Box<dyn Source>, String> {
+        Ok(Box::new(Walk::new(&self.scope, explorer::system(&self.scope)?)))
     }
 
     fn bounds(&self, _: &str) -> String {
@@ -76,7 +72,12 @@ impl<M: Specified> Catalogue for Single<M> {
     }
 
     fn hints(&self, _: &str) -> Vec<String> {
-        self.scope.hints()
+        let mut hints = self.scope.hints();
+        if self.scope.name == OWN && !self.scope.prefix.is_empty() {
+            // A change of members and a wiped disk need these.
+            hints.retain(|hint| !["--slots", "--lose", "--values 0"].iter().any(|option| hint.contains(option)));
+        }
+        hints
     }
 }
 
@@ -107,7 +108,8 @@ impl Catalogue for Alone {
     }
 
     fn begin(&self, _: &str) -> Result<(), String> {
-        Err("it has no replicas to walk through".into())
+        let (property, what) = (self.property, self.description.trim_end_matches('.'));
+        Err(format!("it has no paths of a cluster, but checks `{property}` case by case (\"{what}\")"))
     }
 
     fn explore(&self, name: &str, _: SocketAddr) -> Result<(), String> {

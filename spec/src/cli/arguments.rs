@@ -1,6 +1,7 @@
 //! The arguments of `check`: each option with its help text and its parser.
 
-use super::Bounds;
+use super::{Bounds, Events};
+use crate::explorer::ADDRESS;
 use clap::{Args, Parser, Subcommand};
 use std::path::PathBuf;
 
@@ -40,7 +41,10 @@ pub(super) struct CheckArguments {
     /// Worker threads, 1 to 256 [default: the number of cores]
     #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = threads)]
     pub(super) threads: Option<usize>,
-    /// Write the report to FILE as JSON
+    /// Print a row for each scope, with its bounds and counts, before the verdict
+    #[arg(long)]
+    pub(super) table: bool,
+    /// Write the report to FILE as JSON; with `-`, print the JSON and nothing else
     #[arg(long, value_name = "FILE")]
     pub(super) json: Option<PathBuf>,
     /// Write spec/record.json if every property holds in every scope; with names, add those larger
@@ -74,6 +78,9 @@ pub(super) struct CheckArguments {
     /// count equally many states, no state was lost to a hash collision
     #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = whole)]
     pub(super) salt: Option<u64>,
+    /// Set by `check run` for a machine other than the store: its catalogue of one scope can't tell
+    #[arg(skip)]
+    pub(super) is_other_machine: bool,
 }
 
 /// The arguments of `check run`.
@@ -87,7 +94,7 @@ pub(super) struct OwnArguments {
     #[arg(long)]
     pub(super) explore: bool,
     /// Address to listen on
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:3000", requires = "explore")]
+    #[arg(long, value_name = "HOST:PORT", default_value = ADDRESS, requires = "explore")]
     pub(super) address: String,
     /// Worker threads, 1 to 256 [default: the number of cores]
     #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = threads)]
@@ -101,20 +108,28 @@ pub(super) struct OwnArguments {
     /// Search for a violation of this property alone
     #[arg(long, value_name = "NAME")]
     pub(super) property: Option<String>,
-    /// Write the report to FILE as JSON
+    /// Print the scope's row, with its bounds and counts, before the verdict
+    #[arg(long)]
+    pub(super) table: bool,
+    /// Write the report to FILE as JSON; with `-`, print the JSON and nothing else
     #[arg(long, value_name = "FILE")]
     pub(super) json: Option<PathBuf>,
+    #[command(flatten)]
+    pub(super) events: Events,
 }
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum Command {
-    /// Walk through the states of a scope in a browser
+    /// See Paxos step by step in a browser: stories, or the states of any scope
     Explore {
-        /// The scope to walk through
-        scope: String,
-        /// Address to listen on
-        #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:3000")]
-        address: String,
+        /// The scope to walk through; without one, the gallery of stories and scopes
+        scope: Option<String>,
+        /// Address to listen on [default: 127.0.0.1:8300, or a free port if that one is taken]
+        #[arg(long, value_name = "HOST:PORT")]
+        address: Option<String>,
+        /// Write the stories to DIRECTORY as pages that need no server, and serve nothing
+        #[arg(long, value_name = "DIRECTORY", conflicts_with_all = ["scope", "address"])]
+        write: Option<PathBuf>,
     },
     /// Follow long random runs of a scope, or of random combinations of features
     Simulate {
@@ -142,7 +157,7 @@ pub(super) enum Command {
         #[arg(long)]
         explore: bool,
         /// Address to listen on
-        #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:3000", requires = "explore")]
+        #[arg(long, value_name = "HOST:PORT", default_value = ADDRESS, requires = "explore")]
         address: String,
     },
     /// Check a scope of your own: its bounds are options, or lines of a file

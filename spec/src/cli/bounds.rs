@@ -1,5 +1,6 @@
 //! Reads the bounds of a user-defined scope from a file with one option of `check run` per line.
 
+use super::Events;
 use clap::Parser;
 use paxos_rules::bounds::Bounds;
 use std::fs;
@@ -8,10 +9,10 @@ use std::path::Path;
 /// A file with bounds is shorter than this, in bytes.
 const FILE_MAX: u64 = 64 << 10;
 
-/// The `given` bounds, and those of `file` that are not given.
-pub(super) fn or_in(given: Bounds, file: &Path) -> Result<Bounds, String> {
-    let of_file = read(file).map_err(|why| format!("{}: {why}", file.display()))?;
-    Ok(Bounds {
+/// The `given` bounds and events, and those of `file` that are not given.
+pub(super) fn or_in(given: Bounds, events: Events, file: &Path) -> Result<(Bounds, Events), String> {
+    let (of_file, events_of_file) = read(file).map_err(|why| format!("{}: {why}", file.display()))?;
+    let bounds = Bounds {
         replicas: given.replicas.or(of_file.replicas),
         learners: given.learners.or(of_file.learners),
         slots: given.slots.or(of_file.slots),
@@ -25,17 +26,18 @@ pub(super) fn or_in(given: Bounds, file: &Path) -> Result<Bounds, String> {
         lose: given.lose.or(of_file.lose),
         pre_vote: given.pre_vote.or(of_file.pre_vote),
         progress: given.progress.or(of_file.progress),
-    })
+    };
+    Ok((bounds, events.or(events_of_file)))
 }
 
-fn read(file: &Path) -> Result<Bounds, String> {
+fn read(file: &Path) -> Result<(Bounds, Events), String> {
     let length = fs::metadata(file).map_err(|error| error.to_string())?.len();
     if length > FILE_MAX {
         return Err(format!("it has {length} bytes, and bounds take at most {FILE_MAX}"));
     }
     let bounds = parse(&text_file::read(file)?)?;
     // A file that was saved empty by mistake must not pass as the default scope.
-    if bounds == Bounds::default() {
+    if bounds == Default::default() {
         return Err("it has no bounds: write one NAME = VALUE per line, as in `replicas = 3`".into());
     }
     Ok(bounds)
@@ -43,12 +45,14 @@ fn read(file: &Path) -> Result<Bounds, String> {
 
 /// Parses bounds from `text`, which has one `option = value` per line. A `#` begins a comment.
 /// Case does not matter, and lines end with LF, CR LF or CR.
-fn parse(text: &str) -> Result<Bounds, String> {
+fn parse(text: &str) -> Result<(Bounds, Events), String> {
     #[derive(Parser)]
     #[command(no_binary_name = true, disable_help_flag = true)]
     struct Line {
         #[command(flatten)]
         bounds: Bounds,
+        #[command(flatten)]
+        events: Events,
     }
     let text = text.replace("\r\n", "\n").replace('\r', "\n").to_ascii_lowercase();
     let mut options: Vec<String> = Vec::new();
@@ -68,7 +72,9 @@ fn parse(text: &str) -> Result<Bounds, String> {
         }
         options.push(option);
     }
-    Line::try_parse_from(options).map(|line| line.bounds).map_err(|error| super::one_line(&error.to_string()))
+    Line::try_parse_from(options)
+        .map(|line| (line.bounds, line.events))
+        .map_err(|error| super::one_line(&error.to_string()))
 }
 
 #[cfg(test)]
@@ -79,7 +85,7 @@ mod tests {
     use std::fs;
 
     fn scope(text: &str) -> Scope {
-        Scope::own(&parse(text).unwrap()).unwrap()
+        Scope::own(&parse(text).unwrap().0).unwrap()
     }
 
     #[test]
@@ -113,6 +119,13 @@ mod tests {
     }
 
     #[test]
+    fn a_file_has_changes_of_members_and_wiped_disks() {
+        let (_, events) = parse("add = 3, 4\nremove = 0\nwipe = 1\nrejoin = New-Number").unwrap();
+        assert_eq!((events.add, events.remove, events.wipe), (vec![3, 4], vec![0], Some(1)));
+        assert_eq!(events.rejoin, Some(crate::cli::Rejoin::NewNumber));
+    }
+
+    #[test]
     fn hints_suggest_fewer_crashes_and_values() {
         let hints = scope("crashes=2\nvalues=4").hints().concat();
         assert!(hints.contains("--crashes 1") && hints.contains("--values 2"), "{hints}");
@@ -129,6 +142,7 @@ mod tests {
             pre_vote: Some(true),
             ..Bounds::default()
         };
+        let expected = (expected, Default::default());
         assert_eq!(parse(text), Ok(expected.clone()));
         let file = tempfile::NamedTempFile::new().unwrap();
         let utf16: Vec<u8> = [0xfeff].into_iter().chain(text.encode_utf16()).flat_map(u16::to_le_bytes).collect();

@@ -2,6 +2,7 @@
 //!
 //! `catalogues` implements it. The tests of the command line have scopes of their own.
 
+use super::Events;
 use super::nearest::unknown;
 use crate::report::{Counterexample, files, progress::Progress};
 use paxos_rules::bounds::Bounds;
@@ -110,6 +111,12 @@ pub trait Catalogue: Sync {
     /// Serves the Explorer on scope `name` until the process ends. The error is one line.
     fn explore(&self, name: &str, address: SocketAddr) -> Result<(), String>;
 
+    /// What the Explorer's page walks through in scope `name`. The error is one line.
+    #[doc(hidden)]
+    fn source(&self, _name: &str) -> Result<Box<dyn crate::explorer::source::Source>, String> {
+        Err("it has no page in the Explorer".into())
+    }
+
     /// Describes the bounds of scope `name` in one line: the replicas, slots and ballots, the
     /// scripted steps that run before the search, and the messages that the network always loses.
     /// Empty if the bounds are not known.
@@ -126,6 +133,14 @@ pub trait Catalogue: Sync {
     /// [`OWN`](crate::report::OWN). An error is a one-line message.
     fn own(&self, _bounds: &Bounds) -> Result<Box<dyn Catalogue>, String> {
         Err("there are no scopes but those that are listed".into())
+    }
+
+    /// Like [`Self::own`], for a scope in which the members change or a disk is wiped.
+    fn own_with(&self, bounds: &Bounds, events: &Events) -> Result<Box<dyn Catalogue>, String> {
+        if *events != Events::default() {
+            return Err("these scopes have no changes of members and no wiped disks".into());
+        }
+        self.own(bounds)
     }
 
     /// Whether `spec/record.json` holds the results of this catalogue's scopes. If so, the scopes

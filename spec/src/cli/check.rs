@@ -11,7 +11,9 @@ use crate::{
     engine,
     record::{self, Fingerprint, Status},
     report::{
-        RunReport, ScopeReport, Totals, files, table,
+        RunReport, ScopeReport, Totals, files,
+        summary::{Context, summary},
+        table,
         violations::{self, Violation},
     },
 };
@@ -43,8 +45,9 @@ pub(super) fn run(
 ) -> Result<u8, String> {
     let scopes = catalogue.scopes();
     let chosen = choose(&scopes, arguments)?;
+    let prints_json = arguments.json.as_deref() == Some(Path::new(files::OUTPUT));
     if arguments.list {
-        console.say(&list(catalogue, &chosen));
+        console.say(&if prints_json { list_as_json(catalogue, &chosen) } else { list(catalogue, &chosen) });
         return Ok(0);
     }
     if chosen.is_empty() {
@@ -106,20 +109,21 @@ pub(super) fn run(
     let totals = Totals::of(&reports, seconds);
     let counterexamples = violations.iter().map(Violation::summary).collect();
     let report = RunReport { scopes: reports, totals, marks, counterexamples, record, exit_status };
-    // Where the scopes share a time, most rows of the table would say that it was up.
-    if total.is_none() {
-        console.say(&format!("\n{}", table::table(&report, console.out_is_terminal).trim_end()));
+    if prints_json {
+        let written = console.out.write_all(files::json(&report)?.as_bytes()).and_then(|()| console.out.flush());
+        return written.map(|()| exit_status).map_err(|error| format!("cannot write to the standard output: {error}"));
     }
     if !violations.is_empty() {
-        console.say(&format!("\n{}", violations::text(&violations).trim_end()));
+        console.say(&format!("{}\n", violations::text(&violations).trim_end()));
     }
-    if total.is_none() && violations.is_empty() {
-        hint(catalogue, &report.scopes, console);
+    if arguments.table {
+        console.say(&format!("{}\n", table::table(&report, console.out_is_terminal).trim_end()));
     }
-    if total.is_some() && violations.is_empty() {
+    if total.is_some() && exit_status != 1 {
         console.say(&extent(&tasks, &report.scopes));
-    } else if skipped > 0 {
-        console.say(&format!("\nScopes that did not run, because of --first: {skipped}"));
+    } else {
+        let context = context(catalogue, arguments, (&scopes, &chosen), &report);
+        console.say(&summary(&report, &Context { coloured: console.out_is_terminal, ..context }));
     }
     if let Some(file) = &arguments.json {
         files::write(file, &files::json(&report)?)?;
@@ -127,25 +131,36 @@ pub(super) fn run(
     Ok(exit_status)
 }
 
+/// What the verdict needs to know beside the `report` on the `chosen` ones of all `scopes`.
+fn context<'a>(
+    catalogue: &dyn Catalogue,
+    arguments: &'a CheckArguments,
+    (scopes, chosen): (&[ScopeInfo], &[&ScopeInfo]),
+    report: &'a RunReport,
+) -> Context<'a> {
+    let left_out = |default| scopes.iter().filter(|scope| scope.default == default && !chosen.contains(scope)).count();
+    let is_other_machine = arguments.is_other_machine || !catalogue.is_recorded();
+    let names = report.scopes.iter().map(|scope| scope.name.as_str());
+    let suggests_scope = report.exit_status == 0 && (is_other_machine || !arguments.scopes.is_empty());
+    let too_large = report.scopes.iter().filter(|scope| !scope.exhausted && report.exit_status == 2);
+    Context {
+        property: arguments.property.as_deref(),
+        default_left_out: left_out(true),
+        larger_left_out: left_out(false),
+        skipped: chosen.len() - report.scopes.len(),
+        is_other_machine,
+        explore: names.filter(|_| suggests_scope).find(|name| catalogue.begin(name).is_ok()),
+        hints: too_large.map(|scope| (scope.name.as_str(), catalogue.hints(&scope.name))).collect(),
+        is_hurried: arguments.total_seconds.is_some(),
+        coloured: false,
+    }
+}
+
 /// The option that keeps the record current: `--verify` if it is that of the sources at `root`, so
 /// that other counts are a failure, and otherwise `--record`.
 pub(super) fn renewal(root: &Path) -> &'static str {
     let status = record::fingerprint(root).and_then(|fingerprint| record::status(root, &fingerprint));
     if status == Ok(Status::Matches) { "--verify" } else { "--record" }
-}
-
-/// Says how to make the scopes smaller that did not end.
-fn hint(catalogue: &dyn Catalogue, reports: &[ScopeReport], console: &mut Console<'_>) {
-    for report in reports.iter().filter(|report| !report.exhausted) {
-        let hints = catalogue.hints(&report.name);
-        if !hints.is_empty() {
-            console.say(&format!(
-                "\n`{}` has too many states. It has fewer with\n  {}",
-                report.name,
-                hints.join("\n  ")
-            ));
-        }
-    }
 }
 
 /// Says how much of the scopes was searched in a run that has found no violation.
@@ -269,6 +284,14 @@ pub(super) fn find<'a>(scopes: &'a [ScopeInfo], name: &str) -> Result<&'a ScopeI
         let known: Vec<&str> = scopes.iter().map(|scope| scope.name.as_str()).chain(SUBCOMMANDS).collect();
         unknown("scope", name, &known, "`check --list`")
     })
+}
+
+fn list_as_json(catalogue: &dyn Catalogue, scopes: &[&ScopeInfo]) -> String {
+    let entry = |ScopeInfo { name, description, default, .. }: &ScopeInfo| {
+        let bounds = catalogue.bounds(name);
+        serde_json::json!({"name": name, "description": description, "default": default, "bounds": bounds})
+    };
+    format!("{:#}", scopes.iter().copied().map(entry).collect::<serde_json::Value>())
 }
 
 fn list(catalogue: &dyn Catalogue, scopes: &[&ScopeInfo]) -> String {

@@ -1,16 +1,47 @@
-//! The commands `check explore` and `check simulate`. The first lets a browser walk through the
-//! states of a scope (a small, bounded cluster). The second follows random runs of a scope.
+//! The commands `check explore` and `check simulate`. The first shows a browser the gallery, or
+//! the states of a scope (a small, bounded cluster). The second follows random runs of a scope.
 
 use super::catalogue::{Catalogue, SimulateOptions};
 use super::check::find;
 use super::console::Console;
 use super::runs::{with_progress, write};
 use crate::explorer::server::connect_while;
+use crate::gallery::Gallery;
 use crate::report::{ScopeReport, Verdict, files, table, violations};
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 use std::panic::resume_unwind;
+use std::path::Path;
 use std::thread;
+
+pub(super) fn gallery(catalogue: &dyn Catalogue, address: &str, console: &mut Console<'_>) -> Result<u8, String> {
+    let (listener, address) = listen(address)?;
+    let gallery = Gallery::of(catalogue);
+    console.say(&format!("Explorer of {}, listening on http://{address}/ (Ctrl-C ends it)", gallery.contents()));
+    gallery.serve(listener).map_err(|error| format!("the Explorer on {address} failed: {error}"))?;
+    Ok(0)
+}
+
+pub(super) fn write_gallery(
+    catalogue: &dyn Catalogue,
+    directory: &Path,
+    console: &mut Console<'_>,
+) -> Result<u8, String> {
+    let index = Gallery::of(catalogue).write(&console.directory.join(directory))?;
+    console.say(&format!("The stories are written. Open {} in a browser.", index.display()));
+    Ok(0)
+}
+
+/// The address `usual`, or one with any free port if another program listens there.
+pub(super) fn usual_or_free(usual: &str, console: &mut Console<'_>) -> String {
+    match (TcpListener::bind(usual), usual.rsplit_once(':')) {
+        (Err(error), Some((host, _))) if error.kind() == ErrorKind::AddrInUse => {
+            let _ = writeln!(console.err, "check: {usual} is in use, so the Explorer takes a free port");
+            format!("{host}:0")
+        }
+        _ => usual.into(),
+    }
+}
 
 pub(super) fn explore(
     catalogue: &dyn Catalogue,
@@ -19,7 +50,8 @@ pub(super) fn explore(
     console: &mut Console<'_>,
 ) -> Result<u8, String> {
     let scopes = catalogue.scopes();
-    let name = &find(&scopes, scope)?.name;
+    let is_exhibit = catalogue.exhibits().iter().any(|exhibit| exhibit.scope == scope);
+    let name = if is_exhibit { scope } else { &find(&scopes, scope)?.name };
     // `Catalogue::explore` takes an address and binds it, so this listener is closed again.
     let (_, address) = listen(address)?;
     if let Err(broken) = catalogue.begin(name) {

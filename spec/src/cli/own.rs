@@ -1,31 +1,46 @@
 //! The command `check run`, which checks a scope that is not in the catalogue.
 
-use super::Bounds;
 use super::arguments::{CheckArguments, OwnArguments};
 use super::catalogue::Catalogue;
 use super::console::Console;
-use super::{check, explore};
+use super::{Bounds, Events, Rejoin, check, explore};
 use crate::report::OWN;
 
 pub(super) fn run(catalogue: &dyn Catalogue, given: OwnArguments, console: &mut Console<'_>) -> Result<u8, String> {
-    let OwnArguments { file, bounds, address, threads, seconds, memory_mib, property, json, .. } = given;
-    let bounds = match &file {
-        Some(file) => super::bounds::or_in(bounds, file)?,
-        None => bounds,
+    let OwnArguments { file, bounds, events, address, threads, seconds, memory_mib, property, json, .. } = given;
+    let (mut bounds, events) = match &file {
+        Some(file) => super::bounds::or_in(bounds, events, file)?,
+        None => (bounds, events),
     };
-    let own = catalogue.own(&bounds)?;
+    let has_options = given.explore
+        || [threads.is_some(), seconds.is_some(), memory_mib.is_some(), property.is_some(), json.is_some()]
+            .contains(&true);
+    // A search with the default bounds takes minutes, which is too long for a first try.
+    if bounds == Bounds::default() && events == Events::default() && !has_options {
+        bounds.lose = Some("heartbeats".into());
+        let _ =
+            writeln!(console.err, "Without options, this is `run --lose heartbeats`; `run --help` lists the bounds.");
+    }
+    let own = catalogue.own_with(&bounds, &events)?;
+    let is_unchecked = events.rejoin == Some(Rejoin::Unchecked);
+    // A counterexample does not describe its scope, and this one must not pass for a bug.
+    for scope in own.scopes().iter().filter(|_| is_unchecked) {
+        let _ = writeln!(console.err, "{}", scope.description);
+    }
     if given.explore {
         return explore::explore(&*own, OWN, &address, console);
     }
     if let Some(property) = &property
         && !judges(&*own, OWN, property)
-        && let Some(remedy) = remedy(catalogue, &bounds, property)
+        && let Some(remedy) = remedy(catalogue, &bounds, &events, property)
     {
         return Err(format!("a scope with these bounds does not check `{property}`: {remedy}"));
     }
+    // The loss of the disk itself breaks other properties, which would hide what it leads to.
+    let property = property.or_else(|| is_unchecked.then(|| "agreement".into()));
     let scopes = vec![OWN.to_owned()];
-    let arguments =
-        CheckArguments { scopes, threads, seconds, memory_mib, property, json, ..CheckArguments::default() };
+    let shown = CheckArguments { table: given.table, is_other_machine: !catalogue.is_recorded(), ..Default::default() };
+    let arguments = CheckArguments { scopes, threads, seconds, memory_mib, property, json, ..shown };
     check::run(&*own, &arguments, console)
 }
 
@@ -34,9 +49,9 @@ fn judges(catalogue: &dyn Catalogue, scope: &str, property: &str) -> bool {
 }
 
 /// Names the option to add to `bounds`, or else a listed scope, with which `property` is judged.
-fn remedy(catalogue: &dyn Catalogue, bounds: &Bounds, property: &str) -> Option<String> {
+fn remedy(catalogue: &dyn Catalogue, bounds: &Bounds, events: &Events, property: &str) -> Option<String> {
     let with_progress = Bounds { progress: Some(true), ..bounds.clone() };
-    if catalogue.own(&with_progress).is_ok_and(|own| judges(&*own, OWN, property)) {
+    if catalogue.own_with(&with_progress, events).is_ok_and(|own| judges(&*own, OWN, property)) {
         return Some("give `--progress`".into());
     }
     let listed = catalogue.scopes().into_iter().find(|scope| judges(catalogue, &scope.name, property))?;
@@ -45,12 +60,15 @@ fn remedy(catalogue: &dyn Catalogue, bounds: &Bounds, property: &str) -> Option<
 
 #[cfg(test)]
 mod tests {
-    use super::{Bounds, remedy};
+    use super::{Bounds, Events, remedy};
     use crate::scopes::run::Scopes;
 
     #[test]
     fn a_property_that_needs_an_option_names_it() {
-        assert_eq!(remedy(&Scopes, &Bounds::default(), "progress").as_deref(), Some("give `--progress`"));
-        assert_eq!(remedy(&Scopes, &Bounds::default(), "agreemnt"), None);
+        assert_eq!(
+            remedy(&Scopes, &Bounds::default(), &Events::default(), "progress").as_deref(),
+            Some("give `--progress`")
+        );
+        assert_eq!(remedy(&Scopes, &Bounds::default(), &Events::default(), "agreemnt"), None);
     }
 }

@@ -63,6 +63,7 @@ fn summary(replayed: &Replayed, seconds: f64) -> String {
         thousands(replayed.chosen as u64),
         duration(seconds),
     )];
+    lines.push(format!("\n{}\n", replayed.timeline_text()));
     if replayed.nowhere > 0 {
         lines.push(format!("{} messages have no sender in the traces", thousands(replayed.nowhere)));
     }

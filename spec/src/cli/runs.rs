@@ -1,4 +1,4 @@
-//! Runs scopes and shows the progress of each.
+//! Runs scopes and shows their progress.
 //!
 //! The small scopes run side by side, each on one thread, since several threads in a small scope
 //! would mostly wait for one another. Then the larger ones run one after the other, each on all
@@ -8,7 +8,9 @@ use super::catalogue::{Catalogue, RunOptions, ScopeRun};
 use super::console::Console;
 use crate::engine;
 use crate::report::{
-    ScopeReport, files,
+    ScopeReport,
+    bar::Bar,
+    files,
     progress::{Progress, ProgressLine},
     table,
     violations::Violation,
@@ -63,34 +65,35 @@ pub(super) fn run_all(
     catalogue: &dyn Catalogue,
     tasks: &[Task],
     until: Until,
-    console: &mut Console<'_>,
+    console: &Console<'_>,
 ) -> Result<Results, String> {
     let mut ended: Vec<Option<Ended>> = tasks.iter().map(|_| None).collect();
     // If only the first violation is wanted, the scopes run one after the other. That way the same
     // scope fails first in every run, and its violation is printed at once.
     let side_by_side = |task: &Task| task.small && until == Until::AllEnded;
     let began = engine::now();
+    let mut bar = Bar::new(console.err_is_terminal, tasks.len());
     let small: Vec<usize> = (0..tasks.len()).filter(|index| side_by_side(&tasks[*index])).collect();
     let workers = small.first().map_or(0, |index| tasks[*index].options.threads.min(small.len()));
     if workers > 1 {
-        run_side_by_side(catalogue, tasks, (&small, workers), console, &mut ended)?;
+        run_side_by_side(catalogue, tasks, (&small, workers), console, &mut bar, &mut ended)?;
     }
     for (index, task) in tasks.iter().enumerate() {
         if ended[index].is_some() {
             continue;
         }
-        let place = (index + 1, tasks.len());
+        let mut show = |progress| bar.show(&task.name, progress);
+        show(Progress::default());
         let run = if let Until::FirstViolation(Some(time)) = until {
             // Time that a scope does not use is divided among the remaining scopes.
             let left = time.saturating_sub(began.elapsed());
             let weights: u32 = tasks[index..].iter().map(|task| task.weight).sum();
             let share = (left / weights * task.weight).max(SHARE_MIN);
-            let mut line = progress_line(console, &task.name, place);
-            catalogue.run_for(&task.name, &task.options, share, &mut |progress| line.show(progress))
+            catalogue.run_for(&task.name, &task.options, share, &mut show)
         } else {
-            let run = |progress: &mut dyn FnMut(Progress)| catalogue.run(&task.name, &task.options, progress);
-            Some(with_progress(console, &task.name, place, run))
+            Some(catalogue.run(&task.name, &task.options, &mut show))
         };
+        bar.end(&task.name, run.as_ref().map(|run| &run.report));
         let Some(run) = run else { continue };
         let (report, violations) = write(catalogue, console, run)?;
         let is_last = until != Until::AllEnded && !violations.is_empty();
@@ -122,7 +125,8 @@ fn run_side_by_side(
     catalogue: &dyn Catalogue,
     tasks: &[Task],
     (small, workers): (&[usize], usize),
-    console: &mut Console<'_>,
+    console: &Console<'_>,
+    bar: &mut Bar,
     ended: &mut [Option<Ended>],
 ) -> Result<(), String> {
     let next = AtomicUsize::new(0);
@@ -136,7 +140,7 @@ fn run_side_by_side(
                     // `heard` stays true while sends succeed. The thread that spawned the workers
                     // drops the channel's receiver if it cannot write a counterexample to a file.
                     // Sending then fails, and this worker skips the remaining scopes.
-                    let mut heard = true;
+                    let mut heard = sender.send((index, Event::Progress(Progress::default()))).is_ok();
                     let run = catalogue.run(&tasks[index].name, &options, &mut |progress| {
                         heard &= sender.send((index, Event::Progress(progress))).is_ok();
                     });
@@ -147,40 +151,17 @@ fn run_side_by_side(
             });
         }
         drop(sender);
-        let mut event = events.recv();
-        while let Ok((index, of)) = event {
-            // The line shows the progress of one scope until any scope ends.
-            let mut shown = line(console, tasks, index);
-            let mut of = Some((index, of));
-            let run = loop {
-                match of {
-                    Some((other, Event::Progress(progress))) if other == index => shown.show(progress),
-                    Some((_, Event::Progress(_))) => {}
-                    Some((other, Event::Ended(run))) => break Some((other, *run)),
-                    None => break None,
+        for (index, event) in events {
+            match event {
+                Event::Progress(progress) => bar.show(&tasks[index].name, progress),
+                Event::Ended(run) => {
+                    bar.end(&tasks[index].name, Some(&run.report));
+                    ended[index] = Some(write(catalogue, console, *run)?);
                 }
-                of = events.recv().ok();
-            };
-            let Some((other, run)) = run else { break };
-            if other == index {
-                shown.finish(&outcome(&run));
-            } else {
-                drop(shown);
-                line(console, tasks, other).finish(&outcome(&run));
             }
-            ended[other] = Some(write(catalogue, console, run)?);
-            event = events.recv();
         }
         Ok(())
     })
-}
-
-fn line<'a>(console: &'a mut Console<'_>, tasks: &[Task], index: usize) -> ProgressLine<'a> {
-    progress_line(console, &tasks[index].name, (index + 1, tasks.len()))
-}
-
-fn progress_line<'a>(console: &'a mut Console<'_>, name: &str, (number, count): (usize, usize)) -> ProgressLine<'a> {
-    ProgressLine::new(&mut *console.err, console.err_is_terminal, name, number, count)
 }
 
 fn outcome(run: &ScopeRun) -> String {
@@ -188,15 +169,15 @@ fn outcome(run: &ScopeRun) -> String {
     format!("{states} states, {seconds}: {}", table::verdict(&run.report))
 }
 
-/// Calls `work` to run scope `name`, and shows a progress line. `place` is the scope's position and
-/// the total number of scopes.
+/// Calls `work` to run scope `name`, and shows a progress line. The scope is the `number`-th of
+/// `count`.
 pub(super) fn with_progress(
     console: &mut Console<'_>,
     name: &str,
-    place: (usize, usize),
+    (number, count): (usize, usize),
     work: impl FnOnce(&mut dyn FnMut(Progress)) -> ScopeRun,
 ) -> ScopeRun {
-    let mut line = progress_line(console, name, place);
+    let mut line = ProgressLine::new(&mut *console.err, console.err_is_terminal, name, number, count);
     let run = work(&mut |progress| line.show(progress));
     line.finish(&outcome(&run));
     run

@@ -9,6 +9,8 @@ use std::{
     time::Duration,
 };
 
+mod verdict;
+
 /// Three scopes in which everything holds, unless a test says otherwise.
 struct Fake {
     verdict: Mutex<Verdict>,
@@ -205,7 +207,7 @@ fn no_run_is_without_limits() {
     *fake.exhausted.lock().unwrap() = false;
     let (status, out, _) = check(&fake, &[]);
     assert_eq!(status, 2);
-    assert!(out.contains("INCOMPLETE: time limit of 1 s"), "{out}");
+    assert!(out.contains("4,408 states: time limit of 1 s") && out.contains("INCOMPLETE: 2 of 2 scopes"), "{out}");
 }
 
 #[test]
@@ -258,7 +260,8 @@ fn mistakes_are_answered_in_one_line() {
     refused(&["one-slot", "explore"], &["`explore` is a subcommand: give it first"]);
     refused(&["explore", "two-slot"], &["`two-slots`"]);
     refused(&["simulate", "two-slot"], &["`two-slots`"]);
-    refused(&["explore"], &["<SCOPE>", "--help"]);
+    refused(&["explore", "one-slot", "--write", "pages"], &["--write", "--help"]);
+    refused(&["explore", "--address", "127.0.0.1:99999"], &["--address 127.0.0.1:99999", "port"]);
     refused(&["--threads", "0"], &["--threads", "1 to 256"]);
     refused(&["--threads", "many"], &["--threads", "1 to 256"]);
     refused(&["--threads", "-1"], &["--threads", "1 to 256"]);
@@ -337,6 +340,19 @@ fn a_port_in_use_is_refused_and_a_free_one_is_announced() {
 }
 
 #[test]
+fn a_usual_port_that_is_taken_gives_way_to_a_free_one() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (taken, here) = (listener.local_addr().unwrap().to_string(), Path::new(""));
+    let (mut out, mut err) = (Vec::new(), Vec::new());
+    let (out_is_terminal, err_is_terminal) = (false, false);
+    let mut console =
+        Console { root: here, directory: here, out: &mut out, err: &mut err, out_is_terminal, err_is_terminal };
+    assert_eq!(super::explore::usual_or_free(&taken, &mut console), "127.0.0.1:0");
+    assert!(String::from_utf8(err).unwrap().contains(&format!("{taken} is in use")));
+    refused(&["explore", "--address", &taken], &["cannot listen on", &taken]);
+}
+
+#[test]
 fn a_scope_that_cannot_begin_is_not_explored() {
     let fake = Fake::new();
     *fake.begins.lock().unwrap() = false;
@@ -349,7 +365,7 @@ fn a_scope_that_cannot_begin_is_not_explored() {
 fn the_report_as_json_agrees_with_the_table() {
     let root = tempfile::tempdir().unwrap();
     let file = root.path().join("report.json");
-    let (_, out, _) = check_in(root.path(), &Fake::new(), &["--json", file.to_str().unwrap()]);
+    let (_, out, _) = check_in(root.path(), &Fake::new(), &["--table", "--json", file.to_str().unwrap()]);
     let text = fs::read_to_string(&file).unwrap();
     let report: RunReport = serde_json::from_str(&text).unwrap();
     assert!(out.contains(crate::report::table::table(&report, false).trim_end()), "{out}");
@@ -381,8 +397,8 @@ fn a_violation_is_told_and_written_and_gone_once_it_is_fixed() {
     let (status, out, err) = check_in(root.path(), &fake, &["two-slots"]);
     assert_eq!(status, 1);
     assert!(out.contains("`promises-kept` does not hold in scope `two-slots`.") && out.contains(" 6. node 1 receives"));
-    assert!(out.contains("scopes that violate a property: 1 of 1"));
-    assert!(err.contains("[1/1] two-slots: 4,408 states, 0.50 s: VIOLATED: promises-kept"), "{err}");
+    assert!(out.starts_with("`promises-kept` does not hold"), "{out}");
+    assert!(out.ends_with("\nFAILED: `promises-kept` is violated in 1 of 1 scope.\n") && err.is_empty(), "{out}{err}");
     let file = root.path().join("target/check/two-slots-promises-kept.txt");
     assert!(out.contains(fs::read_to_string(&file).unwrap().trim_end()));
 
@@ -563,7 +579,7 @@ fn a_record_grows_by_the_larger_scopes_that_pass_on_its_sources() {
     let other_counts = fs::read_to_string(&record).unwrap().replace("\"unique_states\": ", "\"unique_states\": 1");
     fs::write(&record, &other_counts).unwrap();
     let (status, out, _) = add();
-    assert!(status == 1 && out.contains("differs in the counts of two-slots-larger"), "{out}");
+    assert!(status == 1 && out.contains("differs in the counts") && out.contains("of two-slots-larger"), "{out}");
     assert_eq!(fs::read_to_string(&record).unwrap(), other_counts);
     assert_eq!(super::check::renewal(root), "--verify", "other counts on the same sources are a failure");
 

@@ -6,17 +6,41 @@
 //!
 //! - `walk.rs` converts a path into the data that the page shows. For each state, these are each
 //!   node's log, the messages in flight, the possible next steps, and the rules.
-//! - `script.rs` makes such data for a violation in the scripted beginning of a scope, but without
-//!   the messages in flight.
+//! - `script.rs` makes such data for the scripted beginning of a scope, but without the messages in
+//!   flight. `moment.rs` has what the two share.
+//! - `vocabulary.rs` has the short words for values and messages, and `properties.rs` a sentence
+//!   for each property.
+//! - `witnesses.rs` finds a shortest path to each witness.
+//! - `stateright_page.rs` links stateright's page with ours, and corrects its verdicts.
+//! - `stepwise.rs` makes the page's data for the models that the engine does not run: `original.rs`
+//!   and `identity/`.
+//! - `files.rs` saves a counterexample's page, and a diagram in the page's words.
 //! - `server.rs` answers the browser.
-//! - `page.html` is the page, with its styles and its script. It needs no build step.
+//! - `page/` has the page, its styles and its scripts, and the gallery's index. They need no build
+//!   step.
 
+pub(crate) mod coarse;
+pub(crate) mod files;
+mod identity;
+mod level_2;
+mod moment;
+pub(crate) mod original;
+pub(crate) mod properties;
 mod script;
 pub(crate) mod server;
+pub(crate) mod source;
+mod stateright_page;
+pub(crate) mod stepwise;
+#[cfg(test)]
+mod stepwise_tests;
+pub(crate) mod vocabulary;
 mod walk;
+#[cfg(test)]
+mod walk_tests;
+mod witnesses;
 
+pub(crate) use moment::replica;
 pub use walk::Walk;
-pub(crate) use walk::replica;
 
 use crate::engine::StepRecord;
 use crate::properties::participants::ParticipantOf;
@@ -31,25 +55,38 @@ use serde_json::Value;
 use std::net::{SocketAddr, TcpListener};
 
 /// The page. In the file of a counterexample, the steps replace `DATA`.
-const PAGE: &str = include_str!("page.html");
+pub(crate) const PAGE: &str = include!("page/parts.rs");
 const DATA: &str = "/*DATA*/null";
+/// Where the Explorer listens by default. The nodes of `conf/kvstore.json` have the ports from 3000
+/// and from 4000 on.
+pub(crate) const ADDRESS: &str = "127.0.0.1:8300";
+
+/// The system in which the Explorer walks through `scope`. The error is one line.
+pub(crate) fn system<M: Specified>(scope: &ScopeOf<M>) -> Result<SystemOf<M>, String> {
+    // The Explorer URL of a counterexample encodes a path of steps. That path may lead through
+    // states that violate other properties, so the served system must not stop at a violation.
+    let variation = Variation { sought: Some(BEGINNING), ..Variation::default() };
+    Ok(scope.system(variation).map_err(|broken| broken.why())?.past_violations())
+}
 
 /// Serves the states of `scope` to a browser, until the process ends. The error is one line.
 pub fn serve<M: Specified>(scope: &ScopeOf<M>, system: SystemOf<M>, address: SocketAddr) -> Result<(), String> {
     let listener = TcpListener::bind(address).map_err(|error| error.to_string())?;
-    let walk = Walk::new(scope, system.clone());
-    let answer = |query: &str| {
-        let steps = query.split('&').find_map(|part| part.strip_prefix("steps=")).unwrap_or_default();
-        walk.along(steps).to_string()
-    };
-    server::serve(listener, &answer, move |inner| {
+    let walk = stateright_page::BesideStateright::new(scope, system.clone());
+    let inner = move |inner| {
         use stateright::Model;
         let _ = system.checker().threads(2).serve(inner);
-    })
+    };
+    server::serve_source(listener, &walk, Some(Box::new(inner)))
 }
 
 /// The page with the steps of a counterexample in it. `None` if they cannot be taken again.
 pub fn page_of<M: Specified>(scope: &ScopeOf<M>, example: &Counterexample) -> Option<String> {
+    data_of(scope, example).as_ref().map(page_with)
+}
+
+/// The data of [`page_of`].
+pub(crate) fn data_of<M: Specified>(scope: &ScopeOf<M>, example: &Counterexample) -> Option<Value> {
     let walked = |reduce| {
         let variation = Variation { sought: Some(BEGINNING), reduce, ..Variation::default() };
         Walk::new(scope, scope.system(variation).ok()?.past_violations()).of_example(example)
@@ -60,13 +97,18 @@ pub fn page_of<M: Specified>(scope: &ScopeOf<M>, example: &Counterexample) -> Op
         // A counterexample does not say whether its run had reductions, which renumber the steps.
         walked(true).or_else(|| walked(false))?
     };
-    Some(page_with(&data))
+    Some(data)
 }
 
 /// The page with `data` in it.
 pub fn page_with(data: &Value) -> String {
+    embed(PAGE, data)
+}
+
+/// `page` with `data` in it.
+pub(crate) fn embed(page: &str, data: &Value) -> String {
     // Text in the data must not end the script.
-    PAGE.replacen(DATA, &data.to_string().replace('<', "\\u003c"), 1)
+    page.replacen(DATA, &data.to_string().replace('<', "\\u003c"), 1)
 }
 
 /// The sequence diagram of a path, for the Explorer.

@@ -1,69 +1,132 @@
-//! Builds the Explorer page's data for a violation in a scope's script, the fixed steps that set up
-//! the state from which the search starts.
+//! The page's data for a scope's script: the fixed steps that set up the state from which the
+//! search starts.
 //!
-//! Such a violation comes before the first state of the search, so there is no path that
-//! [`Walk`](super::Walk) could follow. The states come from the steps of the script instead.
+//! The engine knows nothing of these steps, so they have no links and no messages in flight.
 
-use super::walk::{about, chosen, node, violation};
+use super::moment::{self, Party};
+use super::properties::meanings;
+use super::vocabulary::Vocabulary;
 use crate::engine::NO_PANIC;
+use crate::gallery::narrator;
 use crate::properties::effect::Effect;
 use crate::properties::judge::Rule;
 use crate::properties::specified::Specified;
 use crate::report::Counterexample;
-use crate::scopes::prefix::{self, BEGINNING, Seat};
+use crate::scopes::prefix::{self, BEGINNING, Beginning, Broken};
 use crate::scopes::{ScopeOf, story};
+use paxos_model::trace::Input;
 use serde_json::{Value, json};
 use stateright::actor::Actor;
 
-/// The data of a counterexample. `None` if playing the script of `scope` does not lead to it.
+/// The steps of a script, as the page shows them.
+pub(super) struct Script<M: Specified> {
+    /// The state before the first step, and the state after each step.
+    pub(super) moments: Vec<Value>,
+    /// The bits of the rules that had something to judge in some step.
+    pub(super) asked: u32,
+    /// The scope's words, with all that the script has shown.
+    pub(super) words: Vocabulary<M>,
+}
+
+impl<M: Specified> Script<M> {
+    /// The whole script of `scope`, with a badge for each of the properties `names`. A script that
+    /// cannot be played has no moments.
+    pub(super) fn of(scope: &ScopeOf<M>, names: &[&str]) -> Self {
+        let steps = scope.begin(Some(BEGINNING)).ok().map(|beginning| beginning.steps);
+        let script = steps.and_then(|steps| Self::played(scope, &Broken { properties: Vec::new(), steps }, names));
+        script.unwrap_or_else(|| Script { moments: Vec::new(), asked: 0, words: Vocabulary::new(scope) })
+    }
+
+    /// The steps of `played`, the last of which breaks its properties.
+    fn played(scope: &ScopeOf<M>, played: &Broken<M>, names: &[&str]) -> Option<Self> {
+        let (parties, judge) = (scope.parties(), scope.judge());
+        let mut now = prefix::play(&parties, &judge, Some(BEGINNING), &[]).ok()?;
+        let mut words = Vocabulary::new(scope);
+        for step in &played.steps {
+            words.note_state(&step.after.state);
+            step.sends.iter().for_each(|(_, message)| words.note_message(message));
+        }
+        now.network.iter().for_each(|(.., message)| words.note_message(message));
+        let moment = |now: &Beginning<M>, asked: u32, violated: &[(&str, String)]| {
+            let seats = now.seats.iter().map(|seat| (&seat.state, &seat.stored, seat.timers.iter().collect()));
+            let mut moment = moment::state(scope, &words, &seats.collect::<Vec<Party<'_, M>>>(), &now.record);
+            moment["rules"] = badges(names, asked, violated, &words);
+            moment
+        };
+        let (mut moments, mut asked) = (vec![moment(&now, 0, &[])], 0);
+        for (step, mut exact) in played.steps.iter().zip(story::played(&parties, played)) {
+            // Only the script itself changes a disk between two steps.
+            let has_new_disk = step.input == Input::Start && step.before.stored != now.seats[step.node].stored;
+            if has_new_disk {
+                exact.what = format!("{} starts with a new, empty disk", exact.actor);
+            }
+            now.seats[step.node] = step.after.clone();
+            let mut violated = if moments.len() == played.steps.len() { played.properties.clone() } else { Vec::new() };
+            let (chosen, has_ended) = (now.record.chosen.clone(), violated.iter().all(|(name, _)| *name != NO_PANIC));
+            // The rules cannot judge a step that panicked.
+            if let Some(seen) = step.seen().filter(|_| has_ended) {
+                let effect = Effect::of(&seen);
+                asked |= Rule::asked(&seen, &effect);
+                let (record, by_record) = judge.observe(&now.record, &effect);
+                now.record = record;
+                // A search for one property goes on past the violations of others.
+                let found = judge.broken_anyway(&seen).into_iter().chain(by_record);
+                violated.extend(found.map(|(rule, why)| (rule.name(), why)));
+            }
+            let mut moment = moment(&now, asked, &violated);
+            let sends = step.sends.iter().map(|(dst, message)| (*dst, message));
+            moment::add_step(&mut moment, &words, &exact, (step.node, &step.input), sends.clone());
+            let told = narrator::Step {
+                node: step.node,
+                input: &step.input,
+                before: &step.before.state,
+                after: &step.after.state,
+                sends: sends.collect(),
+                chosen: (&chosen, &now.record.chosen),
+                words: &words,
+            };
+            // The narrator would take a new disk for a restart.
+            moment["say"] = json!((has_ended && !has_new_disk).then(|| told.say()));
+            moments.push(moment);
+        }
+        Some(Script { moments, asked, words })
+    }
+}
+
+/// The data of a violation in the script, which comes before the first state of the search. `None`
+/// if playing the script of `scope` does not lead to it.
 pub(super) fn of_example<M: Specified>(scope: &ScopeOf<M>, example: &Counterexample) -> Option<Value> {
-    let (parties, judge) = (scope.parties(), scope.judge());
+    let parties = scope.parties();
     // The run that found the violation asked for all properties, or for this one alone.
     let mut violations = [None, Some(example.property.as_str())].into_iter().filter_map(|it| scope.begin(it).err());
     let broken = violations.find(|broken| story::played(&parties, broken) == example.steps)?;
+    // A panic, or a script that cannot be carried out, gets a badge only when it occurs.
+    let occurs = |name: &&str| broken.properties.iter().any(|(other, _)| other == name);
+    let names: Vec<&str> = [NO_PANIC, BEGINNING].into_iter().filter(occurs).chain(Rule::ALL.map(Rule::name)).collect();
+    let Script { moments, words, .. } = Script::played(scope, &broken, &names)?;
 
-    let mut now = prefix::play(&parties, &judge, Some(BEGINNING), &[]).ok()?;
-    let nodes = |seats: &[Seat<M>]| -> Vec<Value> {
-        seats.iter().map(|seat| node(&seat.state, &seat.stored, &seat.timers)).collect()
-    };
-    let mut moments = vec![json!({"nodes": nodes(&now.seats), "chosen": [], "rules": badges(0, &[])})];
-    let mut asked = 0;
-    for (played, step) in broken.steps.iter().zip(&example.steps) {
-        now.seats[played.node] = played.after.clone();
-        let mut violated = Vec::new();
-        if moments.len() == broken.steps.len() {
-            violated.clone_from(&broken.properties);
-        }
-        // The rules cannot judge a step that panicked.
-        if let Some(seen) = played.seen().filter(|_| violated.iter().all(|(name, _)| *name != NO_PANIC)) {
-            let effect = Effect::of(&seen);
-            asked |= Rule::asked(&seen, &effect);
-            let (record, by_record) = judge.observe(&now.record, &effect);
-            now.record = record;
-            // A search for one property goes on past the violations of others.
-            let found = judge.broken_anyway(&seen).into_iter().chain(by_record);
-            violated.extend(found.map(|(rule, why)| (rule.name(), why)));
-        }
-        let rules = badges(asked, &violated);
-        moments.push(json!({"step": step, "nodes": nodes(&now.seats), "chosen": chosen(&now.record), "rules": rules}));
-    }
-
-    let names = parties.iter().enumerate().map(|(number, party)| format!("{} {number}", party.name()));
-    let mut about = about(scope, names.collect());
+    let nodes = parties.iter().enumerate().map(|(number, party)| format!("{} {number}", party.name()));
+    let mut about = moment::about(scope, &words, nodes.collect());
     // The steps that are shown are the script's own, so nothing precedes them.
     about["beginning"] = json!([]);
-    Some(json!({"about": about, "moments": moments, "broken": violation(example), "script": true}))
+    about["properties"] = meanings(names);
+    Some(json!({"about": about, "moments": moments, "broken": moment::violation(&words, example), "script": true}))
 }
 
-/// Builds the status badges that the page shows for one state: one for each rule. A panic, or a
-/// setup script that cannot be carried out, gets a badge only when it occurs. `violated` gives the
-/// name and explanation of each failure. `asked` has a bit for each rule that applied to some step
-/// so far, which the badge shows too.
-fn badges(asked: u32, violated: &[(&str, String)]) -> Vec<Value> {
-    let why = |name: &str| violated.iter().find(|(other, _)| *other == name).map(|(_, why)| why);
-    let rules = Rule::ALL.map(|rule| (rule.name(), asked & rule.bit() != 0));
-    let others = [NO_PANIC, BEGINNING].into_iter().filter(|name| why(name).is_some()).map(|name| (name, true));
-    others.chain(rules).map(|(name, asked)| json!({"name": name, "broken": why(name), "asked": asked})).collect()
+/// Whether the rule `name` is among the bits of `asked`. `None` for a property that is no rule.
+pub(super) fn is_among(name: &str, asked: u32) -> Option<bool> {
+    Rule::ALL.into_iter().find(|rule| rule.name() == name).map(|rule| asked & rule.bit() != 0)
+}
+
+/// The badges of one state. `violated` has the name and the reason of each failure, and `asked` a
+/// bit for each rule that applied to some step so far. A script judges no property of states.
+fn badges<M: Specified>(names: &[&str], asked: u32, violated: &[(&str, String)], words: &Vocabulary<M>) -> Value {
+    let badge = |name: &&str| {
+        let why = violated.iter().find(|(other, _)| other == name).map(|(_, why)| words.explain(why));
+        let asked = why.is_some() || is_among(name, asked).unwrap_or(*name == NO_PANIC && asked != 0);
+        json!({"name": name, "broken": why, "asked": asked})
+    };
+    names.iter().map(badge).collect()
 }
 
 #[cfg(test)]
@@ -86,7 +149,7 @@ mod tests {
         let moments = data["moments"].as_array().unwrap();
         assert_eq!(moments.len(), example.steps.len() + 1);
         let (first, last) = (&moments[0], moments.last().unwrap());
-        assert_eq!((&first["nodes"][1]["role"], &last["nodes"][1]["role"]), (&"follows".into(), &"leads".into()));
+        assert_eq!((&first["nodes"][1]["role"], &last["nodes"][1]["role"]), (&"follower".into(), &"leads".into()));
         assert_eq!(last["chosen"][3]["slot"], 3);
         let rules_with = |moment: &Value, field: &str| -> Vec<Value> {
             let rules = moment["rules"].as_array().unwrap().iter();

@@ -1,105 +1,41 @@
 //! A path through a scope as the data that the page shows.
 
+use super::moment::{self, Party};
+use super::properties::meanings;
+use super::script::{Script, is_among};
+use super::source::Source;
+use super::vocabulary::Vocabulary;
+use super::witnesses::Witnesses;
 use crate::display;
-use crate::engine::{Action, DEAD_STAYS_DEAD, State};
+use crate::engine::{self, Action, Cost, DEAD_STAYS_DEAD, Ghost, State, StepRecord, StepView};
+use crate::gallery::narrator;
 use crate::properties::audit::AuditOf;
-use crate::properties::effect::digest;
-use crate::properties::participants::{ParticipantStateOf, Stored};
-use crate::properties::record::RecordOf;
+use crate::properties::effect::{Effect, digest};
+use crate::properties::judge::Rule;
+use crate::properties::participants::{MsgOf, ParticipantOf};
 use crate::properties::specified::Specified;
 use crate::report::{Counterexample, StoryStep};
-use crate::scopes::SystemOf;
-use crate::scopes::{ScopeOf, display as states, story};
+use crate::scopes::referee::Referee;
+use crate::scopes::{ScopeOf, SystemOf, story};
 use paxos_model::kv::Kv;
-use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::message::Entry;
-use paxos_model::replica::{Role, State as Replica, Timer};
+use paxos_model::replica::Timer;
+use paxos_model::trace::{Input, step};
 use serde_json::{Value, json};
 use stateright::Model;
-use std::path::Path;
+use stateright::actor::Command;
 
 /// The most steps of a path. The page would show no more.
 const STEPS_MAX: usize = 2000;
 
 /// Walks through the states of one scope.
 pub struct Walk<M: Specified = Kv> {
+    /// Boxed, as is `script`, so that a `Walk` is `Unpin` for every machine, as released.
+    scope: Box<ScopeOf<M>>,
     system: SystemOf<M>,
-    /// The name, the bounds and the nodes of the scope.
+    /// What the page shows of the scope as a whole.
     about: Value,
-}
-
-/// The role of a replica in words, with its ballot.
-pub(crate) fn role<C: paxos_model::machine::Value>(role: &Role<C>) -> (&'static str, Option<Ballot>) {
-    match role {
-        Role::Following => ("follows", None),
-        Role::Polling { ballot, .. } => ("asks for pre-votes", Some(*ballot)),
-        Role::Preparing(proposer) => ("prepares", Some(proposer.ballot)),
-        Role::Leading(leader) => ("leads", Some(leader.ballot)),
-    }
-}
-
-/// The log, the promise and the role of a replica.
-pub(crate) fn replica<S: display::Words>(state: &Replica<S>) -> Value {
-    let durable = &state.durable;
-    let cell = |(slot, entry): (&Slot, &Entry<S::Command>)| {
-        let is_decided = *slot < durable.decided;
-        json!({
-            "slot": slot,
-            "value": display::entry::<S>(entry),
-            "ballot": durable.accepted.get(slot).map(Ballot::to_string),
-            "decided": is_decided,
-        })
-    };
-    let (role, ballot) = role(&state.role);
-    json!({
-        "role": role,
-        "ballot": ballot.map(|ballot| ballot.to_string()),
-        "promised": (durable.promised.round > 0).then(|| durable.promised.to_string()),
-        "decided": durable.decided,
-        "applied": state.executor.applied,
-        // The slots before this one are truncated.
-        "first": durable.first(),
-        "log": durable.log.iter().map(cell).collect::<Vec<_>>(),
-    })
-}
-
-/// A replica or a client, with all fields of its state.
-pub(super) fn node<'a, M: Specified>(
-    state: &ParticipantStateOf<M>,
-    stored: &Option<Stored<AuditOf<M>>>,
-    timers: impl IntoIterator<Item = &'a Timer>,
-) -> Value {
-    let mut node = state.replica().map_or_else(|| json!({"role": "client"}), replica);
-    node["fields"] = json!(states::local(state, stored, timers));
-    node
-}
-
-/// The values that are chosen in each slot.
-pub(super) fn chosen<M: Specified>(record: &RecordOf<M>) -> Vec<Value> {
-    let slots = record.chosen.iter().map(|(slot, values): (&Slot, _)| {
-        json!({"slot": slot, "values": values.iter().map(display::entry::<AuditOf<M>>).collect::<Vec<_>>()})
-    });
-    slots.collect()
-}
-
-/// The name and the bounds of a scope, and the names of its `nodes`.
-pub(super) fn about<M: Specified>(scope: &ScopeOf<M>, nodes: Vec<String>) -> Value {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap_or(Path::new(""));
-    let sources = crate::record::fingerprint(root).map(|all| all.digest[..12].to_owned());
-    json!({
-        "scope": scope.name,
-        "description": scope.description,
-        "bounds": scope.bounds(),
-        "beginning": scope.prefix.iter().map(|play| play.tell()).collect::<Vec<_>>(),
-        "sources": sources.unwrap_or_default(),
-        "replicas": scope.replicas,
-        "nodes": nodes,
-    })
-}
-
-/// The property that a counterexample breaks, and why.
-pub(super) fn violation(example: &Counterexample) -> Value {
-    json!({"property": example.property, "why": example.explanation})
+    script: Box<Script<M>>,
+    witnesses: Witnesses,
 }
 
 /// A checksum of a step's name, by which a link recognises the step.
@@ -107,11 +43,24 @@ fn check(name: &str) -> String {
     format!("{:04x}", digest(&name) as u16)
 }
 
+/// The bits of the rules that a step gives something to judge.
+fn asked_by<M: Specified>(step: &StepRecord<ParticipantOf<M>>) -> u32 {
+    let sends: Vec<_> = step.sends.iter().map(|(dst, message, _)| (*dst, message.clone())).collect();
+    let seen = Referee::seen_of_path(step, &sends).filter(|_| step.panicked.is_none());
+    seen.map_or(0, |seen| Rule::asked::<M>(&seen, &Effect::of(&seen)))
+}
+
 impl<M: Specified> Walk<M> {
     /// Walks through `scope`, which is explored as `system`.
     pub fn new(scope: &ScopeOf<M>, system: SystemOf<M>) -> Walk<M> {
-        let about = about(scope, (0..system.universe().actors().len()).map(|node| system.who(node)).collect());
-        Walk { system, about }
+        let names = system.violations_named();
+        let script = Box::new(Script::of(scope, &names));
+        let nodes = (0..system.universe().actors().len()).map(|node| system.who(node)).collect();
+        let mut about = moment::about(scope, &script.words, nodes);
+        about["scripted"] = script.moments.len().saturating_sub(1).into();
+        about["properties"] = meanings(names);
+        about["witnesses"] = Witnesses::listed(scope);
+        Walk { scope: Box::new(scope.clone()), system, about, script, witnesses: Witnesses::default() }
     }
 
     /// Follows the path encoded in an Explorer URL, and returns the page's data for it.
@@ -120,7 +69,29 @@ impl<M: Specified> Walk<M> {
     /// actions possible in the current state; the checksum is that of the action's name. If they
     /// disagree, as they may after the sources have changed, the action is looked up by its
     /// checksum. If no action matches, the path ends there, and the data includes an error message.
+    ///
+    /// The steps of the scope's script come first in the data. They are no part of `steps`.
     pub fn along(&self, steps: &str) -> Value {
+        let (path, lost) = self.follow(steps);
+        self.data(&path, lost.as_deref()).0
+    }
+
+    /// The page's data for the steps of a counterexample. Returns `None` if following the
+    /// counterexample's Explorer URL yields different steps. That can happen if state-space
+    /// reductions were on in the search and are off in this walk, or the other way round.
+    pub fn of_example(&self, example: &Counterexample) -> Option<Value> {
+        let (path, lost) = self.follow(example.explore.strip_prefix("#/steps/0")?);
+        let whats = |steps: &[StoryStep]| steps.iter().map(|step| step.what.clone()).collect::<Vec<_>>();
+        if whats(&story::steps(&self.system, &path)) != whats(&example.steps) {
+            return None;
+        }
+        let (mut data, words) = self.data(&path, lost.as_deref());
+        data["broken"] = moment::violation(&words, example);
+        Some(data)
+    }
+
+    /// The actions that `steps` names, and a sentence if one of them is not possible.
+    fn follow(&self, steps: &str) -> (Vec<Action>, Option<String>) {
         let mut state = self.system.start().clone();
         let (mut path, mut lost) = (Vec::new(), None);
         for (number, step) in (1..).zip(steps.split('/').filter(|step| !step.is_empty()).take(STEPS_MAX)) {
@@ -140,26 +111,7 @@ impl<M: Specified> Walk<M> {
             path.push(action);
             state = next;
         }
-        self.data(&path, lost.as_deref())
-    }
-
-    /// The page's data for the steps of a counterexample. Returns `None` if following the
-    /// counterexample's Explorer URL yields different steps. That can happen if state-space
-    /// reductions were on in the search and are off in this walk, or the other way round.
-    pub fn of_example(&self, example: &Counterexample) -> Option<Value> {
-        let address = example.explore.strip_prefix("#/steps/0")?;
-        let mut data = self.along(address);
-        let whats = |steps: &[StoryStep]| steps.iter().map(|step| step.what.clone()).collect::<Vec<_>>();
-        let walked: Vec<StoryStep> = data["moments"]
-            .as_array()?
-            .iter()
-            .filter_map(|moment| serde_json::from_value(moment["step"].clone()).ok())
-            .collect();
-        if whats(&walked) != whats(&example.steps) {
-            return None;
-        }
-        data["broken"] = violation(example);
-        Some(data)
+        (path, lost)
     }
 
     fn possible(&self, state: &State) -> Vec<Action> {
@@ -168,44 +120,92 @@ impl<M: Specified> Walk<M> {
         possible
     }
 
-    fn data(&self, path: &[Action], lost: Option<&str>) -> Value {
-        let states = crate::engine::walk(&self.system, path);
-        let mut steps = story::steps(&self.system, path).into_iter();
-        let mut moments = Vec::new();
-        for (length, state) in states.iter().enumerate() {
-            let mut moment = self.moment(state, &path[..length]);
-            if let Some(before) = length.checked_sub(1) {
-                let place = self.possible(&states[before]).iter().position(|other| *other == path[before]);
-                let link = format!("{}.{}", place.unwrap_or_default(), check(&self.system.name(&path[before])));
-                moment["step"] = json!(steps.next());
-                moment["link"] = link.into();
-            }
-            moments.push(moment);
-        }
-        json!({"about": self.about, "moments": moments, "lost": lost})
+    /// The link of `action`, which is possible in `state`.
+    fn link(&self, state: &State, action: &Action) -> String {
+        let place = self.possible(state).iter().position(|other| other == action);
+        format!("{}.{}", place.unwrap_or_default(), check(&self.system.name(action)))
     }
 
-    /// One state: the nodes, the messages in flight, what can happen, and the rules.
-    fn moment(&self, state: &State, path: &[Action]) -> Value {
+    /// The data of a path, and the words in which it is told.
+    fn data(&self, path: &[Action], lost: Option<&str>) -> (Value, Vocabulary<M>) {
+        let states = engine::walk(&self.system, path);
+        let records = engine::replay(&self.system, path);
+        let mut words = self.script.words.clone();
+        self.system.view(self.system.start()).messages().for_each(|message| words.note_message(&message.msg));
+        for record in &records {
+            words.note_state(&record.after.state);
+            record.sends.iter().for_each(|(_, message, _)| words.note_message(message));
+        }
+
+        let (mut moments, mut asked) = (self.script.moments.clone(), self.script.asked);
+        let mut first = self.moment(&states[0], &[], asked, &words);
+        // The script's last state is the first of the search, which knows what can happen in it.
+        if let Some(mut last) = moments.pop().filter(|_| !moments.is_empty()) {
+            first["step"] = last["step"].take();
+            first["detail"] = last["detail"].take();
+            first["say"] = last["say"].take();
+            moments.push(first);
+            moments.iter_mut().for_each(|moment| moment["scripted"] = true.into());
+        } else {
+            moments.push(first);
+        }
+        for (before, (record, exact)) in records.iter().zip(story::steps(&self.system, path)).enumerate() {
+            asked |= asked_by(record);
+            let mut moment = self.moment(&states[before + 1], &path[..=before], asked, &words);
+            let sends = record.sends.iter().filter(|(.., is_new)| *is_new).map(|(dst, message, _)| (*dst, message));
+            moment::add_step(&mut moment, &words, &exact, (record.node, &record.input), sends);
+            let chosen = |state| &self.system.view(state).record().chosen;
+            let told = narrator::Step {
+                node: record.node,
+                input: &record.input,
+                before: &record.before.state,
+                after: &record.after.state,
+                sends: record.sends.iter().map(|(dst, message, _)| (*dst, message)).collect(),
+                chosen: (chosen(&states[before]), chosen(&states[before + 1])),
+                words: &words,
+            };
+            moment["say"] = json!(record.panicked.is_none().then(|| told.say()));
+            moment["link"] = self.link(&states[before], &record.action).into();
+            moments.push(moment);
+        }
+        let mut data = json!({"about": self.about, "lost": lost});
+        data["moments"] = moments.into();
+        (data, words)
+    }
+
+    /// One state: the nodes, the messages in flight, what can happen, and the rules. `asked` has a
+    /// bit for each rule that has applied to a step of the script or of `path`.
+    fn moment(&self, state: &State, path: &[Action], asked: u32, words: &Vocabulary<M>) -> Value {
         let view = self.system.view(state);
-        // Messages come first among the actions, in their order.
-        let mut flight = view.messages();
+        // The actions have the messages in their order, and the timers in theirs.
+        let (mut flight, mut timers) = (view.messages(), view.locals().flat_map(|local| &local.timers));
         let actions = self.possible(state);
         let actions = actions.iter().enumerate().map(|(place, action)| {
-            let does = self.system.next_state(state, *action).is_some();
             let name = self.system.name(action);
-            let link = format!("{place}.{}", check(&name));
-            match action {
+            let label = name.split_once(": ").map_or(name.as_str(), |(_, label)| label);
+            let (mut shown, node, input) = match *action {
                 Action::Deliver(_) => {
                     let Some(message) = flight.next() else { return Value::Null };
                     let (src, dst) = (usize::from(message.src), usize::from(message.dst));
-                    json!({"link": link, "src": src, "dst": dst, "label": display::message::<AuditOf<M>>(&message.msg), "does": does})
+                    let label = words.message(message.dst, &message.msg);
+                    let detail = display::message::<AuditOf<M>>(&message.msg);
+                    let input = Input::Deliver { src: message.src, msg: message.msg.clone() };
+                    (json!({"src": src, "dst": dst, "label": label, "detail": detail}), dst, input)
                 }
-                Action::Timeout(node, _) | Action::Restart(node) => {
-                    let label = name.split_once(": ").map_or(name.as_str(), |(_, label)| label);
-                    json!({"link": link, "node": node, "label": label, "does": does})
+                Action::Timeout(node, _) => {
+                    let Some(timer) = timers.next() else { return Value::Null };
+                    (json!({"node": node, "label": label}), node as usize, Input::Timeout(timer.clone()))
                 }
+                Action::Restart(node) => (json!({"node": node, "label": label}), node as usize, Input::Start),
+            };
+            let does = self.system.next_state(state, *action).is_some();
+            shown["link"] = format!("{place}.{}", check(&name)).into();
+            shown["does"] = does.into();
+            if !does {
+                let is_beyond = self.is_beyond_bounds(state, node, &input);
+                shown["idle"] = if is_beyond { "beyond the bounds" } else { "no effect" }.into();
             }
+            shown
         });
         let violated = self.system.violated(state);
         let rules = self.system.violations_named().into_iter().map(|name| {
@@ -213,13 +213,60 @@ impl<M: Specified> Walk<M> {
                 DEAD_STAYS_DEAD => self.system.universe().revived().into_iter().next().unwrap_or_default(),
                 _ => story::why(&self.system, path, name),
             });
-            json!({"name": name, "broken": why, "asked": self.system.universe().ghost().was_asked(name)})
+            // The properties that are no rules are judged in every state.
+            let asked = why.is_some() || is_among(name, asked).unwrap_or(true);
+            json!({"name": name, "broken": why.map(|why| words.explain(&why)), "asked": asked})
         });
-        json!({
-            "nodes": view.locals().map(|local| node(&local.state, &local.stored, &local.timers)).collect::<Vec<_>>(),
-            "actions": actions.collect::<Vec<_>>(),
-            "chosen": chosen(view.record()),
-            "rules": rules.collect::<Vec<_>>(),
-        })
+        let parties = view.locals().map(|local| (&local.state, &local.stored, local.timers.iter().collect()));
+        let mut moment = moment::state(&self.scope, words, &parties.collect::<Vec<Party<'_, M>>>(), view.record());
+        moment["actions"] = actions.collect();
+        moment["rules"] = rules.collect();
+        moment
+    }
+
+    /// Whether it is for the scope's bounds that the engine does not take a step. Its only other
+    /// reason is that the step changes nothing. This asks the referee what the engine asks it.
+    fn is_beyond_bounds(&self, state: &State, node: usize, input: &Input<MsgOf<M>, Timer>) -> bool {
+        // The engine marks a state beyond the bounds with a bit of no rule. Nothing follows it.
+        if self.system.rules().iter().fold(state.broken(), |bits, rule| bits & !rule.bit) != 0 {
+            return true;
+        }
+        let (universe, before) = (self.system.universe(), self.system.view(state).local(node));
+        let taken = step(&universe.actors()[node], node.into(), Some(&before.state), &before.stored, input);
+        let (mut sends, mut stored) = (Vec::new(), before.stored.clone());
+        for output in &taken.outputs {
+            match output {
+                Command::Send(dst, message) => sends.push((*dst, message)),
+                Command::Save(saved) => stored = Some(saved.clone()),
+                Command::SetTimer(..) | Command::CancelTimer(_) | Command::ChooseRandom(..) => {}
+            }
+        }
+        let view = StepView {
+            node,
+            input,
+            before: &before.state,
+            stored_before: &before.stored,
+            after: taken.state.as_ref().unwrap_or(&before.state),
+            stored_after: &stored,
+            sends: &sends,
+            restart: *input == Input::Start,
+            first: false,
+        };
+        universe.ghost().cost(&view) != Cost::Free
+    }
+}
+
+impl<M: Specified> Source for Walk<M> {
+    fn along(&self, steps: &str) -> Value {
+        Walk::along(self, steps)
+    }
+
+    fn witness(&self, name: &str) -> Result<String, String> {
+        let places: Vec<String> = self.witnesses.path(&self.scope, name)?.iter().map(usize::to_string).collect();
+        let (path, None) = self.follow(&places.join("/")) else {
+            return Err("The path that the search found cannot be taken in this Explorer.".into());
+        };
+        let states = engine::walk(&self.system, &path);
+        Ok(states.iter().zip(&path).map(|(state, action)| self.link(state, action)).collect::<Vec<_>>().join("/"))
     }
 }

@@ -1,12 +1,12 @@
 //! Tells which rules a step of a trace gives something to judge, as [`Rule::asked`] does in scopes.
 
+use super::machine::Traced;
 use crate::properties::judge::Rule;
 use crate::properties::step::Seen;
-use paxos_model::kv::Kv;
 use paxos_model::replica::message::{Message, Request};
 
 /// The names of the rules about single steps that apply to this step.
-pub(super) fn by_step(seen: &Seen<'_, Kv>) -> impl Iterator<Item = &'static str> {
+pub(super) fn by_step<M: Traced>(seen: &Seen<'_, M>) -> impl Iterator<Item = &'static str> {
     let received = seen.delivered().map(|(_, message)| message);
     let answers = seen.sends.iter().any(|(_, message)| matches!(message, Message::Reply { .. }));
     let settings = seen.after.executor.settings.as_ref();

@@ -3,7 +3,8 @@
 //! single path.
 
 use super::SHOWN;
-use super::shown::Shown;
+use super::shown::{Steps, with_steps};
+use super::timeline::Absence;
 use super::verdicts::Replayed;
 use super::windows::Windows;
 use crate::explorer;
@@ -23,8 +24,10 @@ use std::sync::Arc;
 pub struct Playback(Arc<Kept>);
 
 struct Kept {
-    shown: Vec<Shown>,
+    shown: Steps,
     steps: Vec<StoryStep>,
+    /// Before the first step and after each, the nodes that do not run, with the reason.
+    absent: Vec<BTreeMap<Id, Absence>>,
     /// The rules that are broken after the last step, each with the reason.
     broken: Vec<(String, String)>,
 }
@@ -51,22 +54,26 @@ impl Hash for At {
 /// Prints each node as far as its state is known at this point.
 impl fmt::Debug for At {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let mut nodes: BTreeMap<Id, _> = BTreeMap::new();
-        // Before its first step in the list, a node has the state in which it takes that step.
-        for shown in self.kept.shown[self.steps..].iter().rev() {
-            nodes.insert(shown.node, shown.before.as_ref());
-        }
-        for shown in &self.kept.shown[..self.steps] {
-            nodes.insert(shown.node, Some(&shown.after));
-        }
+        let nodes: BTreeMap<Id, _> = with_steps!(&self.kept.shown, shown => {
+            // Before its first step in the list, a node has the state in which it takes that step.
+            let before = shown.range(self.steps..).rev().map(|shown| (shown.node, shown.before.as_ref()));
+            let after = shown.range(..self.steps).map(|shown| (shown.node, Some(&shown.after)));
+            let mut latest = BTreeMap::new();
+            latest.extend(before.chain(after));
+            latest.into_iter().map(|(node, moment)| (node, moment.map(|moment| moment.fields()))).collect()
+        });
         if self.steps == self.kept.steps.len() {
             for (rule, why) in &self.kept.broken {
                 writeln!(f, "BROKEN: {rule}: {why}\n")?;
             }
         }
-        for (node, moment) in nodes {
+        for (node, fields) in nodes {
+            if let Some(absence) = self.kept.absent[self.steps].get(&node) {
+                writeln!(f, "node {}: {}", usize::from(node), absence.role())?;
+                continue;
+            }
             writeln!(f, "node {}", usize::from(node))?;
-            for (name, value) in moment.map(|moment| moment.fields()).unwrap_or_default() {
+            for (name, value) in fields.unwrap_or_default() {
                 writeln!(f, "  {name}: {value}")?;
             }
         }
@@ -77,9 +84,11 @@ impl fmt::Debug for At {
 impl Playback {
     /// The latest steps of a replay.
     pub fn new(replayed: &Replayed) -> Playback {
-        let left_out = replayed.shown.len().saturating_sub(SHOWN);
-        let shown: Vec<Shown> = replayed.shown.range(left_out..).cloned().collect();
-        Playback(Arc::new(Kept { steps: replayed.story(SHOWN), shown, broken: replayed.broken.clone() }))
+        let shown = replayed.shown.last(SHOWN);
+        let timeline = &replayed.timeline;
+        let absent = |step| timeline.nodes().filter_map(|node| Some((node, timeline.absence(node, step)?))).collect();
+        let absent = (timeline.now.step - shown.len() as u64..=timeline.now.step).map(absent).collect();
+        Playback(Arc::new(Kept { steps: replayed.story(SHOWN), shown, absent, broken: replayed.broken.clone() }))
     }
 
     /// Serves stateright's page without our Explorer, until the process ends. [`Playback::page`]

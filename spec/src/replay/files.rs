@@ -2,11 +2,12 @@
 
 #![allow(clippy::disallowed_types, reason = "a trace is files")]
 
-use paxos_model::kv::Kv;
+use super::machine::Traced;
+use paxos_model::mvcc::Mvcc;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::durable::Durable;
 use paxos_model::trace::file::FileName;
-use paxos_model::trace::line::{At, Begin, Digest, FORMAT, Line, Taken};
+use paxos_model::trace::line::{At, Begin, Digest, FORMAT, Line, Taken, format_of};
 use rustc_hash::FxHashSet;
 use serde::Deserialize;
 use stateright::actor::Id;
@@ -27,7 +28,7 @@ pub(super) struct Part {
     /// Before the file began, the node had not voted in this slot or a later one.
     votes_end: Slot,
     /// Whether the node could not write the file to its end.
-    cut: bool,
+    pub(super) cut: bool,
     /// Whether no steps are missing before this file: it continues where the node's previous file
     /// ends, or it begins with the node's first start.
     pub(super) follows: bool,
@@ -38,11 +39,11 @@ type Number = (u64, u64);
 
 /// The traces to be replayed.
 #[derive(Debug)]
-pub(super) struct Traces {
+pub(super) struct Traces<M: Traced> {
     /// The files of each node, in order.
     pub(super) parts: BTreeMap<Id, Vec<Part>>,
     /// What the first lines of all files have in common: cluster, options and sources.
-    pub(super) begin: Begin<Kv>,
+    pub(super) begin: Begin<M>,
     /// The members whose traces are complete.
     pub(super) whole: BTreeSet<Id>,
     /// Votes in slots below this one may be missing from the traces.
@@ -57,9 +58,10 @@ pub(super) struct Lines {
     text: Vec<u8>,
     /// When the node began its trace by its own clock, in microseconds since 1970.
     pub(super) began: Option<u64>,
+    format: u32,
 }
 
-/// What the first line of a file has for people, beside [`Begin`].
+/// What the first line of a file says for any state machine.
 #[derive(Deserialize)]
 struct Dated {
     begin: Date,
@@ -67,6 +69,7 @@ struct Dated {
 
 #[derive(Deserialize)]
 struct Date {
+    format: u32,
     began: Option<u64>,
 }
 
@@ -74,7 +77,7 @@ impl Lines {
     pub(super) fn open(path: &Path) -> Result<Lines, String> {
         let file = File::open(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
         let reader = BufReader::with_capacity(1 << 20, file);
-        Ok(Lines { path: path.into(), reader, number: 0, text: Vec::new(), began: None })
+        Ok(Lines { path: path.into(), reader, number: 0, text: Vec::new(), began: None, format: FORMAT })
     }
 
     /// The length of the line that was read last.
@@ -87,19 +90,33 @@ impl Lines {
         format!("{}:{}", self.path.display(), self.number)
     }
 
-    /// The next line; `None` at the end. A last line without a line break was being written when
+    /// Reads a line; false at the end. A last line without a line break was being written when
     /// the node was killed. It is left out, because the node had not yet sent any output of the
     /// step that the line records.
-    pub(super) fn next(&mut self) -> Result<Option<Line<Kv>>, String> {
+    fn read(&mut self) -> Result<bool, String> {
         self.text.clear();
         let read = self.reader.read_until(b'\n', &mut self.text);
         self.number += 1;
         read.map_err(|error| format!("cannot read {}: {error}", self.path.display()))?;
-        if self.text.last() != Some(&b'\n') {
+        Ok(self.text.last() == Some(&b'\n'))
+    }
+
+    /// The next line; `None` at the end.
+    pub(super) fn next<M: Traced>(&mut self) -> Result<Option<Line<M>>, String> {
+        if !self.read()? {
             return Ok(None);
         }
-        if self.number == 1 {
-            self.began = serde_json::from_slice(&self.text).ok().and_then(|Dated { begin }| begin.began);
+        if self.number == 1
+            && let Ok(Dated { begin }) = serde_json::from_slice(&self.text)
+        {
+            (self.began, self.format) = (begin.began, begin.format);
+            if self.format != format_of::<M>() {
+                let (path, format) = (self.path.display(), self.format);
+                return Err(format!(
+                    "{path}: the trace has format {format}, and this binary reads either format {FORMAT} or format {} at a time",
+                    format_of::<Mvcc>()
+                ));
+            }
         }
         let line = serde_json::from_slice(&self.text);
         line.map(Some).map_err(|error| format!("{}: no line of a trace: {error}", self.place()))
@@ -109,12 +126,25 @@ impl Lines {
 /// No cluster has more members than this.
 const MEMBERS_MAX: usize = 32;
 
+/// Whether the first trace in `paths` is that of a node with the store of feature level 2.
+pub(super) fn are_of_mvcc(paths: &[PathBuf]) -> Result<bool, String> {
+    for path in expanded(paths)? {
+        let mut lines = Lines::open(&path)?;
+        if lines.read()? {
+            return Ok(
+                serde_json::from_slice(&lines.text).is_ok_and(|Dated { begin }| begin.format == format_of::<Mvcc>())
+            );
+        }
+    }
+    Ok(false)
+}
+
 /// Finds the traces in `paths`, which are files or directories, and puts them in order.
-pub(super) fn find(paths: &[PathBuf]) -> Result<Traces, String> {
+pub(super) fn find<M: Traced>(paths: &[PathBuf]) -> Result<Traces<M>, String> {
     let mut parts: BTreeMap<Id, Vec<Part>> = BTreeMap::new();
     // Files without even a first line. Nothing was done while they were open.
     let mut empty: BTreeSet<(Id, Number)> = BTreeSet::new();
-    let mut common: Option<Begin<Kv>> = None;
+    let mut common: Option<Begin<M>> = None;
     for path in expanded(paths)? {
         let Some(line) = Lines::open(&path)?.next()? else {
             empty.extend(name_of(&path).map(|name| (Id::from(name.node as usize), name.number)));
@@ -123,23 +153,16 @@ pub(super) fn find(paths: &[PathBuf]) -> Result<Traces, String> {
         let Line::Begin(begin) = line else {
             return Err(format!("{}: its first line does not begin a trace", path.display()));
         };
-        if begin.format != FORMAT {
-            return Err(format!(
-                "{}: the trace has format {}, and this binary reads format {FORMAT}",
-                path.display(),
-                begin.format
-            ));
-        }
         begin.options.validate().map_err(|why| format!("{}: {why}", path.display()))?;
         if begin.configuration.members.len() > MEMBERS_MAX {
             return Err(format!("{}: more than {MEMBERS_MAX} members", path.display()));
         }
         if let Some(common) = &common {
-            let same = |begin: &Begin<Kv>| (begin.cluster.clone(), begin.protocol.clone());
+            let same = |begin: &Begin<M>| (begin.cluster.clone(), begin.protocol.clone());
             // Compare the members only if both nodes took them from their configuration files. Two
             // kinds of node do not: one that joined later has no members in its file, and one at
             // feature level 1 or higher takes them from the replicated settings.
-            let in_file = |begin: &Begin<Kv>| !begin.configuration.members.is_empty() && !has_settings(begin);
+            let in_file = |begin: &Begin<M>| !begin.configuration.members.is_empty() && !has_settings(begin);
             let other_members = in_file(common) && in_file(&begin) && common.configuration != begin.configuration;
             if same(common) != same(&begin) || other_members {
                 let advice = "give files of one cluster whose nodes were built from the same sources";
@@ -178,7 +201,7 @@ pub(super) fn find(paths: &[PathBuf]) -> Result<Traces, String> {
 }
 
 /// Whether the log names the members, where a file begins.
-fn has_settings(begin: &Begin<Kv>) -> bool {
+fn has_settings<M: Traced>(begin: &Begin<M>) -> bool {
     match &begin.at {
         At::Start(stored) => stored.as_ref().is_some_and(|stored| stored.snapshot.settings.is_some()),
         At::Middle { state, .. } => state.executor.settings.is_some(),
@@ -187,10 +210,10 @@ fn has_settings(begin: &Begin<Kv>) -> bool {
 
 /// Whether a node starts that has stored nothing but its first incarnation number, and perhaps the
 /// founder's mark.
-fn is_new(at: &At<Kv>) -> bool {
+fn is_new<M: Traced>(at: &At<M>) -> bool {
     match at {
         At::Start(None) => true,
-        At::Start(Some(stored)) => [Durable::default(), Durable::of_founder(0)]
+        At::Start(Some(stored)) => [Durable::default(), Durable::of_founder(0), Durable::of_founder_at(0, 2)]
             .into_iter()
             .any(|first| **stored == Durable { incarnation: stored.incarnation, ..first }),
         At::Middle { .. } => false,
@@ -198,7 +221,7 @@ fn is_new(at: &At<Kv>) -> bool {
 }
 
 /// The end of the slots in which the node may have voted: it never votes beyond its horizon.
-fn votes_end(begin: &Begin<Kv>) -> Slot {
+fn votes_end<M: Traced>(begin: &Begin<M>) -> Slot {
     let stored = match &begin.at {
         At::Start(stored) => stored,
         At::Middle { saved, .. } => saved,
@@ -259,12 +282,12 @@ fn name_of(path: &Path) -> Option<FileName> {
 }
 
 /// Every message that the traces contain: sender, receiver, digest.
-pub(super) fn all_sends(parts: &BTreeMap<Id, Vec<PathBuf>>) -> Result<FxHashSet<(Id, Id, Digest)>, String> {
+pub(super) fn all_sends<M: Traced>(parts: &BTreeMap<Id, Vec<PathBuf>>) -> Result<FxHashSet<(Id, Id, Digest)>, String> {
     let mut sends = FxHashSet::default();
     for (node, paths) in parts {
         for path in paths {
             let mut lines = Lines::open(path)?;
-            while let Some(line) = lines.next()? {
+            while let Some(line) = lines.next::<M>()? {
                 if let Line::Step(Taken { out, .. }) = line {
                     sends.extend(out.sends.into_iter().map(|(dst, _, digest)| (*node, dst, digest)));
                 }

@@ -1,12 +1,12 @@
 //! The common history of all nodes: every vote that became durable, the values that were chosen by
 //! these votes, and the messages that left a node.
 
+use super::machine::Traced;
 use super::verdicts::Broken;
 use crate::display;
 use crate::properties::founding::{founds, is_vote};
 use crate::properties::judge::Rule;
 use imbl::ordmap::DiffItem;
-use paxos_model::kv::{Command, Kv};
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
@@ -16,9 +16,10 @@ use paxos_model::trace::line::Digest;
 use rustc_hash::FxHashSet;
 use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet};
+use std::marker::PhantomData;
 
 /// The history so far.
-pub(super) struct History {
+pub(super) struct History<M: Traced> {
     /// The members, under the first slot in which they rule.
     ruling: BTreeMap<Slot, Configuration>,
     /// Every node that was ever a member, as far as it is known or has a trace.
@@ -45,6 +46,7 @@ pub(super) struct History {
     pub(super) rules_asked: BTreeSet<&'static str>,
     /// The number of steps that all nodes have completed.
     pub(super) steps: u64,
+    machine: PhantomData<M>,
 }
 
 /// A chosen value.
@@ -57,7 +59,7 @@ struct Chosen {
     ballots: BTreeSet<Ballot>,
 }
 
-impl History {
+impl<M: Traced> History<M> {
     pub(super) fn new(configuration: Configuration) -> Self {
         History {
             whole: configuration.members.keys().copied().collect(),
@@ -73,6 +75,7 @@ impl History {
             founders: BTreeSet::new(),
             rules_asked: BTreeSet::new(),
             steps: 0,
+            machine: PhantomData,
         }
     }
 
@@ -127,14 +130,14 @@ impl History {
     }
 
     /// Records the write that a client asks for.
-    pub(super) fn ask(&mut self, message: &MessageOf<Kv>) {
+    pub(super) fn ask(&mut self, message: &MessageOf<M>) {
         if let Message::Request { request: Request::Write { act, .. }, .. } = message {
             self.asked.insert(Digest::of(act));
         }
     }
 
     /// Records that what a node had saved is durable: its votes and its snapshot.
-    pub(super) fn stored(&mut self, node: Id, before: &Durable<Kv>, after: &Durable<Kv>, broken: &mut Broken) {
+    pub(super) fn stored(&mut self, node: Id, before: &Durable<M>, after: &Durable<M>, broken: &mut Broken) {
         // `diff` visits only what changed.
         for item in before.accepted.diff(&after.accepted) {
             let (slot, ballot) = match item {
@@ -157,7 +160,7 @@ impl History {
         }
     }
 
-    fn vote(&mut self, node: Id, slot: Slot, ballot: Ballot, entry: &message::Entry<Command>, broken: &mut Broken) {
+    fn vote(&mut self, node: Id, slot: Slot, ballot: Ballot, entry: &message::Entry<M::Command>, broken: &mut Broken) {
         let value = Digest::of(entry);
         self.rules_asked.insert(Rule::OneValueABallot.name());
         let configuration = self.at(slot).clone();
@@ -165,7 +168,7 @@ impl History {
         let values = self.votes.entry((slot, ballot)).or_default();
         let in_ballot = chosen.iter().filter(|(_, chosen)| chosen.ballots.contains(&ballot)).map(|(value, _)| value);
         if values.keys().chain(in_ballot).any(|other| *other != value) {
-            let entry = display::entry::<Kv>(entry);
+            let entry = display::entry::<M>(entry);
             let why = format!("a vote in slot {slot} at ballot {ballot} is for `{entry}`, another for another value");
             broken.add(Rule::OneValueABallot, why);
         }
@@ -180,7 +183,7 @@ impl History {
                 let ballots = others.filter(|(_, values)| values.contains_key(&value)).map(|((_, ballot), _)| *ballot);
                 chosen.insert(value, Chosen { first: ballot, since: self.steps, ballots: ballots.collect() });
                 if self.decided.get(&slot).is_some_and(|decided| *decided != value) {
-                    let entry = display::entry::<Kv>(entry);
+                    let entry = display::entry::<M>(entry);
                     let why = format!("in slot {slot}, `{entry}` is chosen, but another value was decided");
                     broken.add(Rule::DecidedIsChosen, why);
                 }
@@ -189,7 +192,7 @@ impl History {
         let other = chosen.iter().find(|(other, _)| **other != value);
         if let (Some(Chosen { first: now, .. }), Some((_, Chosen { first: before, .. }))) = (chosen.get(&value), other)
         {
-            let entry = display::entry::<Kv>(entry);
+            let entry = display::entry::<M>(entry);
             let why = format!(
                 "in slot {slot} another value was chosen at ballot {before}, and `{entry}` was chosen at ballot {now}"
             );
@@ -210,7 +213,7 @@ impl History {
     }
 
     /// Takes in the decisions with which a file begins, in slots where votes may be missing.
-    pub(super) fn decided_before(&mut self, durable: &Durable<Kv>, broken: &mut Broken) {
+    pub(super) fn decided_before(&mut self, durable: &Durable<M>, broken: &mut Broken) {
         for (slot, entry) in durable.log.range(..durable.decided.min(self.unseen_below)) {
             self.decide(*slot, Some(entry), broken);
         }
@@ -219,7 +222,7 @@ impl History {
     /// Checks that a node may treat `slot` as decided: its value must have been chosen. `entry` is
     /// the node's entry for the slot, or `None` if the node has none. Violations are added to
     /// `broken`.
-    pub(super) fn decide(&mut self, slot: Slot, entry: Option<&message::Entry<Command>>, broken: &mut Broken) {
+    pub(super) fn decide(&mut self, slot: Slot, entry: Option<&message::Entry<M::Command>>, broken: &mut Broken) {
         self.rules_asked.insert(Rule::DecidedIsChosen.name());
         if slot < self.unseen_below {
             // The traces may lack votes for this slot, so do not require a quorum. Check only that
@@ -228,7 +231,7 @@ impl History {
             let value = Digest::of(entry);
             let is_other = self.chosen.get(&slot).is_some_and(|values| !values.contains_key(&value));
             if is_other || *self.decided.entry(slot).or_insert(value) != value {
-                let entry = display::entry::<Kv>(entry);
+                let entry = display::entry::<M>(entry);
                 let why = format!("decides `{entry}` in slot {slot}, where another value is chosen or decided");
                 broken.add(Rule::DecidedIsChosen, why);
             }
@@ -241,7 +244,7 @@ impl History {
             return;
         };
         if !self.chosen.get(&slot).is_some_and(|values| values.contains_key(&Digest::of(entry))) {
-            let entry = display::entry::<Kv>(entry);
+            let entry = display::entry::<M>(entry);
             broken.add(Rule::DecidedIsChosen, format!("decides `{entry}` in slot {slot}, which no quorum voted for"));
         }
         if self.is_complete() {
@@ -252,7 +255,7 @@ impl History {
             Operation::InSession { act, .. } => self.is_unasked(act) && !(self.has_founders() && founds(slot, entry)),
         };
         if let Some(operation) = entry.operations().iter().find(|operation| self.is_complete() && unasked(operation)) {
-            let operation = display::operation::<Kv>(operation);
+            let operation = display::operation::<M>(operation);
             broken.add(Rule::Validity, format!("slot {slot} holds `{operation}`, which no client asked for"));
         }
     }
@@ -262,7 +265,7 @@ impl History {
         self.at(0).is_quorum(&self.founders)
     }
 
-    fn is_unasked(&self, act: &Act<Command>) -> bool {
+    fn is_unasked(&self, act: &Act<M::Command>) -> bool {
         !self.asked.contains(&Digest::of(act))
     }
 }

@@ -3,18 +3,15 @@
 //! life starts from a state that the node saved.
 
 use super::history::History;
+use super::machine::Traced;
 use super::verdicts::{AT_BORDER, Broken};
-use crate::properties::participants;
+use crate::properties::participants::Stored;
 use crate::properties::transition::{storage_goes_back, stored_or_empty};
-use paxos_model::kv::Kv;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::{Replica, State, Timer};
 use paxos_model::trace::line::{At, Begin, Digest};
 use stateright::actor::Id;
 use std::collections::{BTreeSet, VecDeque};
-
-/// The value that a node saves.
-pub(super) type Stored = participants::Stored<Kv>;
 
 /// A message that the actor has put out and that has not left the node yet.
 struct Waiting {
@@ -26,14 +23,14 @@ struct Waiting {
 }
 
 /// A life, as far as the replay has followed it.
-pub(super) struct Life {
+pub(super) struct Life<M: Traced> {
     pub(super) node: Id,
     pub(super) number: u64,
-    pub(super) replica: Replica<Kv>,
+    pub(super) replica: Replica<M>,
     /// The state in memory; `None` before the first step.
-    pub(super) state: Option<State<Kv>>,
+    pub(super) state: Option<State<M>>,
     /// The value that was saved last.
-    pub(super) saved: Option<Stored>,
+    pub(super) saved: Option<Stored<M>>,
     /// The number of the next step.
     pub(super) step: u64,
     /// The timers that are set, or `None` if that is unknown because the traces begin in the middle
@@ -48,16 +45,16 @@ pub(super) struct Life {
     committed: Option<u64>,
     /// The latest saved state that is known to be durable; `Some(None)` if the disk is empty.
     /// `None` if it is unknown, as when the trace begins in the middle of a life.
-    durable: Option<Option<Stored>>,
+    durable: Option<Option<Stored<M>>>,
     /// The value that was saved last before a file that begins in the middle.
-    before: Option<Stored>,
+    before: Option<Stored<M>>,
     /// Saved values that may have become durable, each with the step that saved it.
-    saves: VecDeque<(u64, Stored)>,
+    saves: VecDeque<(u64, Stored<M>)>,
 }
 
-impl Life {
+impl<M: Traced> Life<M> {
     /// The life as it is at the beginning of a file.
-    pub(super) fn begin(begin: &Begin<Kv>) -> Life {
+    pub(super) fn begin(begin: &Begin<M>) -> Self {
         let replica = Replica::new(begin.configuration.clone(), begin.options.clone());
         let mut life = Life {
             node: begin.node,
@@ -92,7 +89,7 @@ impl Life {
     }
 
     /// Whether another file continues this life where the replay stands.
-    pub(super) fn goes_on(&self, begin: &Begin<Kv>) -> Result<(), String> {
+    pub(super) fn goes_on(&self, begin: &Begin<M>) -> Result<(), String> {
         let At::Middle { step, sent, saved, state } = &begin.at else {
             return Err("it begins with a start of the node".into());
         };
@@ -115,7 +112,7 @@ impl Life {
     /// last save known to be durable, or a later save: the node may have stopped after a write
     /// reached the disk but before its completion was reported. The votes in that later save are
     /// then added to `history`.
-    pub(super) fn ends_with(&mut self, stored: &Option<Stored>, history: &mut History, broken: &mut Broken) {
+    pub(super) fn ends_with(&mut self, stored: &Option<Stored<M>>, history: &mut History<M>, broken: &mut Broken) {
         if self.durable.as_ref() == Some(stored) {
             return;
         }
@@ -146,7 +143,7 @@ impl Life {
     /// Checks a gap in the traces. The node was restarted after this life, and the next trace
     /// begins some restarts later, with the state `stored`. That state must not be older than the
     /// state that this life made durable.
-    pub(super) fn leads_to(&self, stored: &Option<Stored>, broken: &mut Broken) {
+    pub(super) fn leads_to(&self, stored: &Option<Stored<M>>, broken: &mut Broken) {
         let Some(durable) = &self.durable else { return };
         if let Some(why) = storage_goes_back(&stored_or_empty(durable), &stored_or_empty(stored)) {
             broken.add(AT_BORDER[1], format!("after a gap in the traces, the node {why}"));
@@ -154,7 +151,7 @@ impl Life {
     }
 
     /// Records the outputs of a step: the saved value and the messages.
-    pub(super) fn put_out(&mut self, saved: Option<Stored>, sends: impl Iterator<Item = (Id, Digest)>) {
+    pub(super) fn put_out(&mut self, saved: Option<Stored<M>>, sends: impl Iterator<Item = (Id, Digest)>) {
         if let Some(value) = saved {
             self.saves.push_back((self.step, value.clone()));
             self.saved = Some(value);
@@ -168,7 +165,7 @@ impl Life {
     }
 
     /// Records that everything saved up to and including `step` is durable.
-    pub(super) fn commit(&mut self, step: u64, history: &mut History, broken: &mut Broken) {
+    pub(super) fn commit(&mut self, step: u64, history: &mut History<M>, broken: &mut Broken) {
         if step >= self.step {
             broken.add(AT_BORDER[0], format!("step {step} is reported as durable, but was not taken"));
         }
@@ -181,7 +178,7 @@ impl Life {
     }
 
     /// Records that this many of the messages of this life have left the node.
-    pub(super) fn release(&mut self, messages: u64, history: &mut History, broken: &mut Broken) {
+    pub(super) fn release(&mut self, messages: u64, history: &mut History<M>, broken: &mut Broken) {
         if messages > self.sent || messages < self.released {
             let (sent, before) = (self.sent, self.released);
             broken.add(
@@ -220,7 +217,7 @@ impl Life {
 }
 
 /// A stored value in a few words.
-fn told(stored: &Option<Stored>) -> String {
+fn told<M: Traced>(stored: &Option<Stored<M>>) -> String {
     stored.as_ref().map_or_else(
         || "nothing".into(),
         |stored| {

@@ -23,12 +23,14 @@ mod explore;
 mod files;
 mod history;
 mod life;
+mod machine;
 mod play;
 mod player;
 mod shown;
 #[cfg(test)]
 mod tests;
 mod time;
+mod timeline;
 mod verdicts;
 mod windows;
 
@@ -36,6 +38,8 @@ mod windows;
 pub const NAME: &str = "replay";
 /// The number of latest steps in the page of a counterexample, and on stateright's page.
 const SHOWN: usize = 128;
+/// The number of latest steps that are kept for the Explorer.
+const SHOWN_ON_PAGE: usize = 50_000;
 
 pub use explore::Playback;
 pub use play::{replay, replay_for_page};

@@ -2,29 +2,31 @@
 
 use super::files::{self, Part, Traces};
 use super::history::History;
-use super::life::{Life, Stored};
+use super::life::Life;
+use super::machine::Traced;
 use super::player::Player;
 use super::shown::{Moment, Shown};
+use super::timeline::Timeline;
 use super::verdicts::{self, AT_BORDER, Broken, Replayed};
-use super::{SHOWN, asked};
+use super::{SHOWN, SHOWN_ON_PAGE, asked};
 use crate::display;
 use crate::engine::{NO_PANIC, panic_text};
+use crate::properties::participants::Stored;
 use crate::properties::step::Seen;
 use paxos_model::kv::Kv;
+use paxos_model::mvcc::Mvcc;
+use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::MessageOf;
-use paxos_model::replica::{Replica, State, Timer};
+use paxos_model::replica::{Options, Replica, State, Timer};
 use paxos_model::trace::line::{At, Begin, Digest, Line, Outputs, Taken};
 use paxos_model::trace::{Input, OutputOf};
-use paxos_rules::recorded;
 use rustc_hash::FxHashSet;
 use stateright::actor::{Command as Output, Id};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 
-/// The number of latest steps that are kept for the Explorer.
-const SHOWN_ON_PAGE: usize = 50_000;
 /// Older steps are dropped once the lines of the kept steps exceed this many bytes.
 const BYTES_ON_PAGE: usize = 64 << 20;
 /// The most lines of one node that are followed before the next node has its turn.
@@ -54,22 +56,36 @@ pub fn replay_for_page(paths: &[PathBuf], progress: &mut dyn FnMut(u64)) -> Resu
 }
 
 fn replay_keeping(kept: usize, paths: &[PathBuf], progress: &mut dyn FnMut(u64)) -> Result<Replayed, String> {
-    let Traces { parts, begin, whole, unseen_below } = files::find(paths)?;
+    if files::are_of_mvcc(paths)? {
+        replay_with::<Mvcc>(kept, paths, progress)
+    } else {
+        replay_with::<Kv>(kept, paths, progress)
+    }
+}
+
+fn replay_with<M: Traced>(kept: usize, paths: &[PathBuf], progress: &mut dyn FnMut(u64)) -> Result<Replayed, String> {
+    let Traces { parts, begin, whole, unseen_below } = files::find::<M>(paths)?;
     let paths = |parts: &Vec<Part>| parts.iter().map(|part| part.path.clone()).collect();
     let paths: BTreeMap<Id, Vec<PathBuf>> = parts.iter().map(|(node, parts)| (*node, paths(parts))).collect();
     let mut history = History::new(begin.configuration.clone());
     (history.whole, history.unseen_below) = (whole, unseen_below);
     history.members.extend(parts.keys().copied());
     // If traces are missing, a message that no trace contains is not waited for.
-    let known = if history.is_complete() { None } else { Some(files::all_sends(&paths)?) };
+    let known = if history.is_complete() { None } else { Some(files::all_sends::<M>(&paths)?) };
     let mut play = Play::of(history, known, paths);
     play.kept = kept;
-    let mut players: Vec<Player> = parts.into_iter().map(|(node, parts)| Player::new(node, parts)).collect();
+    play.timeline = Timeline::new(begin.configuration.clone(), begin.options.election.clone());
+    let mut players: Vec<Player<M>> = parts.into_iter().map(|(node, parts)| Player::new(node, parts)).collect();
     for player in &mut players {
         player.read_next()?;
     }
     while play.broken.0.is_empty() && play.turn(&mut players)? {
         progress(play.steps);
+    }
+    for player in &players {
+        if let Some(absence) = player.absence() {
+            play.timeline.end(player.node, absence);
+        }
     }
     let rules = verdicts::rules(play.history.is_complete(), play.history.unseen_below > 0);
     Ok(Replayed {
@@ -83,19 +99,21 @@ fn replay_keeping(kept: usize, paths: &[PathBuf], progress: &mut dyn FnMut(u64))
         chosen: play.history.chosen(),
         rules,
         broken: play.broken.0.into_iter().map(|(rule, why)| (rule.to_owned(), why)).collect(),
-        shown: play.shown,
+        shown: M::keep(play.shown),
+        timeline: play.timeline,
         chosen_ages: play.history.chosen_ages(),
         rules_asked: play.history.rules_asked,
         members: play.history.members.into_iter().collect(),
     })
 }
 
-struct Play {
-    history: History,
+struct Play<M: Traced> {
+    history: History<M>,
     /// Every message that a trace contains as sent; `None` if the traces are complete.
     known: Option<FxHashSet<(Id, Id, Digest)>>,
     paths: BTreeMap<Id, Vec<PathBuf>>,
-    shown: VecDeque<Shown>,
+    shown: VecDeque<Shown<M>>,
+    timeline: Timeline,
     /// How many steps are kept at most, and how many bytes the lines of these have.
     kept: usize,
     bytes: usize,
@@ -108,24 +126,28 @@ struct Play {
     nowhere: u64,
 }
 
-impl Play {
-    fn of(history: History, known: Option<FxHashSet<(Id, Id, Digest)>>, paths: BTreeMap<Id, Vec<PathBuf>>) -> Self {
+impl<M: Traced> Play<M> {
+    fn of(history: History<M>, known: Option<FxHashSet<(Id, Id, Digest)>>, paths: BTreeMap<Id, Vec<PathBuf>>) -> Self {
         let (shown, broken) = (VecDeque::new(), Broken::default());
         let (kept, bytes) = (SHOWN, 0);
-        Play { history, known, paths, shown, kept, bytes, broken, lives: 0, steps: 0, commits: 0, nowhere: 0 }
+        let timeline = Timeline::new(Configuration::of_voters(0), Options::default().election);
+        Play { history, known, paths, shown, timeline, kept, bytes, broken, lives: 0, steps: 0, commits: 0, nowhere: 0 }
     }
 
     /// Gives each node a turn. Returns false when all traces have ended.
-    fn turn(&mut self, players: &mut [Player]) -> Result<bool, String> {
+    fn turn(&mut self, players: &mut [Player<M>]) -> Result<bool, String> {
         // As far as the clocks of the nodes agree, their steps stand in the order of time.
-        let earliest = players.iter().filter_map(Player::time).min();
-        if let Some(until) = earliest
-            && self.turn_until(until.saturating_add(SLICE_US), players)?.0
-        {
-            return Ok(true);
-        }
-        if !self.broken.0.is_empty() {
-            return Ok(false);
+        // If the earliest node waits for a message, only the next in time may go ahead of it: a
+        // node that starts again much later must stay down until then.
+        let unfinished = players.iter().filter(|player| player.next.is_some());
+        let times: BTreeSet<u64> = unfinished.map(|player| player.time().unwrap_or(0)).collect();
+        for until in times {
+            if self.turn_until(until.saturating_add(SLICE_US), players)?.0 {
+                return Ok(true);
+            }
+            if !self.broken.0.is_empty() {
+                return Ok(false);
+            }
         }
         let (moved, waits) = self.turn_until(u64::MAX, players)?;
         if !self.broken.0.is_empty() {
@@ -151,7 +173,7 @@ impl Play {
     /// time `until`. Returns whether any node advanced, and a list of the nodes that wait for a
     /// message. Each entry has the node's index in `players` and the sender of that message.
     /// Returns at once when a rule is broken.
-    fn turn_until(&mut self, until: u64, players: &mut [Player]) -> Result<(bool, Vec<(usize, Id)>), String> {
+    fn turn_until(&mut self, until: u64, players: &mut [Player<M>]) -> Result<(bool, Vec<(usize, Id)>), String> {
         let (mut moved, mut waits) = (false, Vec::new());
         for (index, player) in players.iter_mut().enumerate() {
             for _ in 0..TURN {
@@ -176,7 +198,7 @@ impl Play {
 
     /// Replays the next line of `player`'s trace. A line that delivers a message may have to wait
     /// until the replay has seen that message sent. If `anyhow` is true, the line never waits.
-    fn follow(&mut self, player: &mut Player, anyhow: bool) -> Result<Followed, String> {
+    fn follow(&mut self, player: &mut Player<M>, anyhow: bool) -> Result<Followed, String> {
         let Some(line) = &player.next else { return Ok(Followed::Ended) };
         if let Line::Step(Taken { input: Input::Deliver { src, msg }, .. }) = line
             && !anyhow
@@ -227,7 +249,7 @@ impl Play {
     }
 
     /// Begins a further file. It continues the life in the file before, or a new life.
-    fn begin(&mut self, player: &mut Player, begin: Begin<Kv>) {
+    fn begin(&mut self, player: &mut Player<M>, begin: Begin<M>) {
         match (&mut player.life, &begin.at) {
             (Some(life), At::Middle { .. }) if player.follows => {
                 if let Err(why) = life.goes_on(&begin) {
@@ -265,9 +287,10 @@ impl Play {
         self.lives += 1;
     }
 
-    fn step(&mut self, player: &mut Player, taken: Taken<Kv>) -> Result<(), String> {
+    fn step(&mut self, player: &mut Player<M>, taken: Taken<M>) -> Result<(), String> {
         let place = player.place.clone();
         let (began, bytes) = (player.began(), player.bytes());
+        let follows = !std::mem::take(&mut player.has_gap);
         let life = player.life()?;
         self.steps += 1;
         let stored = life.saved.clone();
@@ -279,7 +302,7 @@ impl Play {
                 "{place}: step {number} follows after {steps} steps; the first step of an incarnation is its start"
             ));
         }
-        let run = || recorded::step(&life.replica, life.node, before.as_ref(), &stored, &taken.input);
+        let run = || M::step(&life.replica, life.node, before.as_ref(), &stored, &taken.input);
         let step = match catch_unwind(AssertUnwindSafe(run)) {
             Ok(step) => step,
             Err(said) => {
@@ -309,16 +332,17 @@ impl Play {
             self.history.decide(slot, after.durable.log.get(&slot), &mut self.broken);
         }
         life.put_out(saved, sends.iter().map(|(dst, message)| (*dst, Digest::of(message))));
-        let moment = |state: &State<Kv>, saved: &Option<Stored>, timers: &Option<BTreeSet<Timer>>| Moment {
+        let moment = |state: &State<M>, saved: &Option<Stored<M>>, timers: &Option<BTreeSet<Timer>>| Moment {
             state: state.clone(),
             saved: saved.clone(),
             timers: timers.iter().flatten().cloned().collect(),
         };
-        let shown = Shown {
+        let mut shown = Shown {
             node: life.node,
             place: (life.number, taken.n),
             us: taken.us,
             began,
+            elapsed_us: 0,
             bytes,
             input: taken.input,
             before: before.as_ref().map(|state| moment(state, &stored, &timers_before)),
@@ -328,12 +352,14 @@ impl Play {
             broke: Vec::new(),
         };
         life.state = Some(after);
+        self.timeline.note(&shown, follows);
+        shown.elapsed_us = self.timeline.now.elapsed_us;
         self.show(shown);
         Ok(())
     }
 
     /// The node must have written down the outputs that the actor puts out now.
-    fn compare(&mut self, place: &str, taken: &Taken<Kv>, again: &Outputs) {
+    fn compare(&mut self, place: &str, taken: &Taken<M>, again: &Outputs) {
         let was = &taken.out;
         if was == again {
             return;
@@ -362,8 +388,8 @@ impl Play {
     fn run_timers(
         &mut self,
         timers: &mut Option<BTreeSet<Timer>>,
-        input: &Input<MessageOf<Kv>, Timer>,
-        outputs: &[OutputOf<Replica<Kv>>],
+        input: &Input<MessageOf<M>, Timer>,
+        outputs: &[OutputOf<Replica<M>>],
     ) {
         let Some(set) = timers else { return };
         if let Input::Timeout(timer) = input
@@ -390,24 +416,24 @@ impl Play {
     /// Judges a step by the rules that hold of every step.
     fn judge(
         &mut self,
-        life: &Life,
-        input: &Input<MessageOf<Kv>, Timer>,
-        (before, stored_before): (&State<Kv>, &Option<Stored>),
-        (after, stored_after): (&State<Kv>, &Option<Stored>),
-        sends: &[(Id, MessageOf<Kv>)],
+        life: &Life<M>,
+        input: &Input<MessageOf<M>, Timer>,
+        (before, stored_before): (&State<M>, &Option<Stored<M>>),
+        (after, stored_after): (&State<M>, &Option<Stored<M>>),
+        sends: &[(Id, MessageOf<M>)],
     ) {
         let seen = Seen { node: life.node, input, before, stored_before, after, stored_after, sends };
         self.history.rules_asked.extend(asked::by_step(&seen).chain([AT_BORDER[3], NO_PANIC]));
-        for (rule, why) in recorded::broken(&life.replica, &seen) {
+        for (rule, why) in M::broken(&life.replica, &seen) {
             self.broken.add(rule, why);
         }
     }
 
-    fn show(&mut self, shown: Shown) {
+    fn show(&mut self, shown: Shown<M>) {
         self.history.steps += 1;
         self.bytes += shown.bytes;
         self.shown.push_back(shown);
-        let is_full = |play: &Play| {
+        let is_full = |play: &Self| {
             let has_room = play.shown.len() <= SHOWN || play.bytes <= BYTES_ON_PAGE;
             play.shown.len() > play.kept || !has_room
         };
@@ -420,14 +446,14 @@ impl Play {
 
     /// Reports the violation when every unfinished node waits for a message from a sender whose
     /// trace is complete. Some node must then have received a message that had not been sent.
-    fn come_from_nowhere(&mut self, players: &[Player]) -> Result<(), String> {
-        let all = files::all_sends(&self.paths)?;
+    fn come_from_nowhere(&mut self, players: &[Player<M>]) -> Result<(), String> {
+        let all = files::all_sends::<M>(&self.paths)?;
         let waiting = players.iter().filter_map(|player| match &player.next {
             Some(Line::Step(Taken { n, input: Input::Deliver { src, msg }, .. })) => Some((player, *n, *src, msg)),
             _ => None,
         });
         let waiting: Vec<_> = waiting.collect();
-        let from_nowhere = |(player, _, src, msg): &&(&Player, _, Id, &MessageOf<Kv>)| {
+        let from_nowhere = |(player, _, src, msg): &&(&Player<M>, _, Id, &MessageOf<M>)| {
             !all.contains(&(*src, player.node, Digest::of(*msg)))
         };
         let mut told: Vec<_> = waiting.iter().filter(from_nowhere).collect();
@@ -437,7 +463,7 @@ impl Play {
         }
         for (player, n, src, msg) in told {
             let (place, node, src) = (&player.place, usize::from(player.node), usize::from(*src));
-            let msg = display::message::<Kv>(msg);
+            let msg = display::message::<M>(msg);
             let why =
                 format!("{place}: in step {n}, node {node} receives a message that node {src} has not sent: {msg}");
             self.broken.add(AT_BORDER[2], why);
@@ -446,8 +472,11 @@ impl Play {
     }
 }
 
+/// Messages with their receivers.
+type Sends<M> = Vec<(Id, MessageOf<M>)>;
+
 /// The messages and the last saved value among the outputs of a step.
-fn sorted(outputs: Vec<OutputOf<Replica<Kv>>>) -> (Vec<(Id, MessageOf<Kv>)>, Option<Stored>) {
+fn sorted<M: Traced>(outputs: Vec<OutputOf<Replica<M>>>) -> (Sends<M>, Option<Stored<M>>) {
     let (mut sends, mut saved) = (Vec::new(), None);
     for output in outputs {
         match output {
@@ -464,6 +493,7 @@ mod tests {
     use super::*;
     use crate::replay::tests::{ballot, begins, entry, history, life};
     use paxos_model::replica::message::Message;
+    use paxos_rules::recorded::Recorded;
     use std::sync::Arc;
 
     /// If a trace begins with a replica that starts from a stored state, the votes in that state
@@ -492,8 +522,8 @@ mod tests {
             let msg = Message::Accept { ballot: ballot(1, 1), slot: 0, entry: entry(val) };
             Input::Deliver { src: 1.into(), msg }
         };
-        let started = recorded::step(&life.replica, node, None, &None, &Input::Start).state.expect("it has a state");
-        let step = recorded::step(&life.replica, node, Some(&started), &None, &accept("a"));
+        let started = Kv::step(&life.replica, node, None, &None, &Input::Start).state.expect("it has a state");
+        let step = Kv::step(&life.replica, node, Some(&started), &None, &accept("a"));
         let (after, (sends, saved)) = (step.state.expect("it votes"), sorted(step.outputs));
         let broken = |input| {
             let mut play = Play::of(history(), None, BTreeMap::new());

@@ -2,28 +2,43 @@
 
 use super::files::{Lines, Part};
 use super::life::Life;
-use paxos_model::kv::Kv;
+use super::machine::Traced;
+use super::timeline::Absence;
 use paxos_model::trace::line::Line;
 use stateright::actor::Id;
 use std::collections::VecDeque;
 
 /// The trace of one node, as far as the replay has followed it.
-pub(super) struct Player {
+pub(super) struct Player<M: Traced> {
     pub(super) node: Id,
     parts: VecDeque<Part>,
     lines: Option<Lines>,
     /// The next line; `None` at the end.
-    pub(super) next: Option<Line<Kv>>,
-    pub(super) life: Option<Life>,
+    pub(super) next: Option<Line<M>>,
+    pub(super) life: Option<Life<M>>,
     /// Whether the present file continues where the one before ends.
     pub(super) follows: bool,
+    /// Whether steps are missing since the last one that was replayed.
+    pub(super) has_gap: bool,
+    /// Whether the node could not write the present file to its end.
+    cut: bool,
     /// The place of the next line.
     pub(super) place: String,
 }
 
-impl Player {
-    pub(super) fn new(node: Id, parts: Vec<Part>) -> Player {
-        Player { node, parts: parts.into(), lines: None, next: None, life: None, follows: false, place: String::new() }
+impl<M: Traced> Player<M> {
+    pub(super) fn new(node: Id, parts: Vec<Part>) -> Self {
+        Player {
+            node,
+            parts: parts.into(),
+            lines: None,
+            next: None,
+            life: None,
+            follows: false,
+            has_gap: false,
+            cut: false,
+            place: String::new(),
+        }
     }
 
     /// Reads the next line, from the next file if the present one has ended.
@@ -39,7 +54,8 @@ impl Player {
                 self.lines = None;
             }
             let Some(part) = self.parts.pop_front() else { return Ok(()) };
-            self.follows = part.follows;
+            (self.follows, self.cut) = (part.follows, part.cut);
+            self.has_gap |= !part.follows;
             self.lines = Some(Lines::open(&part.path)?);
         }
     }
@@ -59,13 +75,23 @@ impl Player {
         self.began().map(|began| began.saturating_add(us))
     }
 
+    /// Why the node takes no further step in its incarnation; `None` if it does take one.
+    pub(super) fn absence(&self) -> Option<Absence> {
+        match &self.next {
+            None if self.cut => Some(Absence::Untraced),
+            None => Some(Absence::Down),
+            Some(Line::Step(taken)) if taken.n == 0 && !self.has_gap => Some(Absence::Down),
+            Some(_) => None,
+        }
+    }
+
     /// The length of the next line.
     pub(super) fn bytes(&self) -> usize {
         self.lines.as_ref().map_or(0, Lines::bytes)
     }
 
     /// The life that the node is in. The error says that the trace has not begun one.
-    pub(super) fn life(&mut self) -> Result<&mut Life, String> {
+    pub(super) fn life(&mut self) -> Result<&mut Life<M>, String> {
         let place = &self.place;
         self.life.as_mut().ok_or_else(|| format!("{place}: the first line does not begin a trace"))
     }

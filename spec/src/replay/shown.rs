@@ -1,5 +1,6 @@
 //! The latest steps of a replay, kept so that they can be shown.
 
+use super::machine::Traced;
 use super::time::time_of_day;
 use crate::properties::participants::Stored;
 use crate::report::StoryStep;
@@ -7,6 +8,7 @@ use crate::scopes::display::{self, Fields};
 use imbl::ordmap::DiffItem;
 use paxos_model::kv::{Entry, Kv, StoreKey, Versioned};
 use paxos_model::machine::StateMachine;
+use paxos_model::mvcc::Mvcc;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::executor::{Executor, Session};
@@ -15,7 +17,7 @@ use paxos_model::replica::{State, Timer};
 use paxos_model::trace::Input;
 use paxos_rules::scopes::story::Told;
 use stateright::actor::Id;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 /// Limits how much of a node's state is listed before the first step shown: at most this many
@@ -26,21 +28,21 @@ const CHANGED_MAX: usize = 60;
 
 /// The state of a node at one point.
 #[derive(Clone)]
-pub(super) struct Moment {
-    pub(super) state: State<Kv>,
-    pub(super) saved: Option<Stored<Kv>>,
+pub(super) struct Moment<M: Traced> {
+    pub(super) state: State<M>,
+    pub(super) saved: Option<Stored<M>>,
     pub(super) timers: Vec<Timer>,
 }
 
-impl Moment {
+impl<M: Traced> Moment<M> {
     /// The state in words.
     pub(super) fn fields(&self) -> Fields {
         display::replica(&self.state, &self.saved, &self.timers)
     }
 
     /// The same state with only the slots, keys and sessions that `cut` selects.
-    pub(super) fn cut(&self, cut: &Cut) -> Moment {
-        let shorten = |durable: &mut Durable<Kv>| {
+    pub(super) fn cut(&self, cut: &Cut) -> Self {
+        let shorten = |durable: &mut Durable<M>| {
             durable.log = durable.log.range(cut.first..).map(|(slot, entry)| (*slot, entry.clone())).collect();
             durable.accepted = durable.accepted.range(cut.first..).map(|(slot, ballot)| (*slot, *ballot)).collect();
         };
@@ -48,16 +50,9 @@ impl Moment {
         shorten(Arc::make_mut(&mut short.state.durable));
         short.saved.iter_mut().for_each(|saved| shorten(Arc::make_mut(saved)));
         let executor = &self.state.executor;
-        let (mut machine, floor) = (Kv::default(), executor.machine.floor());
-        if floor > 0 {
-            machine.put(StoreKey::Floor, Versioned { val: "".into(), ver: floor });
-        }
-        for key in &cut.keys {
-            let Entry { key, val, ver } = executor.machine.get(key);
-            if !val.is_empty() || ver != floor {
-                machine.put(StoreKey::Key(key), Versioned { val, ver });
-            }
-        }
+        // From feature level 2 on, a store shows only a part of itself anyway.
+        let machine =
+            executor.machine.released().map_or_else(|| executor.machine.clone(), |store| cut.store(store).into());
         let sessions = cut.sessions.iter().filter_map(|(id, first)| {
             let session = executor.sessions.get(id)?;
             let done = session.done.range(*first..).map(|(number, done)| (*number, done.clone()));
@@ -79,19 +74,38 @@ pub(super) struct Cut {
 }
 
 impl Cut {
+    fn store(&self, whole: &Kv) -> Kv {
+        let (mut machine, floor) = (Kv::default(), whole.floor());
+        if floor > 0 {
+            machine.put(StoreKey::Floor, Versioned { val: "".into(), ver: floor });
+        }
+        for key in &self.keys {
+            let Entry { key, val, ver } = whole.get(key);
+            if !val.is_empty() || ver != floor {
+                machine.put(StoreKey::Key(key), Versioned { val, ver });
+            }
+        }
+        machine
+    }
+
     /// The selection for consecutive states of one node.
-    pub(super) fn of(moments: &[&Moment]) -> Cut {
+    pub(super) fn of<M: Traced>(moments: &[&Moment<M>]) -> Cut {
         let mut cut = Cut { first: 0, keys: BTreeSet::new(), sessions: BTreeMap::new() };
         let Some(begin) = moments.first() else { return cut };
         let decided = moments.iter().map(|moment| moment.state.durable.decided).min().unwrap_or(0);
         cut.first = decided.saturating_sub(LISTED as Slot);
         let Executor { machine, sessions, .. } = &begin.state.executor;
-        cut.keys.extend(machine.items(None).filter_map(|(place, _)| key_of(place)).take(LISTED));
-        let from = |session: &Session<Kv>| session.done.keys().rev().nth(LISTED - 1).copied().unwrap_or(0);
+        let items = machine.released().into_iter().flat_map(|store| store.items(None));
+        cut.keys.extend(items.filter_map(|(place, _)| key_of(place)).take(LISTED));
+        let from = |session: &Session<M>| session.done.keys().rev().nth(LISTED - 1).copied().unwrap_or(0);
         cut.sessions.extend(sessions.iter().rev().take(LISTED).map(|(id, session)| (*id, from(session))));
         for pair in moments.windows(2) {
             let [before, after] = [pair[0], pair[1]].map(|moment| &moment.state.executor);
-            let changed = after.machine.changes(&before.machine).filter_map(|(place, _)| key_of(place));
+            let stores = after.machine.released().zip(before.machine.released());
+            let changed = stores
+                .into_iter()
+                .flat_map(|(after, before)| after.changes(before))
+                .filter_map(|(place, _)| key_of(place));
             cut.keys.extend(changed.take((LISTED + CHANGED_MAX).saturating_sub(cut.keys.len())));
             for change in before.sessions.diff(&after.sessions) {
                 let (id, session) = match change {
@@ -115,9 +129,39 @@ fn key_of(place: StoreKey) -> Option<Arc<str>> {
     }
 }
 
+/// The latest steps, with the state machine that the nodes ran.
+#[derive(Clone)]
+pub(super) enum Steps {
+    Kv(VecDeque<Shown<Kv>>),
+    Mvcc(VecDeque<Shown<Mvcc>>),
+}
+
+/// Evaluates `$body` with `$shown` bound to the list in `$steps`, whatever its machine.
+macro_rules! with_steps {
+    ($steps:expr, $shown:ident => $body:expr) => {
+        match $steps {
+            $crate::replay::shown::Steps::Kv($shown) => $body,
+            $crate::replay::shown::Steps::Mvcc($shown) => $body,
+        }
+    };
+}
+pub(super) use with_steps;
+
+impl Steps {
+    pub(super) fn len(&self) -> usize {
+        with_steps!(self, shown => shown.len())
+    }
+
+    /// The last `count` steps.
+    pub(super) fn last(&self, count: usize) -> Steps {
+        let left_out = self.len().saturating_sub(count);
+        with_steps!(self, shown => Traced::keep(shown.range(left_out..).cloned().collect()))
+    }
+}
+
 /// A step of a node.
 #[derive(Clone)]
-pub(super) struct Shown {
+pub(super) struct Shown<M: Traced> {
     pub(super) node: Id,
     /// The number of the life, and of the step in that life.
     pub(super) place: (u64, u64),
@@ -126,19 +170,21 @@ pub(super) struct Shown {
     /// The time at which the node began its trace, in microseconds since 1970 on the node's clock.
     /// Nodes of the first release do not record it.
     pub(super) began: Option<u64>,
+    /// The time since the first step of all traces, in microseconds.
+    pub(super) elapsed_us: u64,
     /// The length of its line.
     pub(super) bytes: usize,
-    pub(super) input: Input<MessageOf<Kv>, Timer>,
+    pub(super) input: Input<MessageOf<M>, Timer>,
     /// The node before the step; `None` if that is unknown.
-    pub(super) before: Option<Moment>,
-    pub(super) after: Moment,
-    pub(super) sends: Vec<(Id, MessageOf<Kv>)>,
+    pub(super) before: Option<Moment<M>>,
+    pub(super) after: Moment<M>,
+    pub(super) sends: Vec<(Id, MessageOf<M>)>,
     pub(super) saves: bool,
     /// The rules that the step broke, with the reasons.
     pub(super) broke: Vec<String>,
 }
 
-impl Shown {
+impl<M: Traced> Shown<M> {
     /// Formats the time of this step as a time of day (UTC) by the node's clock. If the trace has
     /// no wall-clock time, gives the seconds since the trace began.
     pub(super) fn time(&self) -> String {
@@ -148,6 +194,16 @@ impl Shown {
     /// The node's clock at this step, in milliseconds since 1970; `None` if the trace lacks it.
     pub(super) fn clock_ms(&self) -> Option<u64> {
         self.began.map(|began| began.saturating_add(self.us) / 1000)
+    }
+
+    /// Whether the node starts for the first time since it began its trace.
+    pub(super) fn is_first_start(&self) -> bool {
+        self.place == (0, 0)
+    }
+
+    /// What a start is called. If the node crashed, it did so earlier: after its step before.
+    fn start_in_words(&self) -> &'static str {
+        if self.is_first_start() { "starts" } else { "starts again" }
     }
 
     /// An identifier of the step for use in links: node, life, step number and time in
@@ -161,21 +217,21 @@ impl Shown {
     /// step sends. A number does not match inside a longer number or a name.
     pub(super) fn has(&self, wanted: &str) -> bool {
         let input = match &self.input {
-            Input::Start => "crashes and starts again".into(),
+            Input::Start => self.start_in_words().into(),
             Input::Timeout(timer) => display::timer(timer),
-            Input::Deliver { msg, .. } => display::message::<Kv>(msg),
+            Input::Deliver { msg, .. } => display::message::<M>(msg),
         };
         !wanted.is_empty()
             && (has_text(&input, wanted)
-                || self.sends.iter().any(|(_, message)| has_text(&display::message::<Kv>(message), wanted)))
+                || self.sends.iter().any(|(_, message)| has_text(&display::message::<M>(message), wanted)))
     }
 
     /// The step in words. It is the step with this `number` in the story.
     pub(super) fn told(&self, number: usize, is_member: impl Fn(Id) -> bool) -> StoryStep {
         let who = |node: usize| if is_member(node.into()) { format!("node {node}") } else { "client".to_owned() };
-        let both: Vec<&Moment> = self.before.iter().chain([&self.after]).collect();
+        let both: Vec<&Moment<M>> = self.before.iter().chain([&self.after]).collect();
         let cut = Cut::of(&both);
-        let told = Told::<Kv> {
+        let told = Told::<M> {
             node: self.node.into(),
             input: &self.input,
             before: self.before.as_ref().map(|before| before.cut(&cut).fields()).unwrap_or_default(),
@@ -186,8 +242,8 @@ impl Shown {
         };
         let mut step = told.step(number, who);
         let (life, taken) = self.place;
-        if self.input == Input::Start && life == 0 {
-            step.what = format!("{} starts", step.actor);
+        if self.input == Input::Start {
+            step.what = format!("{} {}", step.actor, self.start_in_words());
         }
         let seconds = self.us as f64 / 1e6;
         step.what = format!("{} [incarnation {life}, step {taken}, {seconds:.3} s]", step.what);

@@ -2,8 +2,9 @@
 //! reading of traces, with traces of real nodes.
 
 use super::history::History;
-use super::life::{Life, Stored};
+use super::life::Life;
 use super::verdicts::Broken;
+use crate::properties::participants::Stored;
 use paxos_model::kv::{Command, Kv, Put};
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::configuration::Configuration;
@@ -40,7 +41,7 @@ fn voted(votes: &[(Slot, Ballot, &str)]) -> Durable<Kv> {
 }
 
 /// The history of a cluster of three voters, whose clients have asked for `a` and `b`.
-pub(super) fn history() -> History {
+pub(super) fn history() -> History<Kv> {
     let mut history = History::new(Configuration::of_voters(3));
     for val in ["a", "b"] {
         let request = Request::Write { session: None, act: act(val) };
@@ -51,7 +52,7 @@ pub(super) fn history() -> History {
 
 /// Adds `votes` to `history` in order, and returns the names of the rules that they break. Each
 /// vote is added as if its node had stored nothing before.
-fn broken(history: &mut History, votes: &[(usize, Slot, Ballot, &str)]) -> Vec<&'static str> {
+fn broken(history: &mut History<Kv>, votes: &[(usize, Slot, Ballot, &str)]) -> Vec<&'static str> {
     let mut broken = Broken::default();
     for (node, slot, ballot, val) in votes {
         history.stored((*node).into(), &Durable::default(), &voted(&[(*slot, *ballot, val)]), &mut broken);
@@ -59,7 +60,7 @@ fn broken(history: &mut History, votes: &[(usize, Slot, Ballot, &str)]) -> Vec<&
     broken.0.into_iter().map(|(rule, _)| rule).collect()
 }
 
-fn decided(history: &mut History, slot: Slot, entry: Option<&Entry<Command>>) -> Vec<&'static str> {
+fn decided(history: &mut History<Kv>, slot: Slot, entry: Option<&Entry<Command>>) -> Vec<&'static str> {
     let mut broken = Broken::default();
     history.decide(slot, entry, &mut broken);
     broken.0.into_iter().map(|(rule, _)| rule).collect()
@@ -175,13 +176,13 @@ pub(super) fn begins(at: At<Kv>) -> Begin<Kv> {
 }
 
 /// The beginning of a file in the middle of a life that has saved `saved`.
-fn middle(saved: Option<Stored>) -> At<Kv> {
+fn middle(saved: Option<Stored<Kv>>) -> At<Kv> {
     let replica = Replica::<Kv>::new(Configuration::of_voters(3), Options::default());
     At::Middle { step: 3, sent: 0, saved, state: Box::new(replica.on_start(0.into(), &None, &mut Out::new())) }
 }
 
 /// A life that has saved one of these values in each step, and sent a message after each save.
-pub(super) fn life(saves: &[Durable<Kv>]) -> Life {
+pub(super) fn life(saves: &[Durable<Kv>]) -> Life<Kv> {
     let mut life = Life::begin(&begins(At::Start(None)));
     for value in saves {
         life.put_out(Some(Arc::new(value.clone())), [(Id::from(1), Digest(7))].into_iter());
@@ -209,7 +210,7 @@ fn nothing_leaves_before_what_it_rests_on_is_durable() {
 #[test]
 fn a_node_starts_from_what_was_durable_or_about_to_be() {
     let saves = [voted(&[(0, ballot(1, 0), "a")]), voted(&[(0, ballot(1, 0), "a"), (1, ballot(1, 0), "b")])];
-    let start = |stored: Option<Stored>, committed: bool| {
+    let start = |stored: Option<Stored<Kv>>, committed: bool| {
         let (mut history, mut broken) = (history(), Broken::default());
         let mut life = life(&saves);
         if committed {

@@ -1,13 +1,14 @@
 //! The result of a replay, and the rules by which it judges.
 
-use super::shown::Shown;
+use super::shown::{Steps, with_steps};
+use super::timeline::Timeline;
 use crate::engine::NO_PANIC;
 use crate::properties::judge::Rule;
 use crate::report::{Counterexample, StoryStep};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::trace::line::Digest;
 use stateright::actor::Id;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The rules about the border between the actor, the disk and the network.
 pub(super) const AT_BORDER: [&str; 4] =
@@ -81,7 +82,8 @@ pub struct Replayed {
     /// The rules that were broken, each with the reason. The replay ended there.
     pub broken: Vec<(String, String)>,
     /// The latest steps. A broken rule ends them.
-    pub(super) shown: VecDeque<Shown>,
+    pub(super) shown: Steps,
+    pub(super) timeline: Timeline,
     pub(super) members: Vec<Id>,
     /// The names of the rules that had something to judge.
     pub(super) rules_asked: BTreeSet<&'static str>,
@@ -95,11 +97,22 @@ impl Replayed {
         self.rules_asked.contains(name)
     }
 
+    /// The latest elections, outages and membership changes, a line for each.
+    pub(crate) fn timeline_text(&self) -> String {
+        self.timeline.lines().join("\n")
+    }
+
+    /// The number of steps before those that are kept.
+    pub(super) fn dropped(&self) -> u64 {
+        self.timeline.now.step - self.shown.len() as u64
+    }
+
     /// The latest steps in words, `count` at most.
     pub(super) fn story(&self, count: usize) -> Vec<StoryStep> {
         let is_member = |node| self.members.contains(&node);
-        let left_out = self.shown.len().saturating_sub(count);
-        (1..).zip(self.shown.range(left_out..)).map(|(number, shown)| shown.told(number, is_member)).collect()
+        with_steps!(self.shown.last(count), last => {
+            (1..).zip(&last).map(|(number, shown)| shown.told(number, is_member)).collect()
+        })
     }
 
     /// The violation, in the form that scopes have, with the last steps before it.

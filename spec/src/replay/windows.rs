@@ -1,13 +1,16 @@
 //! Any part of a long trace, as the page of the Explorer asks for it.
 
-use super::shown::{Cut, Moment, Shown};
+use super::machine::Traced;
+use super::shown::{Cut, Moment, Shown, with_steps};
 use super::time::Period;
+use super::timeline::{Absence, Event, Kind, Point};
 use super::verdicts::Replayed;
-use crate::explorer;
+use crate::explorer::{self, server::decode};
+use paxos_model::replica::configuration::Role;
 use paxos_model::trace::line::Digest;
 use serde_json::{Value, json};
 use stateright::actor::Id;
-use std::collections::BTreeSet;
+use std::collections::VecDeque;
 
 /// The most steps of one answer.
 const SIZE_MAX: usize = 4_000;
@@ -23,8 +26,7 @@ pub(super) struct Windows<'a> {
 
 impl<'a> Windows<'a> {
     pub(super) fn new(replayed: &'a Replayed) -> Self {
-        let nodes: BTreeSet<Id> = replayed.shown.iter().map(|shown| shown.node).collect();
-        Windows { replayed, nodes: nodes.into_iter().collect() }
+        Windows { replayed, nodes: replayed.timeline.nodes().collect() }
     }
 
     /// Returns the range of consecutive steps that the page asks for in the URL query string
@@ -43,10 +45,10 @@ impl<'a> Windows<'a> {
         let number = |name: &str| asked(name).and_then(|text| text.parse::<usize>().ok());
         let size = number("size").unwrap_or(SIZE).clamp(1, SIZE_MAX);
         let near = number("around").unwrap_or(total).min(total);
-        let found = if let Some(wanted) = asked("find").map(decoded) {
+        let found = if let Some(wanted) = asked("find").map(decode) {
             self.find(&wanted, near).ok_or_else(|| format!("no step has “{wanted}”"))
         } else if let Some(link) = asked("step") {
-            let index = self.replayed.shown.iter().position(|shown| shown.link() == link);
+            let index = with_steps!(&self.replayed.shown, shown => shown.iter().position(|shown| shown.link() == link));
             index.map(|index| index + 1).ok_or_else(|| "the step of this link is not among these steps".to_owned())
         } else {
             Ok(near)
@@ -60,7 +62,10 @@ impl<'a> Windows<'a> {
     fn find(&self, wanted: &str, after: usize) -> Option<usize> {
         let wanted = wanted.trim().to_lowercase();
         let wanted = wanted.trim_start_matches("ballot ");
-        let shown = &self.replayed.shown;
+        with_steps!(&self.replayed.shown, shown => Self::find_in(shown, wanted, after))
+    }
+
+    fn find_in<M: Traced>(shown: &VecDeque<Shown<M>>, wanted: &str, after: usize) -> Option<usize> {
         let by_time = Period::parse(wanted).map(|period| period.matches(shown.iter().map(Shown::clock_ms)));
         let is_match = |index: &usize| by_time.as_ref().map_or_else(|| shown[*index].has(wanted), |all| all[*index]);
         (after..shown.len()).chain(0..after).find(is_match).map(|index| index + 1)
@@ -74,11 +79,15 @@ impl<'a> Windows<'a> {
     }
 
     /// Builds the Explorer page's data for the steps `from..end`, counted from 0. The data has the
-    /// nodes' states before these steps and, for each step, the new state of the node that took it.
+    /// nodes' states before these steps and, for each step, the new state of the node that took it
+    /// and of any that is absent from then on.
     /// The page opens at the state after the first `at` of these steps.
     pub(super) fn steps(&self, from: usize, end: usize, at: usize) -> Value {
-        let shown = &self.replayed.shown;
-        let state = |moment: &Moment, cut: &Cut| {
+        with_steps!(&self.replayed.shown, shown => self.steps_of(shown, from, end, at))
+    }
+
+    fn steps_of<M: Traced>(&self, shown: &VecDeque<Shown<M>>, from: usize, end: usize, at: usize) -> Value {
+        let state = |moment: &Moment<M>, cut: &Cut| {
             let moment = moment.cut(cut);
             let mut node = explorer::replica(&moment.state);
             node["fields"] = json!(moment.fields());
@@ -100,16 +109,45 @@ impl<'a> Windows<'a> {
             Cut::of(&begins(node).into_iter().chain(after).collect::<Vec<_>>())
         };
         let cuts: Vec<Cut> = self.nodes.iter().map(cut).collect();
-        let first = self.nodes.iter().zip(&cuts).map(|(node, cut)| begins(node).map(|moment| state(moment, cut)));
-        let mut moments = vec![json!({"nodes": first.collect::<Vec<_>>()})];
+        let (timeline, dropped) = (&self.replayed.timeline, self.replayed.dropped());
+        let absence = |node: Id, number: usize| timeline.absence(node, dropped + number as u64);
+        let view = |index: usize, moment: Option<&Moment<M>>, number: usize| {
+            let node = self.nodes[index];
+            let mut view = moment.map(|moment| {
+                let mut view = state(moment, &cuts[index]);
+                view["member"] = match timeline.member(node, &moment.state) {
+                    Some(Role::Voter) => "voter",
+                    Some(Role::Learner) => "learner",
+                    None => "none",
+                }
+                .into();
+                view
+            });
+            if let Some(absence) = absence(node, number) {
+                show_absent(view.get_or_insert_with(|| json!({"log": [], "fields": []})), absence);
+            }
+            view
+        };
+        let mut latest: Vec<Option<&Moment<M>>> = self.nodes.iter().map(begins).collect();
+        let first: Vec<_> = latest.iter().enumerate().map(|(index, moment)| view(index, *moment, from)).collect();
+        let elapsed_us = shown.get(from.saturating_sub(1)).map_or(0, |shown| shown.elapsed_us);
+        let mut moments = vec![json!({"nodes": first, "elapsed": elapsed_us})];
         let is_member = |node| self.replayed.members.contains(&node);
         for (number, shown) in (from + 1..).zip(shown.range(from..end)) {
-            let after = self.nodes.iter().zip(&cuts);
-            let after = after.map(|(node, cut)| (*node == shown.node).then(|| state(&shown.after, cut)));
+            let mut after = Vec::new();
+            for (index, node) in self.nodes.iter().enumerate() {
+                let steps = *node == shown.node;
+                if steps {
+                    latest[index] = Some(&shown.after);
+                }
+                let changes = steps || absence(*node, number) != absence(*node, number - 1);
+                after.push(changes.then(|| view(index, latest[index], number)).flatten());
+            }
             moments.push(json!({
                 "step": shown.told(number, is_member),
                 "time": shown.time(),
-                "nodes": after.collect::<Vec<_>>(),
+                "elapsed": shown.elapsed_us,
+                "nodes": after,
                 "link": shown.link(),
             }));
         }
@@ -129,10 +167,53 @@ impl<'a> Windows<'a> {
             "description": "What deployed nodes did.",
             "bounds": format!("{} steps of {} nodes", total_in_words(self.replayed), self.nodes.len()),
             "nodes": names,
+            "properties": explorer::properties::meanings(self.replayed.rules.iter().map(|rule| rule.name)),
             "rules": rules.collect::<Vec<_>>(),
         });
-        json!({"about": about, "moments": moments, "trace": true, "first": from, "total": shown.len(), "at": at})
+        json!({
+            "about": about,
+            "moments": moments,
+            "trace": true,
+            "first": from,
+            "total": shown.len(),
+            "at": at,
+            "timeline": timeline.events().map(|event| self.event(event)).collect::<Vec<_>>(),
+            "duration": timeline.now.elapsed_us,
+        })
     }
+
+    /// An event for the page's timeline. A step that is not kept has no number. Times are
+    /// microseconds since the first step of all.
+    fn event(&self, event: &Event) -> Value {
+        let number = |point: Point| point.step.checked_sub(self.replayed.dropped()).filter(|number| *number > 0);
+        json!({
+            "kind": match event.kind {
+                Kind::Election => "election",
+                Kind::Outage => "outage",
+                Kind::Members => "members",
+            },
+            "node": format!("node {}", usize::from(event.node)),
+            "from": number(event.from),
+            "to": number(event.to),
+            "begins": event.from.elapsed_us,
+            "ends": event.to.elapsed_us,
+            "leadsUntil": event.leads_until.map(|point| point.elapsed_us),
+            "time": event.time,
+            "text": event.text,
+        })
+    }
+}
+
+/// Takes the role from a node that does not run. Its log stays as its last step left it.
+fn show_absent(node: &mut Value, absence: Absence) {
+    node["role"] = absence.role().into();
+    node["ballot"] = Value::Null;
+    let why = match absence {
+        Absence::Down => "its process does not run",
+        Absence::Stalled => "its process takes no steps",
+        Absence::Untraced => "its trace is missing here",
+    };
+    node["fields"] = json!([[absence.role(), why]]);
 }
 
 /// How many steps can be looked at.
@@ -141,34 +222,14 @@ fn total_in_words(replayed: &Replayed) -> String {
     if kept as u64 == all { format!("all {all}") } else { format!("the last {kept} of {all}") }
 }
 
-/// Undoes the percent-encoding of a URL.
-fn decoded(text: &str) -> String {
-    let mut bytes = Vec::new();
-    let mut rest = text.as_bytes();
-    while let Some((byte, after)) = rest.split_first() {
-        let code = after.get(..2).filter(|_| *byte == b'%').and_then(|code| std::str::from_utf8(code).ok());
-        match code.and_then(|code| u8::from_str_radix(code, 16).ok()) {
-            Some(byte) => {
-                bytes.push(byte);
-                rest = &after[2..];
-            }
-            None => {
-                bytes.push(*byte);
-                rest = after;
-            }
-        }
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
-}
-
 #[cfg(test)]
 mod tests {
-    use super::decoded;
+    use super::decode;
 
     #[test]
     fn what_a_reader_looks_for_arrives_as_it_was_typed() {
-        assert_eq!(decoded("12%3A03%3a07"), "12:03:07");
-        assert_eq!(decoded("k%C3%B6%"), "kö%");
-        assert_eq!(decoded("%zz%4"), "%zz%4");
+        assert_eq!(decode("12%3A03%3a07"), "12:03:07");
+        assert_eq!(decode("k%C3%B6%"), "kö%");
+        assert_eq!(decode("%zz%4"), "%zz%4");
     }
 }

@@ -19,7 +19,7 @@ use std::{
 pub const DIRECTORY: &str = "target/check";
 
 /// The path that stands for the standard output.
-const OUTPUT: &str = "-";
+pub(crate) const OUTPUT: &str = "-";
 
 /// Writes `text` to `path`. A regular file is replaced atomically. The path `-` means standard
 /// output. An error is a one-line message that names the path.

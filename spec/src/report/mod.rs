@@ -1,13 +1,17 @@
 //! The results of the check as plain data, and the texts, diagrams and files that are made of them.
 //!
-//! The table of results, the text and diagram of a counterexample, and the JSON are all made of the
-//! same values, so they cannot disagree. This module judges nothing: [`paxos_rules::verdict`] has
-//! the result of each scope, and decides whether a run has passed.
+//! The verdict, the table, the text and diagram of a counterexample, and the JSON are all made of
+//! the same values, so they cannot disagree. This module judges nothing: [`paxos_rules::verdict`]
+//! has the result of each scope, and decides whether a run has passed.
 
+pub(crate) mod bar;
 pub(crate) mod exact_steps;
 pub mod files;
+mod guarantees;
 pub mod progress;
+mod ranges;
 pub mod story;
+pub(crate) mod summary;
 pub mod svg;
 pub mod table;
 pub mod violations;

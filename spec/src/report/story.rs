@@ -5,6 +5,7 @@
 //! step breaks.
 
 use super::{Counterexample, OWN, StoryStep};
+use crate::explorer::ADDRESS;
 use std::fmt::Write;
 
 /// The counterexample as it is printed, and written to a file. Ends with a line break.
@@ -36,7 +37,7 @@ pub fn story(example: &Counterexample) -> String {
         scope => format!("cargo run --bin check -- explore {scope}"),
     };
     let address = example.explore.trim_start_matches('/');
-    let _ = write!(text, "\nTo walk through it: {command}\n  then open http://127.0.0.1:3000/walk{address}\n");
+    let _ = write!(text, "\nTo walk through it: {command}\n  then open http://{ADDRESS}/walk{address}\n");
     text
 }
 
@@ -102,7 +103,7 @@ Node 1 promised ballot 1.2 to node 2, and voted in ballot 0.0 afterwards.
     ! BROKEN: promises-kept: node 1 votes in ballot 0.0 after it promised 1.2
 
 To walk through it: cargo run --bin check -- explore one-slot
-  then open http://127.0.0.1:3000/walk#/steps/1/2/3
+  then open http://127.0.0.1:8300/walk#/steps/1/2/3
 ";
         assert_eq!(story(&samples::counterexample()), expected);
     }

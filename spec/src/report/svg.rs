@@ -2,7 +2,8 @@
 //!
 //! Time runs downwards, with a row for each step. A message is an arrow from the row in which it
 //! was sent to the row in which it arrives. A timer is a circle, a restart a cross. The text beside
-//! the lanes says what happens in each row.
+//! the lanes says what happens in each row, and a dotted line leads to it from the event. No text
+//! stands among the lanes, where an arrow could strike through it.
 //!
 //! Every shape has a class, by which the style sheet of the stateright Explorer colours it, and
 //! also its own colours for other viewers. A step that breaks a rule is red in both: its colour is
@@ -21,6 +22,7 @@ const INDENT: usize = 4;
 const FONT: &str = "font-family='monospace' font-size='12' xml:space='preserve'";
 const LINE: &str = "class='svg-event-line' stroke='#667788' style='fill:none'";
 const SHAPE: &str = "class='svg-event-shape' stroke='#667788' fill='#667788'";
+const GUIDE: &str = "stroke='#b0bac4' stroke-dasharray='1 4'";
 const BROKEN: &str = "style='fill:#d02020;stroke:#d02020'";
 const BROKEN_LINE: &str = "style='fill:none;stroke:#d02020'";
 const BROKEN_TEXT: &str = "style='fill:#d02020;font-weight:bold'";
@@ -28,14 +30,24 @@ const BROKEN_TEXT: &str = "style='fill:#d02020;font-weight:bold'";
 /// The diagram of `steps`. The lanes named in `lanes` come first, in this order, even if nothing
 /// happens there. Those of other nodes and clients follow.
 pub fn sequence_diagram(lanes: &[String], steps: &[StoryStep]) -> String {
+    with_legend(lanes, steps, &[])
+}
+
+/// Like [`sequence_diagram`], with the lines of `legend` below the steps.
+pub(crate) fn with_legend(lanes: &[String], steps: &[StoryStep], legend: &[String]) -> String {
     let lanes = all_lanes(lanes, steps);
     let lane_width = lanes.iter().map(|name| name.chars().count() * CHARACTER + 24).max().unwrap_or(0).max(LANE_MIN);
     let plot = Plot { lane_width, lanes: &lanes };
     let placed = place(steps);
     let rows = placed.last().map_or(0, |last| last.row + last.rows());
-    let widest = placed.iter().map(Placed::text_width).max().unwrap_or(0);
+    let widest = placed
+        .iter()
+        .map(Placed::text_width)
+        .chain(legend.iter().map(|line| line.chars().count() * CHARACTER))
+        .max()
+        .unwrap_or(0);
     let width = plot.right() + widest + MARGIN;
-    let height = MARGIN + (rows + 2) * ROW;
+    let height = MARGIN + (rows + legend.len() + 2) * ROW;
 
     let mut svg = format!(
         "<svg version='1.1' width='{width}' height='{height}' viewBox='0 0 {width} {height}' xmlns='http://www.w3.org/2000/svg'>\n\
@@ -57,9 +69,17 @@ pub fn sequence_diagram(lanes: &[String], steps: &[StoryStep]) -> String {
             escaped(name),
         );
     }
+    for Placed { step, row, .. } in &placed {
+        let (from, to, y) = (plot.x(&step.actor), plot.right() - CHARACTER, plot.y(*row));
+        let _ = writeln!(svg, "<path d='M {from} {y} H {to}' {GUIDE} />");
+    }
     for index in 0..placed.len() {
         draw(&mut svg, &plot, &placed, index);
         write_texts(&mut svg, &plot, &placed[index]);
+    }
+    for (row, line) in (rows + 1..).zip(legend) {
+        let (x, y, line) = (plot.right(), plot.y(row), escaped(line));
+        let _ = writeln!(svg, "<text x='{x}' y='{y}' fill='#667788' {FONT}>{line}</text>");
     }
     svg.push_str("</svg>\n");
     svg
@@ -87,7 +107,7 @@ impl Plot<'_> {
 }
 
 /// A step and its position in the diagram. The step takes one row itself, followed by a row for
-/// each of its `answers` and a row for each rule that it breaks. Row 0 is the state before the
+/// each of its `answers` and rows for each rule that it breaks. Row 0 is the state before the
 /// first step.
 struct Placed<'a> {
     step: &'a StoryStep,
@@ -118,14 +138,14 @@ fn place(steps: &[StoryStep]) -> Vec<Placed<'_>> {
 
 impl Placed<'_> {
     fn rows(&self) -> usize {
-        1 + self.answers.len() + self.step.broke.len()
+        1 + self.texts_below().count()
     }
 
     /// The texts of the rows below the step's own.
     fn texts_below(&self) -> impl Iterator<Item = (String, &'static str)> {
         let answer = |(client, message): &(&str, &str)| (format!("{} → {client}: {message}", self.step.actor), "");
-        let rule = |rule: &String| (shown(rule), BROKEN_TEXT);
-        self.answers.iter().map(answer).chain(self.step.broke.iter().map(rule))
+        let rules = self.step.broke.iter().flat_map(|rule| shown(rule)).map(|line| (line, BROKEN_TEXT));
+        self.answers.iter().map(answer).chain(rules)
     }
 
     fn text_width(&self) -> usize {
@@ -165,18 +185,35 @@ fn label(step: &StoryStep) -> String {
     let number = step.number;
     match &step.kind {
         StepKind::Deliver { src, dst, label } => format!("{number:>2}  {src} → {dst}: {label}"),
+        // Models other than the replica's give every event that is no delivery as a timeout.
+        StepKind::Timeout { node, label } if !step.what.contains("timer") => format!("{number:>2}  {node}: {label}"),
         StepKind::Timeout { node, label } => format!("{number:>2}  {node}: {label} timer"),
+        StepKind::Restart { node } if is_first_start(step) => format!("{number:>2}  {node}: first start"),
         StepKind::Restart { node } => format!("{number:>2}  {node}: restart"),
     }
 }
 
-/// The first 100 characters of a reason. The story has all of it.
-fn shown(rule: &str) -> String {
-    const CHARACTERS_MAX: usize = 100;
-    match rule.char_indices().nth(CHARACTERS_MAX) {
-        Some((end, _)) => format!("{}…", &rule[..end]),
-        None => rule.to_string(),
+/// Whether the step is the first start of a node, as traces have it. It has the kind of a restart.
+fn is_first_start(step: &StoryStep) -> bool {
+    step.what.strip_prefix(&step.actor).is_some_and(|rest| rest.starts_with(" starts ["))
+}
+
+/// The first lines of a reason, broken at spaces. The story has all of it.
+fn shown(rule: &str) -> Vec<String> {
+    const COLUMNS: usize = 80;
+    const LINES_MAX: usize = 3;
+    let (mut lines, mut rest) = (Vec::new(), rule);
+    while let Some((end, _)) = rest.char_indices().nth(COLUMNS) {
+        let (line, after) = rest.split_at(rest[..end].rfind(' ').map_or(end, |space| space + 1));
+        if lines.len() + 1 == LINES_MAX {
+            lines.push(format!("{line}…"));
+            return lines;
+        }
+        lines.push(line.to_owned());
+        rest = after;
     }
+    lines.push(rest.to_owned());
+    lines
 }
 
 fn write_texts(svg: &mut String, plot: &Plot<'_>, placed: &Placed<'_>) {
@@ -187,7 +224,6 @@ fn write_texts(svg: &mut String, plot: &Plot<'_>, placed: &Placed<'_>) {
         let _ =
             writeln!(svg, "<text x='{x}' y='{y}' class='svg-event-label' fill='#203040' {FONT} {colour}>{text}</text>");
     };
-    write(plot.x(&step.actor) + 10, *row, colour, &step.number.to_string());
     write(plot.right(), *row, colour, &label(step));
     for (row, (text, colour)) in (row + 1..).zip(placed.texts_below()) {
         write(plot.right() + INDENT * CHARACTER, row, colour, &text);
@@ -206,6 +242,11 @@ fn draw(svg: &mut String, plot: &Plot<'_>, placed: &[Placed<'_>], index: usize) 
         StepKind::Timeout { node, .. } => {
             let form = if is_broken { BROKEN } else { SHAPE };
             let _ = writeln!(svg, "<circle cx='{}' cy='{}' r='7' {form} />", plot.x(node), plot.y(*row));
+        }
+        StepKind::Restart { node } if is_first_start(step) => {
+            let form = if is_broken { BROKEN } else { SHAPE };
+            let (x, y) = (plot.x(node), plot.y(*row));
+            let _ = writeln!(svg, "<path d='M {} {} h 14 l -7 14 z' {form} />", x - 7, y - 7);
         }
         StepKind::Restart { node } => {
             let line = if is_broken { BROKEN_LINE } else { LINE };
@@ -263,7 +304,7 @@ fn escaped(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{ROW, escaped, sequence_diagram};
+    use super::{ROW, escaped, sequence_diagram, shown};
     use crate::report::{StepKind, samples};
 
     #[test]
@@ -307,6 +348,31 @@ mod tests {
         example.steps[4].actor = "client 3".into();
         example.steps[4].kind = delivered;
         assert_eq!(sequence_diagram(&[], &example.steps).matches("reply(#0").count(), 1);
+    }
+
+    #[test]
+    fn no_text_stands_where_arrows_run() {
+        let svg = sequence_diagram(&[], &samples::counterexample().steps);
+        let numbers = |line: &str, names: [&str; 2]| {
+            names.map(|name| line.split(&format!(" {name}='")).nth(1)?.split('\'').next()?.parse::<usize>().ok())
+        };
+        let arrows = svg.lines().filter(|line| line.contains("marker-end"));
+        let ends = arrows.flat_map(|line| [numbers(line, ["x1", "y1"]), numbers(line, ["x2", "y2"])]);
+        let (right, top) = (ends.clone().filter_map(|[x, _]| x).max(), ends.filter_map(|[_, y]| y).min());
+        let texts: Vec<&str> = svg.lines().filter(|line| line.starts_with("<text")).collect();
+        assert!(right.is_some() && texts.len() > 6);
+        for text in texts {
+            let [x, y] = numbers(text, ["x", "y"]);
+            assert!(x > right.map(|right| right + 40) || y < top, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_long_reason_takes_three_lines_at_most() {
+        let reason = "word → ".repeat(20);
+        assert_eq!((shown(&reason).len(), shown(&reason).concat()), (2, reason));
+        let endless = shown(&"→".repeat(1000));
+        assert!(endless.len() == 3 && endless[2].ends_with('…'));
     }
 
     #[test]

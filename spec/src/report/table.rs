@@ -1,12 +1,12 @@
-//! The table at the end of a run: a row for each scope, the sums, and notes on the whole run.
+//! The table of `--table`: a row for each scope, the sums, and notes on the whole run.
 
 use super::{RunReport, ScopeReport, Verdict};
 use std::fmt::Write;
 
 const HEADERS: [&str; 7] = ["scope", "states", "transitions", "longest path", "time", "k/s", "verdict"];
-const RED: &str = "\x1b[31m";
-const GREEN: &str = "\x1b[32m";
-const PLAIN: &str = "\x1b[0m";
+pub(super) const RED: &str = "\x1b[31m";
+pub(super) const GREEN: &str = "\x1b[32m";
+pub(super) const PLAIN: &str = "\x1b[0m";
 
 /// Renders the table of results and the summary below it, with terminal colours if `coloured`.
 ///

@@ -11,4 +11,5 @@ mod progress;
 mod referee;
 mod refinement;
 mod refines;
+mod store;
 mod without_reductions;

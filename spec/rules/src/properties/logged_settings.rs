@@ -44,10 +44,10 @@ impl LoggedSettings {
     /// `None` if the act is refused, or is not about settings.
     pub(crate) fn after<C: Value>(before: Option<&Self>, slot: Slot, act: &Act<C>) -> Option<Self> {
         match act {
-            Act::RaiseLevel(to) => {
-                let is_next = to.level == before.map_or(0, |before| before.level) + 1;
-                is_next.then(|| Self::raised(slot, to)).filter(Self::is_valid)
-            }
+            Act::RaiseLevel(to) => match before {
+                None => (to.level == 1).then(|| Self::raised(slot, to)).filter(Self::is_valid),
+                Some(before) => before.raised_again(slot, to),
+            },
             Act::ChangeSettings(changes) => before?.changed(slot, changes),
             Act::ChangeMembers { based_on, members } => before?.renamed(slot, *based_on, members),
             Act::Register { based_on, node, registration } => before?.registered(slot, *based_on, *node, registration),
@@ -70,6 +70,15 @@ impl LoggedSettings {
             next_number,
             registered: to.registered.iter().cloned().collect(),
         }
+    }
+
+    /// The settings after an operation in `slot` has raised the level above 1, if `to` names all
+    /// who are members in some later slot. Nothing but the level changes.
+    fn raised_again(&self, slot: Slot, to: &Settings) -> Option<Self> {
+        let is_named = |node: &Id| to.configurations.iter().any(|(_, named)| named.members.contains_key(node));
+        let ruling = self.members.iter().rposition(|(from, _)| *from <= slot + 1).unwrap_or(0);
+        let names_all = self.members[ruling..].iter().all(|(_, members)| members.keys().all(is_named));
+        (to.level == self.level + 1 && names_all).then(|| LoggedSettings { level: to.level, ..self.clone() })
     }
 
     fn is_valid(&self) -> bool {

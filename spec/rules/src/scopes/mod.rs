@@ -6,10 +6,12 @@
 //! - [`referee`] connects the rules ([`crate::properties`]) with the engine, and [`run`] runs a
 //!   scope.
 //! - [`identity`] has the scopes of founding, admission and fencing.
+//! - [`level_2`] has those of transactions, watches, leases and permissions. Both are [`coarse`].
 //! - [`standalone`] has the scopes that are not systems of replicas.
 
 pub mod anywhere;
 pub mod catalogue;
+pub mod coarse;
 #[doc(hidden)]
 pub mod combinations;
 pub mod comparisons;
@@ -18,6 +20,7 @@ pub mod explanation;
 pub mod identity;
 mod identity_cases;
 pub mod laws;
+pub mod level_2;
 pub mod machine;
 mod membership;
 mod network;
@@ -26,7 +29,11 @@ mod probe;
 pub mod referee;
 mod replica_cases;
 pub mod run;
+#[doc(hidden)]
+pub mod shortest;
 pub mod standalone;
+#[doc(hidden)]
+pub mod store;
 pub mod story;
 pub mod witness;
 

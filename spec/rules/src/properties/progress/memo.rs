@@ -35,7 +35,11 @@ pub struct Memo<M: Specified = Kv> {
     /// Maps each situation from which a schedule has succeeded to the smallest number of remaining
     /// rounds that is known to be enough.
     passed: DashMap<Situation, u64, FxBuildHasher>,
+    ignores: Ignores<M>,
 }
+
+/// Whether a replica in this state ignores this input.
+type Ignores<M> = fn(&State<AuditOf<M>>, &Input<MsgOf<M>, Timer>) -> bool;
 
 /// The state of the cluster between two rounds of a fair schedule. It determines the rest of the
 /// run, so a later run that reaches the same situation can reuse a cached success. A run records
@@ -80,7 +84,15 @@ impl<M: Specified> Memo<M> {
             inputs: Arena::new(),
             steps: DashMap::default(),
             passed: DashMap::default(),
+            ignores: |_, _| false,
         }
+    }
+
+    /// Like [`Self::of`], for replicas that never get the inputs which `ignores` picks. That puts a
+    /// fixed bug back from outside, to show what the property finds.
+    #[doc(hidden)]
+    pub fn ignoring(replicas: Vec<Replica<AuditOf<M>>>, ignores: Ignores<M>) -> Self {
+        Memo { ignores, ..Self::of(replicas) }
     }
 
     #[doc(hidden)]
@@ -116,6 +128,9 @@ impl<M: Specified> Memo<M> {
         let key = (node, state, input);
         if let Some(known) = self.steps.get(&key) {
             return Arc::clone(&known);
+        }
+        if (self.ignores)(self.state(state), self.input(input)) {
+            return Arc::new(Step { next: state, outputs: Vec::new() });
         }
         let replica = &self.replicas[usize::from(node)];
         let taken = trace::step(replica, node, Some(self.state(state)), &None, self.input(input));

@@ -1,5 +1,6 @@
 //! The scopes of identity. A group is written as its hosts, the candidate first.
 
+use super::IdentityScope;
 use super::action::Action::{
     self, Add, Arrive, Call, Chore, ChoreAndBreak, Chores, Empty, ForceReplace, Hold, Image, Listen, Meet, Raise, Read,
     Remove, Replace, Restart, Restore, Run, Stop, Upgrade, Write, WriteAndBreak,
@@ -9,7 +10,6 @@ use super::judge::{
     COPY_FENCED, FOREIGN_MET, NEW_STORE_FENCED, NEW_STORE_VOTES, OLD_STORE_FENCED, REMOVED_FENCED,
     SECOND_CLUSTER_FENCED, UNDETECTABLE, WRITE_ANSWERED,
 };
-use super::search::IdentityScope;
 use super::world::Seat;
 
 /// All scopes of identity.

@@ -5,6 +5,7 @@
 
 use super::action::Founding;
 use super::past::{Lineage, Past};
+use super::seen::Event;
 use super::world::World;
 use crate::properties::participants::Msg;
 use paxos_model::kv::Answer;
@@ -44,11 +45,15 @@ pub struct Findings {
     /// The properties that had something to judge, and the witnesses that were seen.
     pub seen: BTreeSet<&'static str>,
     /// The hosts that have voted.
-    pub(super) voters: BTreeSet<usize>,
+    pub voters: BTreeSet<usize>,
+    /// What has happened, in order.
+    pub events: Vec<Event>,
+    /// What clients were told, in words.
+    pub answers: Vec<String>,
 }
 
 impl Findings {
-    pub(super) fn require(&mut self, property: &'static str, holds: bool, why: impl FnOnce() -> String) {
+    pub(in crate::scopes) fn require(&mut self, property: &'static str, holds: bool, why: impl FnOnce() -> String) {
         self.seen.insert(property);
         if !holds {
             self.violated.entry(property).or_insert_with(why);

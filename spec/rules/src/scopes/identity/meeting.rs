@@ -2,6 +2,7 @@
 //! file does what the documentation of [`paxos_model::identity`] asks of the runtime, and decides
 //! nothing itself.
 
+use super::seen::Event;
 use super::world::{ActOf, World};
 use crate::properties::audit::{Audit, Tagged};
 use crate::properties::participants::Msg;
@@ -139,7 +140,9 @@ impl<'a> Meeting<'a> {
         let hello = self.end(callee, caller);
         let verdict = self.take_greeting(&hello, caller, None);
         let answer = self.end(caller, callee);
-        if self.take_greeting(&answer, callee, Some(verdict)).is_ok() && verdict.is_ok() {
+        let own = self.take_greeting(&answer, callee, Some(verdict));
+        self.world.findings.events.push(Event::Handshake([caller, callee], [own, verdict]));
+        if own.is_ok() && verdict.is_ok() {
             self.links.push([answer, hello]);
         }
         self.admit_again(caller);
@@ -209,19 +212,14 @@ impl<'a> Meeting<'a> {
         self.links.retain(|ends| ends.iter().all(&mut admits));
     }
 
-    fn participation(&self, host: usize) -> Participation {
-        let at = &self.world.hosts[host];
-        if at.is_release { Participation::Full } else { at.process().identity.participation(&self.world.view(host)) }
-    }
-
     fn receive(&mut self, host: usize, src: Id, message: Msg) {
-        if self.participation(host).takes_message(&message) {
+        if self.world.participation(host).takes_message(&message) {
             self.handle(host, Some((src, message)), &Timer::Flush);
         }
     }
 
     pub(super) fn fire(&mut self, host: usize, timer: &Timer) {
-        if self.participation(host).takes_timer(timer, self.world.hosts[host].state().executor.applied) {
+        if self.world.participation(host).takes_timer(timer, self.world.hosts[host].state().executor.applied) {
             self.handle(host, None, timer);
         }
     }
@@ -280,6 +278,7 @@ impl<'a> Meeting<'a> {
                 self.hold_message(from, to, message);
             } else if from == to || self.peers(to).any(|peer| peer == from) {
                 self.world.judge_delivery(from, to, &message);
+                self.world.findings.events.push(Event::Message([from, to]));
                 self.receive(to, self.world.node(from), message);
             }
         }
@@ -343,7 +342,7 @@ impl<'a> Meeting<'a> {
         let is_done = |host: &usize| {
             let state = self.world.hosts[*host].state();
             let is_level = state.durable.decided == leader.durable.decided;
-            (is_level || self.participation(*host) == Participation::Excluded) && self.requests(*host).is_empty()
+            (is_level || self.world.participation(*host) == Participation::Excluded) && self.requests(*host).is_empty()
         };
         matches!(&leader.role, Role::Leading(leading) if leading.proposals.is_empty()) && self.group.iter().all(is_done)
     }
@@ -379,11 +378,12 @@ impl<'a> Meeting<'a> {
         let tag = self.world.writes;
         let put = Put { key: tag.to_string().into(), val: "v".into(), ver: None };
         let command = Command::Write { puts: vec![put], atomic: true };
-        let is_served = self.group.contains(&host) && self.participation(host) != Participation::Excluded;
+        let is_served = self.group.contains(&host) && self.world.participation(host) != Participation::Excluded;
         self.world.writes = tag.saturating_add(is_served.into());
         let is_answered = self.submit(host, Act::Apply(Tagged { tag, command }));
         if is_answered {
             self.world.judge_write(host, tag);
+            self.world.findings.events.push(Event::Written(tag));
         }
         is_answered
     }
@@ -401,6 +401,7 @@ impl<'a> Meeting<'a> {
         let query = Query::Keys { prefix: "".into(), start: "".into(), limit: 1 << 8 };
         let Outcome::Answer { applied, answer } = self.ask(host, Request::Read(query))? else { return None };
         self.world.judge_read(host, &answer);
+        self.world.findings.events.push(Event::Read);
         Some(applied)
     }
 

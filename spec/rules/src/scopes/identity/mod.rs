@@ -15,7 +15,7 @@
 //! | `past.rs` | the judge's own account of each disk and cluster |
 //! | `judge.rs` | the safety properties, with their assumptions |
 //! | `recovery.rs` | the property that every member comes to vote |
-//! | `search.rs` | a scope, and its search |
+//! | `seen.rs` | what the Explorer shows of a host and of an action |
 //! | `catalogue.rs` | the scopes |
 
 mod action;
@@ -25,13 +25,44 @@ mod judge;
 mod meeting;
 mod past;
 mod recovery;
-mod search;
+mod seen;
 mod world;
 
 pub use action::{Action, Founding};
 pub use catalogue::{find, scopes};
 pub use judge::Findings;
 pub(super) use judge::{NEW_STORE_VOTES, SAFETY};
-pub use search::IdentityScope;
-pub(super) use search::story;
+pub use seen::{Event, Seen};
 pub use world::{Seat, World};
+
+pub(super) use super::coarse::story;
+use super::coarse::{Coarse, CoarseScope};
+
+/// A scope of identity.
+pub type IdentityScope = CoarseScope<World>;
+
+impl Coarse for World {
+    type Seat = Seat;
+    type Action = Action;
+    const STEPS: &'static str = "coarse steps";
+
+    fn properties() -> Vec<&'static str> {
+        SAFETY.into_iter().chain([recovery::EVERY_MEMBER_VOTES]).collect()
+    }
+
+    fn new(seats: &[Seat]) -> World {
+        World::new(seats)
+    }
+
+    fn apply(&mut self, action: &Action) -> Findings {
+        World::apply(self, action)
+    }
+
+    fn fingerprint(&self) -> u64 {
+        World::fingerprint(self)
+    }
+
+    fn judge_recovery(&self, hosts: &[usize]) -> Findings {
+        World::judge_recovery(self, hosts)
+    }
+}

@@ -7,7 +7,7 @@ use super::past::{Judge, Past};
 use crate::properties::audit::{Audit, Tagged};
 use crate::properties::effect::digest;
 use paxos_model::identity::{
-    Abandoned, Addresses, Calling, History, Identity, Opened, Origin, Record, StoreNumber, View, is_pair,
+    Abandoned, Addresses, Calling, History, Identity, Opened, Origin, Participation, Record, StoreNumber, View, is_pair,
 };
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::{Configuration, Role};
@@ -57,7 +57,7 @@ pub(super) struct Disk {
     /// The replica's state as it was last saved.
     pub(super) durable: Arc<Durable<Audit>>,
     /// The record as of the last crash. A process saves each change at once, and has the latest.
-    record: Record,
+    pub(super) record: Record,
     /// The addresses of the last start.
     addresses: Addresses,
     pub(super) abandoned: Abandoned,
@@ -203,6 +203,11 @@ impl World {
 
     pub(super) fn view(&self, host: usize) -> View {
         View::of(self.seat(host).file, self.hosts[host].state(), &self.hosts[host].disk().durable)
+    }
+
+    pub(super) fn participation(&self, host: usize) -> Participation {
+        let at = &self.hosts[host];
+        if at.is_release { Participation::Full } else { at.process().identity.participation(&self.view(host)) }
     }
 
     fn start_empty(&mut self, host: usize, founding: Founding) {

@@ -163,11 +163,11 @@ impl Search<'_> {
     fn try_act(&mut self, before: &Pair, act: Act<Tagged>, depth: Option<usize>) -> Result<(), Broken> {
         let (slot, mut pair) = (before.executor.applied, before.clone());
         self.path.push((slot, act.clone()));
+        let allowed = LoggedSettings::after(before.reference.settings.as_ref(), slot, &act).is_some();
         let verdict = self.apply(&mut pair, &Entry::Batch([operation(slot, act)].into()));
         if let Some(why) = sessions::differ(&mut pair.reference, &pair.executor) {
             return Err(self.broken(&pair, &why));
         }
-        let allowed = pair.reference.settings.as_ref().is_some_and(|settings| settings.since() == slot + 1);
         if verdict != Some(Verdict::Done(Done::Set { allowed, settings: pair.executor.settings.clone() })) {
             let outcome = if allowed { "accepted" } else { "refused" };
             return Err(self.broken(&pair, &format!("does not answer that the act was {outcome}, with its settings")));

@@ -93,6 +93,13 @@ fn leaders(cluster: &Cluster<'_>) -> Result<(), Broken> {
         let sends = leader.forward(&change);
         leader.expect("whether it promotes a node that has reported no slot", proposes(&sends, &change), should)?;
     }
+    // A learner of a lower level cannot apply the log, however near it is.
+    for level in [0, 1] {
+        let (mut leader, change) = (leader.clone(), operation(2, naming(2, &configuration(&[1, 2, 3], &[]))));
+        leader.deliver(3, Message::KnownLevel { ballot: leader.ballot(), level, decided: Some(COMPLETE) });
+        let sends = leader.forward(&change);
+        leader.expect("whether it promotes a learner that is up to date", proposes(&sends, &change), level == 1)?;
+    }
     Ok(())
 }
 

@@ -1,22 +1,47 @@
-//! A scope of identity, and its breadth-first search.
+//! A scope whose steps are whole exchanges between hosts, and its breadth-first search.
 
-use super::action::Action;
-use super::judge::{Findings, SAFETY};
-use super::recovery::EVERY_MEMBER_VOTES;
-use super::world::{Seat, World};
+use super::identity::Findings;
 use crate::engine::{NO_PANIC, resident_bytes};
 use crate::scopes::run::RunOptions;
 use crate::verdict::{
     Counterexample, PropertyReport, ScopeReport, ScopeRun, StepKind, StoryStep, Verdict, collision_odds,
 };
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::fmt::{Debug, Display};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
+
+/// A few hosts and their judge.
+pub trait Coarse: Clone + 'static {
+    /// What is fixed about a host.
+    type Seat: Clone + Debug + Send + Sync;
+    /// A step.
+    type Action: Clone + Debug + Display + Send + Sync;
+    /// What the bounds call the steps.
+    const STEPS: &'static str;
+
+    /// The properties that the judge knows.
+    fn properties() -> Vec<&'static str>;
+
+    /// The world before any step.
+    fn new(seats: &[Self::Seat]) -> Self;
+
+    /// Takes a step, and returns what the judge has found in it.
+    fn apply(&mut self, action: &Self::Action) -> Findings;
+
+    /// A hash of all that can change.
+    fn fingerprint(&self) -> u64;
+
+    /// Judges what becomes of `hosts` if faults end in this state.
+    fn judge_recovery(&self, _hosts: &[usize]) -> Findings {
+        Findings::default()
+    }
+}
 
 /// A world, a script, and the actions that may follow in every order.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-pub struct IdentityScope {
+pub struct CoarseScope<W: Coarse> {
     /// Its name.
     pub name: &'static str,
     /// What the scope checks, in one sentence.
@@ -24,39 +49,38 @@ pub struct IdentityScope {
     /// Whether `check` visits the scope by default.
     pub default: bool,
     /// The hosts.
-    pub seats: Vec<Seat>,
+    pub seats: Vec<W::Seat>,
     /// What happens before the search.
-    pub script: Vec<Action>,
+    pub script: Vec<W::Action>,
     /// Sets of actions, each with the number of steps that a run may take from it.
-    pub moves: Vec<(u8, Vec<Action>)>,
-    /// The hosts of which [`World::judge_recovery`] must hold in each state, if any.
+    pub moves: Vec<(u8, Vec<W::Action>)>,
+    /// The hosts of which [`Coarse::judge_recovery`] must hold in each state, if any.
     pub recovering: Vec<usize>,
     /// What must happen in some run.
     pub witnesses: Vec<&'static str>,
 }
 
 /// A state that is still to be visited.
-struct Visit {
-    world: World,
+struct Visit<W: Coarse> {
+    world: W,
     /// How many steps are left of each set of actions.
     left: Vec<u8>,
-    path: Vec<Action>,
+    path: Vec<W::Action>,
 }
 
 /// What a search has found so far.
-#[derive(Default)]
-struct Search {
+struct Search<W: Coarse> {
     /// For each state, the steps that were left at each visit.
     visited: BTreeMap<u64, Vec<Vec<u8>>>,
     transitions: u64,
     depth: usize,
     seen: BTreeSet<&'static str>,
-    violated: BTreeMap<&'static str, (Vec<Action>, String)>,
+    violated: BTreeMap<&'static str, (Vec<W::Action>, String)>,
 }
 
-impl Search {
+impl<W: Coarse> Search<W> {
     /// Notes what `step` finds at the end of `path`. Returns false if it panics.
-    fn judge(&mut self, path: &[Action], sought: Option<&str>, step: impl FnOnce() -> Findings) -> bool {
+    fn judge(&mut self, path: &[W::Action], sought: Option<&str>, step: impl FnOnce() -> Findings) -> bool {
         let ran = catch_unwind(AssertUnwindSafe(step));
         let has_ended = ran.is_ok();
         let findings = ran.unwrap_or_else(|panic| {
@@ -74,27 +98,29 @@ impl Search {
     }
 }
 
-impl IdentityScope {
+impl<W: Coarse> CoarseScope<W> {
     /// The properties that can be violated.
     pub fn properties(&self) -> Vec<&'static str> {
-        SAFETY.into_iter().chain([EVERY_MEMBER_VOTES, NO_PANIC]).collect()
+        W::properties().into_iter().chain([NO_PANIC]).collect()
     }
 
     /// Its bounds, in words.
     pub fn bounds(&self) -> String {
-        let set = |(steps, actions): &(u8, Vec<Action>)| format!("{steps} of {}", actions.len());
+        let set = |(steps, actions): &(u8, Vec<W::Action>)| format!("{steps} of {}", actions.len());
         let moves: Vec<String> = self.moves.iter().map(set).collect();
         let recovery = if self.recovering.is_empty() { "" } else { ", recovery checked" };
         let (hosts, moves) = (self.seats.len(), moves.join(" and "));
-        format!("{hosts} hosts, a scripted beginning, then up to {moves} coarse steps in every order{recovery}")
+        let script = if self.script.is_empty() { "" } else { "a scripted beginning, then " };
+        format!("{hosts} hosts, {script}up to {moves} {} in every order{recovery}", W::STEPS)
     }
 
     /// Visits every state, for `time` at most. Stops at the first violation.
     #[allow(clippy::disallowed_methods, reason = "the check is timed; what it checks is not")]
     pub fn search(&self, options: &RunOptions, time: Option<Duration>) -> ScopeRun {
         let (start, sought) = (Instant::now(), options.property.as_deref());
-        let mut search = Search { seen: BTreeSet::from([NO_PANIC]), ..Search::default() };
-        let mut world = World::new(&self.seats);
+        let (visited, transitions, depth, violated) = Default::default();
+        let mut search = Search::<W> { visited, transitions, depth, seen: BTreeSet::from([NO_PANIC]), violated };
+        let mut world = W::new(&self.seats);
         let has_begun = self.script.iter().all(|action| search.judge(&[], sought, || world.apply(action)));
         // A witness must show in the search, and not only in the script.
         search.seen.retain(|name| !self.witnesses.contains(name));
@@ -129,7 +155,7 @@ impl IdentityScope {
     }
 
     /// Returns `visit` if it can lead to anything new.
-    fn reach(&self, search: &mut Search, visit: Visit, sought: Option<&str>) -> Option<Visit> {
+    fn reach(&self, search: &mut Search<W>, visit: Visit<W>, sought: Option<&str>) -> Option<Visit<W>> {
         let earlier = search.visited.entry(visit.world.fingerprint()).or_default();
         if earlier.iter().any(|left| left.iter().zip(&visit.left).all(|(then, now)| then >= now)) {
             return None;
@@ -142,7 +168,7 @@ impl IdentityScope {
         visit.left.iter().any(|steps| *steps > 0).then_some(visit)
     }
 
-    fn report(&self, search: &Search, why_incomplete: Option<String>, seconds: f64) -> ScopeReport {
+    fn report(&self, search: &Search<W>, why_incomplete: Option<String>, seconds: f64) -> ScopeReport {
         let exhausted = why_incomplete.is_none();
         let verdict = |name: &&str| match (self.witnesses.contains(name), search.seen.contains(name)) {
             _ if search.violated.contains_key(name) => Verdict::Violated,
@@ -170,15 +196,15 @@ impl IdentityScope {
         }
     }
 
-    fn story(&self, property: &str, (path, why): &(Vec<Action>, String)) -> Counterexample {
-        let beginning = self.script.iter().map(Action::to_string).collect();
+    fn story(&self, property: &str, (path, why): &(Vec<W::Action>, String)) -> Counterexample {
+        let beginning = self.script.iter().map(ToString::to_string).collect();
         Counterexample { explanation: why.clone(), beginning, ..story(self.name, property, path) }
     }
 }
 
 /// The steps of `path`, whose last one violates `property`, without an explanation.
-pub(in crate::scopes) fn story(scope: &str, property: &str, path: &[Action]) -> Counterexample {
-    let step = |(number, action): (usize, &Action)| StoryStep {
+pub(super) fn story<A: Display>(scope: &str, property: &str, path: &[A]) -> Counterexample {
+    let step = |(number, action): (usize, &A)| StoryStep {
         number,
         actor: scope.into(),
         what: action.to_string(),

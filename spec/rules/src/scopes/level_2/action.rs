@@ -1,0 +1,184 @@
+//! What can happen in a scope of level 2, and how that is told.
+
+use std::fmt;
+
+/// The digits of the hosts that reach each other. The first one leads, or tries to.
+pub type Group = &'static str;
+
+/// The hosts of a group.
+pub(super) fn hosts(group: Group) -> impl Iterator<Item = usize> {
+    group.bytes().map(|digit| usize::from(digit - b'0'))
+}
+
+/// One step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Action {
+    /// The group exchanges messages until nothing is left to do.
+    Run(Group, Loss),
+    /// A request arrives at a host, and then the group runs. The group may be empty.
+    Ask(usize, Ask, Group, Loss),
+    /// A host crashes, and starts from what it has saved.
+    Restart(usize),
+    /// A full disk makes the replica of a host start from what it has saved. The host's watchers
+    /// and lease timers stay.
+    Reload(usize),
+    /// A host restarts with a release that supports feature level 2.
+    Upgrade(usize),
+    /// The watchers resume at a host, however far it is behind.
+    Resume(usize),
+    /// The watchers' host wakes those that must poll, and each that is awake polls one revision.
+    Poll,
+    /// Each watcher polls one revision, also one that waits: so it learns its progress.
+    PollAll,
+    /// So many half seconds pass, while the group runs.
+    Pass(u8, Group, Others),
+    /// So many half seconds pass, while no host reaches another and all have noticed that.
+    Outage(u8),
+    /// So many half seconds pass, while all hosts are paused.
+    Freeze(u8),
+}
+
+/// The messages that are lost within a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Loss {
+    /// None.
+    Nothing,
+    /// `Accepted`: an entry may be chosen, and nobody knows.
+    Votes,
+    /// Heartbeats: the leader alone knows what is decided.
+    Heartbeats,
+}
+
+/// What the hosts outside a group do while time passes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Others {
+    /// Nothing. Their clocks go on.
+    Paused,
+    /// They time their leases, and have not noticed that they are alone.
+    CutOff,
+}
+
+/// A request. The user asks for what concerns keys and leases, and the administrator for the rest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Ask {
+    /// Opens the session in which all commands are sent.
+    Session,
+    /// A transaction that reads all keys. If `a` exists, it deletes `a` and writes `b`; otherwise
+    /// it writes both.
+    Txn,
+    /// Writes one key.
+    Put(&'static str),
+    /// Writes `a` and `b` with the lease.
+    PutLeased,
+    /// Writes `a` with the command of feature level 1.
+    ReleasedWrite,
+    /// Sends the user's last command again under its operation id. A host at feature level 2 sends
+    /// a write of level 1 in the new form.
+    Retry,
+    /// A linearizable range of all keys.
+    Range,
+    /// A range of all keys, from the host's own state.
+    LocalRange,
+    /// Resumes the watchers, once a linearizable read has confirmed the host's state.
+    Watch,
+    /// Compacts to the newest revision.
+    Compact,
+    /// Grants the lease. It always has the same ID.
+    Grant,
+    /// Renews the lease.
+    Renew,
+    /// Revokes the lease.
+    Revoke,
+    /// Makes the administrator, and enforces permissions.
+    Enforce,
+    /// Lets the user write all keys.
+    Permit,
+    /// Takes all permissions from the user.
+    Forbid,
+    /// Removes the user.
+    RemoveUser,
+    /// Raises the feature level to this one, with the settings that the host knows.
+    Raise(u32),
+    /// Makes a host a learner: a new one joins, and a voter is demoted.
+    Learner(usize),
+}
+
+impl Action {
+    /// The host that acts first.
+    pub fn host(&self) -> usize {
+        match *self {
+            Action::Ask(host, ..)
+            | Action::Restart(host)
+            | Action::Reload(host)
+            | Action::Upgrade(host)
+            | Action::Resume(host) => host,
+            Action::Run(group, _) | Action::Pass(_, group, _) => hosts(group).next().unwrap_or_default(),
+            Action::Poll | Action::PollAll | Action::Outage(_) | Action::Freeze(_) => 0,
+        }
+    }
+}
+
+fn running(group: Group, loss: Loss) -> String {
+    let loss = match loss {
+        Loss::Nothing => "",
+        Loss::Votes => ", and votes are lost",
+        Loss::Heartbeats => ", and heartbeats are lost",
+    };
+    match hosts(group).map(|host| host.to_string()).collect::<Vec<_>>().as_slice() {
+        [] => "no message arrives".into(),
+        [only] => format!("host {only} runs alone"),
+        [first, others @ ..] => format!("host {first} leads host {}{loss}", others.join(" and host ")),
+    }
+}
+
+impl fmt::Display for Action {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ms = |halves: u8| u64::from(halves) * super::leases::TICK_MS;
+        match *self {
+            Action::Run(group, loss) => f.write_str(&running(group, loss)),
+            Action::Ask(host, ask, group, loss) => write!(f, "host {host} is asked to {ask}; {}", running(group, loss)),
+            Action::Restart(host) => write!(f, "host {host} restarts"),
+            Action::Reload(host) => write!(f, "a full disk sets host {host} back to what it has saved"),
+            Action::Upgrade(host) => write!(f, "host {host} is upgraded"),
+            Action::Resume(host) => write!(f, "the watchers resume at host {host}"),
+            Action::Poll => f.write_str("the watchers that are awake or woken poll"),
+            Action::PollAll => f.write_str("all watchers poll"),
+            Action::Pass(halves, group, others) => {
+                let others = if others == Others::Paused { "paused" } else { "cut off" };
+                write!(f, "for {} ms, {}; any other is {others}", ms(halves), running(group, Loss::Nothing))
+            }
+            Action::Freeze(halves) => write!(f, "for {} ms, all hosts are paused", ms(halves)),
+            Action::Outage(halves) => write!(f, "for {} ms, no host has a quorum", ms(halves)),
+        }
+    }
+}
+
+impl fmt::Display for Ask {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Ask::Put(key) => return write!(f, "write {key}"),
+            Ask::Raise(level) => return write!(f, "raise the feature level to {level}"),
+            Ask::Learner(host) => return write!(f, "make host {host} a learner"),
+            Ask::Session => "open a session",
+            Ask::Txn => "do a transaction",
+            Ask::PutLeased => "write two keys with the lease",
+            Ask::ReleasedWrite => "write as at feature level 1",
+            Ask::Retry => "repeat the user's last command",
+            Ask::Range => "read all keys",
+            Ask::LocalRange => "read all keys locally",
+            Ask::Watch => "watch",
+            Ask::Compact => "compact",
+            Ask::Grant => "grant the lease",
+            Ask::Renew => "renew the lease",
+            Ask::Revoke => "revoke the lease",
+            Ask::Enforce => "enforce permissions",
+            Ask::Permit => "let the user write",
+            Ask::Forbid => "take the user's permissions",
+            Ask::RemoveUser => "remove the user",
+        })
+    }
+}

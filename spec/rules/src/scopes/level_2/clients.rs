@@ -1,0 +1,317 @@
+//! The requests of clients, sent as the service sends them, and the judgment of their answers.
+
+use super::action::Ask;
+use super::judge::{
+    OUTDATED, OVERLAPPED, PERMISSIONS, READ_DENIED, REPLY_KEPT, REPLY_WITHHELD, REVISIONS, SERIALIZABLE, WRITE_DENIED,
+};
+use super::leases::{LEASE, TTL_MS};
+use super::serial::Shown;
+use super::world::{CLIENT, World};
+use paxos_model::kv;
+use paxos_model::mvcc::{
+    self, Answer, Call, Caller, Command, Compare, Delete, FirstToken, KeyRange, Maintenance, Mvcc, Operation,
+    Permission, Put, Query, Range, Read, Relation, Reply, Returned, Revision, Target, TokenChange, Txn, UserChange,
+};
+use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::configuration::Role;
+use paxos_model::replica::message::{Act, Done, Message, OperationId, Outcome, OutcomeOf, Request, SessionId};
+use paxos_model::replica::settings::Settings;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The name of the user, and the hash of the user's token.
+const USER: &str = "user";
+/// The same of the administrator.
+const ADMIN: &str = "admin";
+
+pub(super) fn user() -> Caller {
+    Caller::Token(USER.into())
+}
+
+fn is_of_user(command: &Command) -> bool {
+    match command {
+        Command::Call(call) => call.caller == user(),
+        other => matches!(other, Command::Write { .. }),
+    }
+}
+
+/// What a request waits for.
+#[derive(Clone, Debug, Hash)]
+enum Awaited {
+    /// The result of an act that is no command.
+    Act,
+    /// The reply to the command with this sequence number.
+    Reply(u64),
+    /// A linearizable read, after which the reply that the session has kept may be shown.
+    Confirmation(u64, Arc<Returned>),
+    /// A linearizable read, after which the watchers resume.
+    Watch,
+    Range,
+    LocalRange,
+}
+
+/// A request without an answer.
+#[derive(Clone, Debug, Hash)]
+struct Pending {
+    host: usize,
+    awaited: Awaited,
+    /// When it began: the first slot that no host had applied, and the first that its host had not.
+    began: (Slot, Slot),
+    /// The revision that its answer must reach.
+    floor: Revision,
+}
+
+/// All clients. They share one session, and acknowledge nothing in it.
+#[derive(Clone, Debug, Default, Hash)]
+pub(super) struct Clients {
+    session: Option<SessionId>,
+    /// Each command with the time at which it was first sent. Sequence numbers begin at 1.
+    commands: Vec<(Command, u64)>,
+    /// How many requests were sent.
+    requests: u64,
+    /// The highest number of a request that was answered.
+    answered: u64,
+    pending: BTreeMap<u64, Pending>,
+    /// The highest revision of any answer.
+    revision: Revision,
+    /// The highest revision that a range has shown at each host.
+    revisions: BTreeMap<usize, Revision>,
+}
+
+impl Clients {
+    pub(super) fn disconnect(&mut self, host: usize) {
+        self.pending.retain(|_, pending| pending.host != host);
+    }
+
+    pub(super) fn command(&self, sequence: u64) -> &(Command, u64) {
+        &self.commands[sequence as usize - 1]
+    }
+
+    /// Whether `host` waits for the reply to an expiry.
+    pub(super) fn is_expiring(&self, host: usize) -> bool {
+        let is_expiry = |sequence| matches!(self.command(sequence).0, Command::Maintain(_));
+        let mut of_host = self.pending.values().filter(|pending| pending.host == host);
+        of_host.any(|pending| matches!(pending.awaited, Awaited::Reply(sequence) if is_expiry(sequence)))
+    }
+}
+
+fn range() -> Query {
+    Query::Read(Arc::new((user(), Read::Range(Range::of(KeyRange::all())))))
+}
+
+fn call(request: mvcc::Request) -> Command {
+    Call::new(user(), request).into()
+}
+
+fn change_user(change: UserChange) -> Command {
+    Call::new(Caller::Token(ADMIN.into()), mvcc::Request::Users { change, takes_certificates: false }).into()
+}
+
+fn set_permissions(permissions: Vec<Permission>) -> Command {
+    let token = TokenChange::KeepOr(USER.into());
+    change_user(UserChange::Set { name: USER.into(), permissions: Some(permissions), token })
+}
+
+fn put(key: &str, value: &str, lease: mvcc::LeaseId) -> Operation {
+    Operation::Put(Put { key: key.into(), value: value.into(), lease, ..Put::default() })
+}
+
+fn txn(operations: Vec<Operation>) -> Command {
+    call(mvcc::Request::Txn(Txn::of(operations)))
+}
+
+/// See [`Ask::Txn`].
+fn conditional(value: &str) -> Command {
+    let (a, read) = (KeyRange::one("a".into()), Operation::Range(Range::of(KeyRange::all()).into()));
+    call(mvcc::Request::Txn(Txn {
+        compares: vec![Compare { keys: a.clone(), relation: Relation::Greater, target: Target::Version(0) }],
+        success: vec![Operation::Delete(Delete { keys: a, previous: false }), read.clone(), put("b", value, 0)],
+        failure: vec![read, put("a", value, 0), put("b", value, 0)],
+    }))
+}
+
+impl World {
+    /// Sends a request to `host`. No two commands write the same value.
+    pub(super) fn ask(&mut self, host: usize, ask: Ask) {
+        let value = &(self.clients.commands.len() + 1).to_string();
+        let command = match ask {
+            Ask::Session => return self.send_act(host, Some(Act::OpenSession)),
+            Ask::Raise(level) => return self.send_act(host, self.raise(host, level)),
+            Ask::Learner(learner) => return self.send_act(host, self.make_learner(host, learner)),
+            Ask::Range => return self.send(host, Awaited::Range, self.clients.revision, Request::Read(range())),
+            Ask::Watch => return self.send(host, Awaited::Watch, 0, Request::Read(range())),
+            Ask::LocalRange => {
+                let floor = self.clients.revisions.get(&host).copied().unwrap_or(0);
+                return self.send(host, Awaited::LocalRange, floor, Request::LocalRead(range()));
+            }
+            Ask::Retry => return self.retry(host),
+            Ask::Txn => conditional(value),
+            Ask::Put(key) => txn(vec![put(key, value, 0)]),
+            Ask::PutLeased => txn(vec![put("a", value, LEASE), put("b", value, LEASE)]),
+            Ask::ReleasedWrite => {
+                let put = kv::Put { key: "a".into(), val: value.as_str().into(), ver: None };
+                Command::Write { puts: vec![put], atomic: true }
+            }
+            Ask::Compact => call(mvcc::Request::Compact(self.judge.latest().revision)),
+            Ask::Grant => call(mvcc::Request::Grant { id: LEASE, ttl: TTL_MS as i64 / 1000 }),
+            Ask::Renew => call(mvcc::Request::Renew(vec![LEASE])),
+            Ask::Revoke => call(mvcc::Request::Revoke(LEASE)),
+            Ask::Enforce => {
+                let [number, name, hash, secret] = [ADMIN; 4].map(Arc::from);
+                Maintenance::FirstToken(FirstToken { node: 0, number, name, hash, secret, enforce: true }).into()
+            }
+            Ask::Permit => set_permissions(vec![Permission::Write("".into())]),
+            Ask::Forbid => set_permissions(Vec::new()),
+            Ask::RemoveUser => change_user(UserChange::Remove(USER.into())),
+        };
+        self.submit(host, command);
+    }
+
+    /// See [`Ask::Retry`].
+    fn retry(&mut self, host: usize) {
+        let Some(last) = self.clients.commands.iter().rposition(|(command, _)| is_of_user(command)) else { return };
+        let command = match &self.clients.commands[last].0 {
+            Command::Write { puts, .. } if self.store(host).released().is_none() => {
+                txn(puts.iter().map(|old| put(&old.key, &old.val, 0)).collect())
+            }
+            same => same.clone(),
+        };
+        // The reply may be that of the first attempt, with its revision.
+        self.send_command(host, last as u64 + 1, command, 0);
+    }
+
+    /// Sends a command under a new operation id.
+    pub(super) fn submit(&mut self, host: usize, command: Command) {
+        self.clients.commands.push((command.clone(), self.judge.now));
+        self.send_command(host, self.clients.commands.len() as u64, command, self.clients.revision);
+    }
+
+    /// The attempt of a call is the number of its request.
+    fn send_command(&mut self, host: usize, sequence: u64, mut command: Command, floor: Revision) {
+        if let Command::Call(call) = &mut command {
+            Arc::make_mut(call).attempt = self.clients.requests + 1;
+        }
+        let id = OperationId { session: self.clients.session.expect("the script opens a session"), sequence };
+        let request = Request::Write { session: Some((id, 1)), act: Act::Apply(command) };
+        self.send(host, Awaited::Reply(sequence), floor, request);
+    }
+
+    fn raise(&self, host: usize, level: u32) -> Option<Act<Command>> {
+        let replica = &self.replicas[host];
+        let settings = match level {
+            // With this horizon, a change of members takes few slots.
+            1 => Settings { horizon: 1, ..Settings::of_file(replica.configurations.at(0), &replica.options) },
+            _ => Settings { level, ..self.state(host).executor.settings.as_deref()?.clone() },
+        };
+        Some(Act::RaiseLevel(settings.into()))
+    }
+
+    fn make_learner(&self, host: usize, learner: usize) -> Option<Act<Command>> {
+        let settings = self.state(host).executor.settings.as_ref()?;
+        let members = settings.latest().members.update(learner.into(), Role::Learner).into_iter().collect();
+        Some(Act::ChangeMembers { based_on: settings.since, members })
+    }
+
+    fn send_act(&mut self, host: usize, act: Option<Act<Command>>) {
+        if let Some(act) = act {
+            self.send(host, Awaited::Act, 0, Request::Write { session: None, act });
+        }
+    }
+
+    fn send(&mut self, host: usize, awaited: Awaited, floor: Revision, request: Request<Command, Query>) {
+        let began = (self.judge.decided(), self.applied(host));
+        self.send_pending(Pending { host, awaited, began, floor }, request);
+    }
+
+    /// No deadline ever passes: a request ends with its answer, or with a crash of its host.
+    fn send_pending(&mut self, pending: Pending, request: Request<Command, Query>) {
+        self.clients.requests += 1;
+        let number = self.clients.requests;
+        self.network.push_back((CLIENT, pending.host, Message::Request { number, timeout_ms: 1, request }));
+        self.clients.pending.insert(number, pending);
+    }
+
+    pub(super) fn take_answer(&mut self, number: u64, outcome: OutcomeOf<Mvcc>) {
+        let pending = self.clients.pending.remove(&number).expect("a request is answered once");
+        self.witness(OVERLAPPED, number < self.clients.answered);
+        self.clients.answered = self.clients.answered.max(number);
+        match (pending.awaited.clone(), outcome) {
+            (Awaited::Act, Outcome::Done(Done::Opened(session))) => self.clients.session = Some(session),
+            (Awaited::Reply(sequence), Outcome::Done(Done::Applied(Reply::Returned(kept))))
+                if kept.attempt != 0 && kept.attempt != number =>
+            {
+                let awaited = Awaited::Confirmation(sequence, kept);
+                self.send_pending(Pending { awaited, ..pending }, Request::Read(range()));
+            }
+            (Awaited::Reply(sequence), Outcome::Done(Done::Applied(reply))) => {
+                self.judge_reply(&pending, sequence, &Shown::of_reply(&reply));
+            }
+            (Awaited::Confirmation(sequence, kept), Outcome::Answer { .. }) => {
+                let may_show = self.store(pending.host).may_show(&user(), &kept).is_ok();
+                self.witness(if may_show { REPLY_KEPT } else { REPLY_WITHHELD }, kept.result.is_ok());
+                self.judge_reply(&pending, sequence, &if may_show { Shown::of(&kept) } else { Shown::Denied });
+            }
+            (Awaited::Watch, Outcome::Answer { .. }) => {
+                self.resume(pending.host);
+                self.watchers.iter_mut().for_each(|watcher| watcher.began = pending.began.0);
+            }
+            (Awaited::Range | Awaited::LocalRange, Outcome::Answer { answer: Answer::Returned(returned), .. }) => {
+                self.judge_range(&pending, &Shown::of(&returned));
+            }
+            // A retry at the same host supersedes the first attempt.
+            (Awaited::Act, _) | (Awaited::Reply(_), Outcome::Unknown(_)) => {}
+            (awaited, outcome) => panic!("{outcome:?} does not answer a request that awaits {awaited:?}"),
+        }
+    }
+
+    fn judge_reply(&mut self, pending: &Pending, sequence: u64, shown: &Shown) {
+        let (host, done) = (pending.host, self.judge.done.get(&sequence).cloned());
+        if is_of_user(&self.clients.command(sequence).0) {
+            self.judge_permission(pending.began.0, *shown == Shown::Denied);
+        }
+        self.witness(WRITE_DENIED, done == Some(Shown::Denied));
+        if *shown == Shown::Outdated {
+            let is_news = self.judge.outdated.get(&sequence).is_some_and(|slot| *slot >= pending.began.1);
+            let why =
+                || format!("host {host} calls command {sequence} outdated, and has applied no such attempt since");
+            self.findings.require(OUTDATED, is_news, why);
+        } else {
+            let is_withheld = *shown == Shown::Denied && self.judge.since(pending.began.0).any(|then| !then.is_allowed);
+            let result = || done.as_ref().map_or("none so far".into(), Shown::to_string);
+            let why = || format!("host {host} answers {shown} to command {sequence}, whose result is {}", result());
+            self.findings.require(SERIALIZABLE, is_withheld || done.as_ref() == Some(shown), why);
+        }
+        self.judge_revision(pending, shown);
+        self.findings.answers.push(format!("host {host} answers command {sequence}: {shown}"));
+    }
+
+    fn judge_range(&mut self, pending: &Pending, shown: &Shown) {
+        let (host, began) = (pending.host, if matches!(pending.awaited, Awaited::Range) { pending.began.0 } else { 0 });
+        self.judge_permission(began, *shown == Shown::Denied);
+        self.witness(READ_DENIED, *shown == Shown::Denied);
+        let why = || format!("host {host} shows {shown}, which the store has not had since slot {began}");
+        self.findings.require(SERIALIZABLE, self.judge.since(began).any(|then| then.range() == *shown), why);
+        self.judge_revision(pending, shown);
+        if let Shown::Result { revision, .. } = shown {
+            let highest = self.clients.revisions.entry(host).or_default();
+            *highest = (*highest).max(*revision);
+        }
+        self.findings.answers.push(format!("host {host} answers a range: {shown}"));
+    }
+
+    /// A request of the user must be denied if no state since slot `began` allows it.
+    pub(super) fn judge_permission(&mut self, began: Slot, is_denied: bool) {
+        if self.judge.since(began).all(|then| !then.is_allowed) {
+            let why = || format!("the user is answered, and has had no permission since slot {began}");
+            self.findings.require(PERMISSIONS, is_denied, why);
+        }
+    }
+
+    fn judge_revision(&mut self, Pending { host, floor, .. }: &Pending, shown: &Shown) {
+        if let Shown::Result { revision, .. } = shown {
+            let why = || format!("host {host} answers with revision {revision}, after revision {floor} was shown");
+            self.findings.require(REVISIONS, revision >= floor, why);
+            self.clients.revision = self.clients.revision.max(*revision);
+        }
+    }
+}

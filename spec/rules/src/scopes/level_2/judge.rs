@@ -1,0 +1,265 @@
+//! The properties and the witnesses, and the judgment of proposals and applied states.
+
+use super::leases::LEASE;
+use super::serial::{Row, Serial, Shown, row, told};
+use super::world::{VOTERS, World};
+use paxos_model::mvcc::{Command, KeyRange, Maintenance, Request, Revision};
+use paxos_model::replica::ballot::{Ballot, Slot};
+use paxos_model::replica::configuration::Role;
+use paxos_model::replica::message::{Act, Entry, Operation};
+use stateright::actor::Id;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+pub(super) const SERIALIZABLE: &str = "strictly-serializable";
+pub(super) const REVISIONS: &str = "revisions-never-go-back";
+pub(super) const WATCHES: &str = "watches-show-history";
+pub(super) const WATCH_PROGRESS: &str = "watch-progress-is-true";
+pub(super) const LEASE_LASTS: &str = "lease-lasts-its-ttl";
+pub(super) const LEASE_KEYS: &str = "lease-takes-its-keys";
+pub(super) const LEASE_ENDS: &str = "lease-ends";
+pub(super) const PERMISSIONS: &str = "removed-permission-holds";
+pub(super) const OUTDATED: &str = "outdated-write-is-void";
+pub(super) const MEMBERS_KEPT: &str = "raise-keeps-members";
+pub(super) const RAISE_WAITS: &str = "raise-waits-for-all";
+pub(super) const NO_EARLY_COMMAND: &str = "commands-wait-for-level";
+pub(super) const FOUNDED: &str = "founded-as-marked";
+
+pub(super) const PROPERTIES: [&str; 13] = [
+    SERIALIZABLE,
+    REVISIONS,
+    WATCHES,
+    WATCH_PROGRESS,
+    LEASE_LASTS,
+    LEASE_KEYS,
+    LEASE_ENDS,
+    PERMISSIONS,
+    OUTDATED,
+    MEMBERS_KEPT,
+    RAISE_WAITS,
+    NO_EARLY_COMMAND,
+    FOUNDED,
+];
+
+pub(super) const SNAPSHOT_INSTALLED: &str = "sometimes a host catches up by a snapshot";
+pub(super) const SET_BACK: &str = "sometimes an applied state goes back";
+pub(super) const INHERITED: &str = "sometimes a new leader proposes the entry of an earlier one";
+pub(super) const OVERLAPPED: &str = "sometimes a request is answered after a later one";
+pub(super) const REPLY_KEPT: &str = "sometimes a retry gets the reply that its session has kept";
+pub(super) const REPLY_WITHHELD: &str = "sometimes a kept reply is withheld";
+pub(super) const WRITE_DENIED: &str = "sometimes a write is denied";
+pub(super) const READ_DENIED: &str = "sometimes a read is denied";
+pub(super) const WATCH_DENIED: &str = "sometimes a watch is denied";
+pub(super) const WATCH_AHEAD: &str = "sometimes a watcher polls a host that is behind it";
+pub(super) const WATCH_CUT: &str = "sometimes a batch ends before the newest revision";
+pub(super) const WATCH_WOKEN: &str = "sometimes a waiting watcher is woken";
+pub(super) const WATCH_COMPACTED: &str = "sometimes a watcher is told of a compaction";
+pub(super) const EXPIRED: &str = "sometimes a lease expires";
+pub(super) const EXPIRY_VOID: &str = "sometimes a late expiry spares the lease";
+pub(super) const FOLLOWER_EXPIRES: &str = "sometimes a follower proposes an expiry";
+pub(super) const RAISED: &str = "sometimes the level is raised to 2";
+pub(super) const RAISE_REFUSED: &str = "sometimes a raise is refused";
+pub(super) const RAISE_OVERTAKEN: &str = "sometimes a raise is done that names earlier members";
+pub(super) const SENT_AGAIN: &str = "sometimes an outdated write is done in the new form";
+pub(super) const FOUNDED_AT: [&str; 3] = [
+    "sometimes a cluster begins at level 0",
+    "sometimes a cluster begins at level 1",
+    "sometimes a cluster begins at level 2",
+];
+
+type Members = Vec<(Id, Role)>;
+
+/// What the judge has seen in the messages between hosts.
+#[derive(Clone, Debug, Hash)]
+pub(super) struct Judge {
+    /// The naive store and the members before each slot, and after the last decided one.
+    history: Vec<Arc<(Serial, Members)>>,
+    /// For each undecided slot, the proposal of the highest ballot. No other can be decided.
+    proposed: BTreeMap<Slot, (Ballot, Entry<Command>)>,
+    /// Until slot 0 is decided: the promises that have arrived, and the entries proposed for it.
+    promises: BTreeSet<(Ballot, usize)>,
+    first_entries: BTreeSet<Entry<Command>>,
+    /// The result of each command that was done, by its sequence number.
+    pub(super) done: BTreeMap<u64, Shown>,
+    /// The last slot in which a command was outdated, by its sequence number.
+    pub(super) outdated: BTreeMap<u64, Slot>,
+    /// The milliseconds that have passed outside of outages.
+    pub(super) now: u64,
+    /// The slot of the last grant or renewal, and the latest time at which a done one was sent.
+    pub(super) renewed: (Slot, u64),
+}
+
+impl Judge {
+    pub(super) fn new() -> Judge {
+        let members = (0..VOTERS).map(|host| (host.into(), Role::Voter)).collect();
+        let (proposed, promises, first_entries, done, outdated, now, renewed) = Default::default();
+        let history = vec![Arc::new((Serial::new(), members))];
+        Judge { history, proposed, promises, first_entries, done, outdated, now, renewed }
+    }
+
+    /// The first slot that no host has applied.
+    pub(super) fn decided(&self) -> Slot {
+        self.history.len() as Slot - 1
+    }
+
+    /// The naive store before `slot`.
+    pub(super) fn at(&self, slot: Slot) -> &Serial {
+        &self.history[slot as usize].0
+    }
+
+    pub(super) fn latest(&self) -> &Serial {
+        self.at(self.decided())
+    }
+
+    /// The states that the naive store has had since it was before `slot`.
+    pub(super) fn since(&self, slot: Slot) -> impl Iterator<Item = &Serial> {
+        (slot..=self.decided()).map(|slot| self.at(slot))
+    }
+
+    pub(super) fn note_promise(&mut self, ballot: Ballot, host: usize) {
+        if self.decided() == 0 {
+            self.promises.insert((ballot, host));
+        }
+    }
+}
+
+/// The acts of an entry, each with its sequence number.
+fn acts(entry: &Entry<Command>) -> impl Iterator<Item = (u64, &Act<Command>)> {
+    entry.operations().iter().filter_map(|operation| match operation {
+        Operation::InSession { id, act, .. } => Some((id.sequence, act)),
+        Operation::Open { .. } => None,
+    })
+}
+
+/// The highest level that an entry asks for.
+fn level_asked(entry: &Entry<Command>) -> u32 {
+    acts(entry).map(|(_, act)| if let Act::RaiseLevel(settings) = act { settings.level } else { 0 }).max().unwrap_or(0)
+}
+
+impl World {
+    pub(super) fn witness(&mut self, name: &'static str, is_seen: bool) {
+        self.findings.seen.extend(is_seen.then_some(name));
+    }
+
+    /// Judges an `Accept` that a leader sends.
+    pub(super) fn judge_proposal(&mut self, ballot: Ballot, slot: Slot, entry: &Entry<Command>) {
+        if acts(entry).any(|(_, act)| matches!(act, Act::Apply(Command::Call(_) | Command::Maintain(_)))) {
+            let level = self.judge.latest().level;
+            let why = || format!("a command of level 2 is proposed for slot {slot} at level {level}");
+            self.findings.require(NO_EARLY_COMMAND, level >= 2, why);
+        }
+        if slot < self.judge.decided() {
+            return;
+        }
+        if slot == 0 && self.judge.first_entries.insert(entry.clone()) {
+            let promised = self.judge.promises.iter().filter(|(to, _)| *to == ballot).map(|(_, host)| *host);
+            let marks: Vec<u32> = promised.chain([ballot.node.into()]).map(|host| self.seats[host].mark).collect();
+            let level = level_asked(entry);
+            let why = || format!("stores with the marks {marks:?} found a cluster at level {level}");
+            self.findings.require(FOUNDED, marks.iter().min() == Some(&level), why);
+        }
+        let earlier = self.judge.proposed.get(&slot);
+        if earlier.is_none_or(|(earlier, _)| *earlier < ballot) {
+            self.witness(INHERITED, earlier.is_some_and(|(by, same)| by.node != ballot.node && same == entry));
+            self.judge.proposed.insert(slot, (ballot, entry.clone()));
+        }
+    }
+
+    /// Compares what `host` has applied with the naive store at the same slot.
+    pub(super) fn judge_applied(&mut self, host: usize) {
+        let slot = self.applied(host);
+        let property = if slot > self.judge.decided() { self.decide(host) } else { SERIALIZABLE };
+        let (serial, store) = (self.judge.at(slot), self.store(host));
+        let rows: Vec<Row> = store.records(&KeyRange::all()).map(|record| row(&record)).collect();
+        let found = (store.revision(), rows, store.lease(LEASE).is_some(), store.released().is_none());
+        let expected = (serial.revision, serial.rows(), serial.has_lease, serial.level > 1);
+        let tell = |(revision, rows, has_lease, is_raised): &(Revision, Vec<Row>, bool, bool)| {
+            let (lease, level) = (if *has_lease { "the" } else { "no" }, if *is_raised { "at" } else { "below" });
+            format!("{} and {lease} lease at revision {revision}, {level} level 2", told(rows))
+        };
+        let why =
+            || format!("before slot {slot}, host {host} has {}; it should have {}", tell(&found), tell(&expected));
+        self.findings.require(property, found == expected, why);
+    }
+
+    /// The level and the latest members that `host` has applied.
+    fn settings(&self, host: usize) -> (u32, Members) {
+        let executor = &self.state(host).executor;
+        let (_, latest) = executor.configurations(&self.replicas[host].configurations).latest();
+        (executor.level(), latest.members.iter().map(|(node, role)| (*node, *role)).collect())
+    }
+
+    /// Applies the slot that `host` is the first to apply. Returns the property that says what that
+    /// must do to the keys.
+    fn decide(&mut self, host: usize) -> &'static str {
+        let slot = self.judge.decided();
+        let (_, entry) = self.judge.proposed.remove(&slot).expect("a slot is proposed before it is applied");
+        let (mut serial, mut members) = (*self.judge.history[slot as usize]).clone();
+        let mut property = SERIALIZABLE;
+        if slot == 0 {
+            let (level, asked) = (self.settings(host).0, level_asked(&entry));
+            self.findings.require(FOUNDED, level == asked, || format!("founding at level {asked} gives level {level}"));
+            self.witness(FOUNDED_AT[asked as usize], true);
+            (serial.level, self.judge.promises, self.judge.first_entries) = (asked, BTreeSet::new(), BTreeSet::new());
+        } else if let Some((sequence, act)) = acts(&entry).next() {
+            match act {
+                Act::Apply(command) if !self.judge.done.contains_key(&sequence) => {
+                    property = self.decide_command(host, sequence, command, &mut serial);
+                }
+                Act::RaiseLevel(settings) => {
+                    let level = self.settings(host).0;
+                    let is_raised = std::mem::replace(&mut serial.level, level) < level;
+                    self.witness(RAISE_REFUSED, level < settings.level);
+                    self.witness(
+                        RAISE_OVERTAKEN,
+                        is_raised && !settings.latest().members.clone().into_iter().eq(members.clone()),
+                    );
+                    if is_raised && level > 1 {
+                        self.judge_raise(host, &members);
+                    }
+                }
+                // `settings-as-specified` says when a change is refused.
+                Act::ChangeMembers { .. } => members = self.settings(host).1,
+                _ => {}
+            }
+        }
+        self.judge.history.push(Arc::new((serial, members)));
+        property
+    }
+
+    fn judge_raise(&mut self, host: usize, members: &Members) {
+        self.witness(RAISED, true);
+        let after = self.settings(host).1;
+        let why = || format!("the raise changes the members from {members:?} to {after:?}");
+        self.findings.require(MEMBERS_KEPT, after == *members, why);
+        for member in members.iter().map(|(node, _)| usize::from(*node)) {
+            let why = || format!("the level is raised to 2, which the member at host {member} does not support");
+            self.findings.require(RAISE_WAITS, self.hosts[member].supports > 1, why);
+        }
+    }
+
+    fn decide_command(&mut self, host: usize, sequence: u64, command: &Command, serial: &mut Serial) -> &'static str {
+        let had_lease = serial.has_lease;
+        if had_lease && matches!(command, Command::Maintain(work) if matches!(**work, Maintenance::Expire(_))) {
+            self.judge_expiry(host, serial);
+        }
+        let shown = serial.apply(command);
+        if shown == Shown::Outdated {
+            self.judge.outdated.insert(sequence, self.judge.decided());
+            return OUTDATED;
+        }
+        if let (Command::Call(call), Shown::Result { failed: false, .. }) = (command, &shown)
+            && matches!(call.request, Request::Grant { .. } | Request::Renew(_))
+        {
+            self.note_renewal(sequence);
+        }
+        self.witness(SENT_AGAIN, self.judge.outdated.contains_key(&sequence));
+        let property = match shown {
+            Shown::Denied => PERMISSIONS,
+            _ if had_lease && !serial.has_lease => LEASE_KEYS,
+            _ => SERIALIZABLE,
+        };
+        self.judge.done.insert(sequence, shown);
+        property
+    }
+}

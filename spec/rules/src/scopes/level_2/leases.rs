@@ -1,0 +1,105 @@
+//! Time, the timers of the hosts, and the judgment of when the lease ends.
+
+use super::action::{Group, Loss, Others, hosts};
+use super::judge::{EXPIRED, EXPIRY_VOID, FOLLOWER_EXPIRES, LEASE_ENDS, LEASE_LASTS};
+use super::serial::Serial;
+use super::world::{VOTERS, World};
+use paxos_model::mvcc::{LeaseId, LeaseTimers, Maintenance};
+
+/// The ID of the lease.
+pub(super) const LEASE: LeaseId = 7;
+/// Its time to live, which is the shortest that the store grants.
+pub(super) const TTL_MS: u64 = 2000;
+/// The unit in which time passes.
+pub(super) const TICK_MS: u64 = 500;
+/// How late a lease may end.
+const LATE_MS_MAX: u64 = 1000;
+
+/// What a host knows of time, and what the judge has measured there. A crash loses it.
+#[derive(Clone, Debug, Default, Hash)]
+pub(super) struct Clock {
+    timers: LeaseTimers,
+    /// The time since the host last read its clock.
+    unread_ms: u64,
+    /// How long it has run within a quorum since it applied the last renewal.
+    served_ms: u64,
+}
+
+impl World {
+    /// One tick of the timers of `host`. It believes in a quorum as long as it knows a leader.
+    pub(super) fn read_clock(&mut self, host: usize) {
+        let (has_quorum, store) = (self.state(host).following.is_some(), self.store(host).clone());
+        let clock = &mut self.hosts[host].clock;
+        clock.timers.tick(std::mem::take(&mut clock.unread_ms), has_quorum, &store);
+    }
+
+    /// Half a second passes. The hosts that are awake tick, and propose what is due.
+    fn tick(&mut self, is_awake: impl Fn(usize) -> bool) {
+        for host in 0..self.hosts.len() {
+            self.hosts[host].clock.unread_ms += TICK_MS;
+            if is_awake(host) {
+                self.read_clock(host);
+                let due = self.hosts[host].clock.timers.due(self.leads(host));
+                if !due.is_empty() && !self.clients.is_expiring(host) {
+                    self.witness(FOLLOWER_EXPIRES, !self.leads(host));
+                    self.submit(host, Maintenance::Expire(due).into());
+                }
+            }
+        }
+    }
+
+    /// See [`super::Action::Pass`]. The group must be a quorum.
+    pub(super) fn pass(&mut self, halves: u8, group: Group, others: Others) {
+        assert!(2 * group.len() > VOTERS, "time passes within a quorum");
+        self.run(group, Loss::Nothing);
+        for _ in 0..halves {
+            self.judge.now += TICK_MS;
+            let had_lease = self.judge.latest().has_lease;
+            for host in hosts(group) {
+                let knows_renewal = had_lease && self.applied(host) > self.judge.renewed.0;
+                self.hosts[host].clock.served_ms += if knows_renewal { TICK_MS } else { 0 };
+            }
+            self.tick(|host| others == Others::CutOff || hosts(group).any(|member| member == host));
+            self.run(group, Loss::Nothing);
+            let served = hosts(group).map(|host| self.hosts[host].clock.served_ms).max().unwrap_or(0);
+            if had_lease {
+                let is_in_time = !self.judge.latest().has_lease || served < TTL_MS + LATE_MS_MAX;
+                let why = || format!("the lease lasts, {served} ms with a quorum after a host has applied its renewal");
+                self.findings.require(LEASE_ENDS, is_in_time, why);
+            }
+        }
+    }
+
+    /// See [`super::Action::Outage`]. The judge's clock stands still.
+    pub(super) fn outage(&mut self, halves: u8) {
+        (0..self.hosts.len()).for_each(|host| self.time_out(host));
+        for _ in 0..halves {
+            self.tick(|_| true);
+        }
+        self.deliver("", Loss::Nothing);
+    }
+
+    /// See [`super::Action::Freeze`]. A host cannot tell a pause from a slow tick, so one tick of
+    /// it may count.
+    pub(super) fn freeze(&mut self, halves: u8) {
+        self.judge.now += TICK_MS;
+        self.hosts.iter_mut().for_each(|host| host.clock.unread_ms += u64::from(halves) * TICK_MS);
+    }
+
+    /// The command with this sequence number grants or renews the lease.
+    pub(super) fn note_renewal(&mut self, sequence: u64) {
+        self.judge.renewed = (self.judge.decided(), self.judge.renewed.1.max(self.clients.command(sequence).1));
+        self.hosts.iter_mut().for_each(|host| host.clock.served_ms = 0);
+    }
+
+    /// `host` is the first to apply an expiry while the lease exists.
+    pub(super) fn judge_expiry(&mut self, host: usize, serial: &mut Serial) {
+        let (has_ended, age) = (self.store(host).lease(LEASE).is_none(), self.judge.now - self.judge.renewed.1);
+        let why = || format!("the lease ends {age} ms with a quorum after its renewal was sent");
+        self.findings.require(LEASE_LASTS, !has_ended || age >= TTL_MS, why);
+        self.witness(if has_ended { EXPIRED } else { EXPIRY_VOID }, true);
+        if has_ended {
+            serial.end_lease();
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! Two watchers, served as the service serves them, and the judgment of what they get.
+
+use super::clients::user;
+use super::judge::{WATCH_AHEAD, WATCH_COMPACTED, WATCH_CUT, WATCH_DENIED, WATCH_PROGRESS, WATCH_WOKEN, WATCHES};
+use super::serial::{Row, row, told};
+use super::world::World;
+use paxos_model::mvcc::{Batch, Cursor, Error, KeyRange, Revision};
+use paxos_model::replica::ballot::Slot;
+use std::ops::Range;
+
+/// A client that watches from the first write on.
+#[derive(Clone, Debug, Hash)]
+pub(super) struct Watcher {
+    keys: KeyRange,
+    /// The revision at which the client would resume.
+    next: Revision,
+    host: Option<usize>,
+    /// Its cursor at the host; `None` while it waits.
+    cursor: Option<Cursor>,
+    /// The first slot that no host had applied when its request began; 0 if that was not confirmed.
+    pub(super) began: Slot,
+}
+
+impl Watcher {
+    /// One watches the key `a`, and one all keys.
+    pub(super) fn both() -> [Watcher; 2] {
+        let watcher = |keys| Watcher { keys, next: 2, host: None, cursor: None, began: 0 };
+        [KeyRange::one("a".into()), KeyRange::all()].map(watcher)
+    }
+
+    pub(super) fn disconnect(&mut self, host: usize) {
+        if self.host == Some(host) {
+            (self.host, self.cursor, self.began) = (None, None, 0);
+        }
+    }
+}
+
+impl World {
+    pub(super) fn resume(&mut self, host: usize) {
+        for number in 0..self.watchers.len() {
+            let Watcher { keys, next, host: former, .. } = self.watchers[number].clone();
+            if let Some(former) = former {
+                self.hosts[former].waiting.remove(number as u64);
+            }
+            let cursor = Some(self.store(host).watch(keys.clone(), next));
+            self.watchers[number] = Watcher { keys, next, host: Some(host), cursor, began: 0 };
+        }
+        self.poll(false);
+    }
+
+    /// See [`super::Action::Poll`] and [`super::Action::PollAll`].
+    pub(super) fn poll(&mut self, all: bool) {
+        let Some(host) = self.watchers.iter().find_map(|watcher| watcher.host) else { return };
+        let store = self.store(host).clone();
+        let waiting = &mut self.hosts[host].waiting;
+        for (number, cursor) in if all { waiting.remove_all() } else { waiting.advance(&store) } {
+            self.witness(WATCH_WOKEN, !all);
+            self.watchers[number as usize].cursor = Some(cursor);
+        }
+        for number in 0..self.watchers.len() {
+            let Watcher { host: Some(_), next, began, .. } = self.watchers[number] else { continue };
+            let Some(cursor) = self.watchers[number].cursor.take() else {
+                let missed = self.events(number, next..store.revision() + 1);
+                let why = || format!("watcher {number} waits at host {host}, which has {} for it", told(&missed));
+                self.findings.require(WATCHES, missed.is_empty(), why);
+                continue;
+            };
+            self.witness(WATCH_AHEAD, next > store.revision() + 1);
+            // With the smallest budget, a batch has one revision.
+            let polled = store.poll(&user(), &cursor, 1);
+            let is_denied = matches!(polled, Err(Error::Denied(..) | Error::UnknownCaller));
+            self.judge_permission(began, is_denied);
+            match polled {
+                Ok(batch) => self.take_batch(number, host, batch),
+                Err(error) => self.end_watch(number, host, &error),
+            }
+        }
+    }
+
+    /// The changes of a watcher's keys in the naive store.
+    fn events(&self, number: usize, revisions: Range<Revision>) -> Vec<Row> {
+        let keys = &self.watchers[number].keys;
+        let is_wanted =
+            |(key, _, revision): &&Row| revisions.contains(revision) && (!keys.is_one() || *key == keys.key);
+        self.judge.latest().events.iter().filter(is_wanted).cloned().collect()
+    }
+
+    fn take_batch(&mut self, number: usize, host: usize, Batch { events, cursor, progress, .. }: Batch) {
+        let (from, next, newest) = (self.watchers[number].next, cursor.next, self.judge.latest().revision);
+        let shown: Vec<Row> = events.iter().map(|event| row(&event.record)).collect();
+        let expected = self.events(number, from..next);
+        self.findings.require(WATCHES, (from..=newest + 1).contains(&next) && shown == expected, || {
+            let (shown, expected) = (told(&shown), told(&expected));
+            format!("watcher {number} moves from revision {from} to {next} with {shown}; the store has {expected}")
+        });
+        if !shown.is_empty() {
+            self.judge_permission(self.applied(host), false);
+        }
+        if let Some(progress) = progress {
+            let is_true = (next - 1..=newest).contains(&progress) && self.events(number, next..progress + 1).is_empty();
+            let why =
+                || format!("watcher {number} has the events below revision {next}, and is told progress {progress}");
+            self.findings.require(WATCH_PROGRESS, is_true, why);
+        }
+        self.findings.answers.push(format!("watcher {number} gets {}, and goes on at revision {next}", told(&shown)));
+        let is_behind = next <= self.store(host).revision();
+        self.witness(WATCH_CUT, is_behind);
+        let awake = if is_behind { Some(cursor) } else { self.hosts[host].waiting.insert(number as u64, cursor).err() };
+        (self.watchers[number].next, self.watchers[number].cursor) = (next, awake);
+    }
+
+    fn end_watch(&mut self, number: usize, host: usize, error: &Error) {
+        let (next, serial) = (self.watchers[number].next, self.judge.at(self.applied(host)));
+        let (witness, has_cause) = match error {
+            Error::Compacted(_) => (WATCH_COMPACTED, next < serial.compacted),
+            _ => (WATCH_DENIED, !serial.is_allowed),
+        };
+        self.witness(witness, true);
+        let why = || format!("watcher {number} ends at revision {next} without a cause: {error}");
+        self.findings.require(WATCHES, has_cause, why);
+        self.findings.answers.push(format!("watcher {number} ends: {error}"));
+        self.watchers[number].disconnect(host);
+    }
+}

@@ -1,0 +1,280 @@
+//! The hosts with their replicas, and the exchange of messages within a group.
+
+use super::action::{Action, Group, Loss, hosts};
+use super::clients::Clients;
+use super::judge::{Judge, PROPERTIES, SET_BACK, SNAPSHOT_INSTALLED};
+use super::leases::Clock;
+use super::watches::Watcher;
+use crate::properties::effect::digest;
+use crate::scopes::coarse::Coarse;
+use crate::scopes::identity::{Event, Findings};
+use paxos_model::mvcc::{self, Mvcc, Waiting};
+use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::configuration::Configuration;
+use paxos_model::replica::durable::Durable;
+use paxos_model::replica::message::{Message, MessageOf};
+use paxos_model::replica::{Options, Replica, Role, State, Timer};
+use stateright::actor::{Actor, Command as Output, Out};
+use std::borrow::Cow;
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+
+/// The address of the clients.
+pub(super) const CLIENT: usize = 1 << 10;
+/// The voters of the configuration file. Further hosts join.
+pub(super) const VOTERS: usize = 3;
+/// How many ballots a candidate begins in one action.
+const BALLOTS_MAX: usize = 16;
+/// A group has come to rest after this many resend ticks without a decision. A raise takes two.
+const IDLE_TICKS: usize = 2;
+/// A group that exchanges more messages than this in one go never stops.
+const MESSAGES_MAX: usize = 100_000;
+
+/// How a host begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Seat {
+    /// The highest feature level that its release supports.
+    pub supports: u32,
+    /// The level of the founder's mark in its store; 0 if it has none.
+    pub mark: u32,
+}
+
+#[derive(Clone, Debug, Hash)]
+pub(super) struct Host {
+    pub(super) supports: u32,
+    saved: Arc<Durable<Mvcc>>,
+    /// `None` only while a handler runs.
+    state: Option<Arc<State<Mvcc>>>,
+    pub(super) waiting: Waiting,
+    pub(super) clock: Clock,
+}
+
+/// A few hosts, their clients, and what the judge remembers.
+#[derive(Clone, Debug)]
+pub struct World {
+    pub(super) seats: Arc<[Seat]>,
+    pub(super) replicas: Vec<Arc<Replica<Mvcc>>>,
+    pub(super) hosts: Vec<Host>,
+    pub(super) clients: Clients,
+    pub(super) watchers: [Watcher; 2],
+    pub(super) judge: Judge,
+    /// The messages in flight, with their senders and receivers. None outlasts an action.
+    pub(super) network: VecDeque<(usize, usize, MessageOf<Mvcc>)>,
+    /// The hosts whose flush timer is set.
+    flushes: BTreeSet<usize>,
+    /// What the judge has found in the present action.
+    pub(super) findings: Findings,
+}
+
+impl Coarse for World {
+    type Seat = Seat;
+    type Action = Action;
+    const STEPS: &'static str = "coarse steps (whole exchanges within a group)";
+
+    fn properties() -> Vec<&'static str> {
+        PROPERTIES.to_vec()
+    }
+
+    fn new(seats: &[Seat]) -> World {
+        // With a window of 1, the first host to apply a slot applies no other in that step.
+        let options =
+            Options { pre_vote: false, window: 1, batch_max: 1, snapshot_every: 2, tail: 0, ..Options::default() };
+        let replica = |host: usize| {
+            let file = Configuration::of_voters(if host < VOTERS { VOTERS } else { 0 });
+            Arc::new(Replica::new(file, options.clone()))
+        };
+        let host = |(number, seat): (u64, &Seat)| {
+            let saved = Arc::new(match seat.mark {
+                0 => Durable::of_new_store(number << 40),
+                level => Durable::of_founder_at(number << 40, level),
+            });
+            Host { supports: seat.supports, saved, state: None, waiting: Waiting::default(), clock: Clock::default() }
+        };
+        let mut world = World {
+            seats: seats.into(),
+            replicas: (0..seats.len()).map(replica).collect(),
+            hosts: (1..).zip(seats).map(host).collect(),
+            clients: Clients::default(),
+            watchers: Watcher::both(),
+            judge: Judge::new(),
+            network: VecDeque::new(),
+            flushes: BTreeSet::new(),
+            findings: Findings::default(),
+        };
+        (0..seats.len()).for_each(|host| world.start(host));
+        world
+    }
+
+    fn apply(&mut self, action: &Action) -> Findings {
+        match *action {
+            Action::Run(group, loss) => self.run(group, loss),
+            Action::Ask(host, ask, group, loss) => {
+                self.ask(host, ask);
+                self.run(group, loss);
+            }
+            Action::Restart(host) => self.restart(host),
+            Action::Reload(host) => {
+                self.reload(host);
+                self.read_clock(host);
+            }
+            Action::Upgrade(host) => {
+                self.hosts[host].supports = mvcc::LEVEL;
+                self.restart(host);
+            }
+            Action::Resume(host) => self.resume(host),
+            Action::Poll => self.poll(false),
+            Action::PollAll => self.poll(true),
+            Action::Pass(halves, group, others) => self.pass(halves, group, others),
+            Action::Outage(halves) => self.outage(halves),
+            Action::Freeze(halves) => self.freeze(halves),
+        }
+        std::mem::take(&mut self.findings)
+    }
+
+    fn fingerprint(&self) -> u64 {
+        digest(&(&self.hosts, &self.clients, &self.watchers, &self.judge))
+    }
+}
+
+impl World {
+    /// The replica of `host`.
+    pub fn state(&self, host: usize) -> &State<Mvcc> {
+        self.hosts[host].state.as_ref().expect("no handler runs")
+    }
+
+    pub(super) fn store(&self, host: usize) -> &Mvcc {
+        &self.state(host).executor.machine
+    }
+
+    pub(super) fn applied(&self, host: usize) -> Slot {
+        self.state(host).executor.applied
+    }
+
+    pub(super) fn leads(&self, host: usize) -> bool {
+        matches!(self.state(host).role, Role::Leading(_))
+    }
+
+    fn start(&mut self, host: usize) {
+        let at = &mut self.hosts[host];
+        Arc::make_mut(&mut self.replicas[host]).level = at.supports;
+        let state = self.replicas[host].on_start(host.into(), &Some(at.saved.clone()), &mut Out::new());
+        at.state = Some(Arc::new(state));
+    }
+
+    fn restart(&mut self, host: usize) {
+        (self.hosts[host].waiting, self.hosts[host].clock) = Default::default();
+        self.watchers.iter_mut().for_each(|watcher| watcher.disconnect(host));
+        self.reload(host);
+    }
+
+    fn reload(&mut self, host: usize) {
+        let before = self.applied(host);
+        self.start(host);
+        self.clients.disconnect(host);
+        self.witness(SET_BACK, self.applied(host) < before);
+        self.judge_applied(host);
+    }
+
+    /// One step of a replica: it handles the message, or else the timer.
+    fn handle(&mut self, host: usize, message: Option<(usize, MessageOf<Mvcc>)>, timer: &Timer) {
+        let (before, is_snapshot) = (self.applied(host), matches!(message, Some((_, Message::Part { .. }))));
+        let state = Arc::unwrap_or_clone(self.hosts[host].state.take().expect("no handler runs"));
+        let (replica, mut state, mut out) = (&self.replicas[host], Cow::Owned(state), Out::new());
+        match message {
+            Some((src, message)) => replica.on_msg(host.into(), &mut state, src.into(), message, &mut out),
+            None => replica.on_timeout(host.into(), &mut state, timer, &mut out),
+        }
+        self.hosts[host].state = Some(Arc::new(state.into_owned()));
+        if self.applied(host) != before {
+            self.witness(SNAPSHOT_INSTALLED, is_snapshot);
+            self.judge_applied(host);
+        }
+        for output in out {
+            match output {
+                Output::Save(durable) => self.hosts[host].saved = durable,
+                Output::SetTimer(Timer::Flush, _) => _ = self.flushes.insert(host),
+                Output::Send(_, Message::Reply { number, outcome }) => self.take_answer(number, outcome),
+                Output::Send(dst, message) => {
+                    if let Message::Accept { ballot, slot, entry } = &message {
+                        self.judge_proposal(*ballot, *slot, entry);
+                    }
+                    self.network.push_back((host, dst.into(), message));
+                }
+                Output::SetTimer(..) | Output::CancelTimer(_) | Output::ChooseRandom(..) => {}
+            }
+        }
+    }
+
+    /// Delivers messages in order, and fires flush timers, until none is left.
+    pub(super) fn deliver(&mut self, group: Group, loss: Loss) {
+        let is_in_group = |host: usize| hosts(group).any(|member| member == host);
+        for _ in 0..MESSAGES_MAX {
+            let Some((from, to, message)) = self.network.pop_front() else {
+                let Some(host) = self.flushes.pop_first() else { return };
+                self.handle(host, None, &Timer::Flush);
+                continue;
+            };
+            let is_lost = matches!(
+                (loss, &message),
+                (Loss::Votes, Message::Accepted { .. }) | (Loss::Heartbeats, Message::Heartbeat { .. })
+            );
+            if from != CLIENT && from != to {
+                if is_lost || !is_in_group(from) || !is_in_group(to) {
+                    continue;
+                }
+                self.findings.events.push(Event::Message([from, to]));
+            }
+            if let Message::Promise { ballot, .. } = &message {
+                self.judge.note_promise(*ballot, from);
+            }
+            self.handle(to, Some((from, message)), &Timer::Flush);
+        }
+        panic!("the hosts never stop sending");
+    }
+
+    /// The election timer of `host` fires until it has given up its leader, or its own leadership.
+    pub(super) fn time_out(&mut self, host: usize) {
+        // A leader steps down if it hears nobody between two timeouts.
+        for _ in 0..if self.leads(host) { 3 } else { 1 } {
+            self.handle(host, None, &Timer::Election);
+        }
+    }
+
+    fn resend(&mut self, host: usize, group: Group, loss: Loss) {
+        self.handle(host, None, &Timer::Resend);
+        self.deliver(group, loss);
+    }
+
+    /// The first host tries to lead, and the group runs until it has come to rest.
+    pub(super) fn run(&mut self, group: Group, loss: Loss) {
+        self.deliver(group, loss);
+        let Some(candidate) = hosts(group).next() else { return };
+        for attempt in 0..BALLOTS_MAX {
+            let promised = |host: usize| self.state(host).durable.promised;
+            let is_outbid = hosts(group).any(|host| promised(host) > promised(candidate));
+            if !is_outbid && (attempt > 0 || self.leads(candidate)) {
+                break;
+            }
+            self.time_out(candidate);
+            self.deliver(group, loss);
+        }
+        let mut idle = 0;
+        while idle < IDLE_TICKS && !self.is_at_rest(candidate, group) {
+            let applied = |world: &World| hosts(group).map(|host| world.applied(host)).sum::<Slot>();
+            let before = applied(self);
+            hosts(group).for_each(|host| self.resend(host, group, loss));
+            idle = if applied(self) == before { idle + 1 } else { 0 };
+        }
+        hosts(group).for_each(|host| self.read_clock(host));
+    }
+
+    /// Whether all hosts of the group follow the candidate, and none waits for anything.
+    fn is_at_rest(&self, candidate: usize, group: Group) -> bool {
+        let Role::Leading(leader) = &self.state(candidate).role else { return false };
+        hosts(group).map(|host| self.state(host)).all(|state| {
+            let is_idle = state.gateway.writes.is_empty() && state.gateway.reads.is_empty();
+            is_idle && state.following == Some(leader.ballot) && state.executor.applied == leader.next
+        })
+    }
+}

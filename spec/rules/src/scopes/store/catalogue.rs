@@ -1,0 +1,461 @@
+//! The scopes of the store: their starts, their commands and their questions.
+
+use super::requests::{
+    call, call_by, change, delete, first_token, get, if_exists, keys, nest, put, put_leased, released_write, set_user,
+    txn, write,
+};
+use super::{
+    Commands, Pair, Questions, Step, capacity, cases, released, run_cases, seeded_runs, snapshot, timers, waiting,
+};
+use crate::scopes::standalone::{Alone, Found};
+use paxos_model::kv::{Entry, FLOOR_MAX, Kv, VERSION_MAX};
+use paxos_model::machine::StateMachine;
+use paxos_model::mvcc::limits::{JUMP_MAX, REQUEST_BYTES_MAX, TTL_MAX};
+use paxos_model::mvcc::{
+    Account, Call, Caller, Command, Compare, Delete, Expiry, IdempotencyKey, KeyRange, Maintenance, Mvcc, Operation,
+    Permission, Put, Range, Read, Record, Relation, Request, Restore, SortOrder, SortTarget, Target, TokenChange, Txn,
+    UserChange, Versions, WithLease, Write,
+};
+
+const fn scope(name: &'static str, description: &'static str, bounds: &'static str, explore: fn() -> Found) -> Alone {
+    Alone { name, description, bounds, default: true, property: "store-as-specified", explore }
+}
+
+/// The scopes.
+pub(in super::super) const SCOPES: [Alone; 15] = [
+    scope(
+        "store-ranges",
+        "Ranges filter, sort, limit and count as those of a naive store do.",
+        "no replicas; 3 keys, up to 3 writes; every sort with 3 limits, and every filter",
+        ranges,
+    ),
+    scope(
+        "store-transactions",
+        "Transactions do what those of a naive store do, and a refused one changes nothing.",
+        "no replicas; 2 keys, up to 2 commands; then every compare, and every pair of 17 operations, also nested",
+        transactions,
+    ),
+    scope(
+        "store-versions",
+        "Writes with a version or a condition, and collections, act as in a naive store.",
+        "no replicas; 2 keys, new or from level 1; up to 3 commands, with low and the highest versions",
+        versions,
+    ),
+    scope(
+        "store-history",
+        "Reads and watches at every revision are those of a naive store, whatever is compacted.",
+        "no replicas; 2 keys, new or from level 1; up to 4 writes, compactions, trims, sweeps and limits",
+        history,
+    ),
+    scope(
+        "store-leases",
+        "Grants, renewals, revocations and expiries act as in a naive store.",
+        "no replicas; 2 keys, 2 named leases and chosen ones; up to 4 commands",
+        leases,
+    ),
+    scope(
+        "store-users",
+        "Users and their tokens change as in a naive store, also those from level 1.",
+        "no replicas; 2 users, new or from 4 records of level 1; up to 3 changes",
+        users,
+    ),
+    scope(
+        "store-permissions",
+        "Each request, read and watch is allowed exactly if a naive store allows it.",
+        "no replicas; 1 user with 5 sets of permissions, 4 other callers, 1 lease; up to 2 commands, then each request",
+        permissions,
+    ),
+    scope(
+        "store-idempotency",
+        "A request with an idempotency key is done once for each user, until the key is forgotten.",
+        "no replicas; 1 key of 5 requests, 3 callers; up to 5 commands",
+        idempotency,
+    ),
+    scope(
+        "store-restore",
+        "The parts of a restore act as in a naive store, in any order and among writes.",
+        "no replicas; 2 keys, new or from level 1, 1 lease, 1 user; up to 3 commands, also amid a restore",
+        restore,
+    ),
+    scope(
+        "store-seeded",
+        "Long runs that mix all commands act as in a naive store.",
+        "no replicas; up to 200 keys; not every sequence, but 16 seeded ones of 300 commands",
+        || seeded_runs(0..16),
+    ),
+    scope(
+        "store-cases",
+        "Requests at and beyond each limit, long and extreme values, and odd keys act as in a naive store.",
+        "no replicas; fixed cases, on both sides of each limit",
+        || run_cases(&cases::CASES),
+    ),
+    scope(
+        "store-capacity",
+        "The store takes as many keys, leases, users and bytes as its limits say, and no more.",
+        "no replicas; fixed cases with up to 125,000 keys and 100,000 leases",
+        || run_cases(&capacity::CASES),
+    ),
+    scope(
+        "store-timers",
+        "An expiry is due exactly when the TTL has passed with a quorum, also if the applied state goes back.",
+        "no replicas; 2 leases, 6 states of the store; up to 5 of 9 kinds of ticks",
+        timers::explore,
+    ),
+    scope(
+        "store-waiting",
+        "A waiting watch is woken exactly if its keys have changed or it may have missed a change.",
+        "no replicas; 2 watches of 4 ranges, 5 revisions in any order",
+        waiting::explore,
+    ),
+    Alone {
+        property: "same-as-released",
+        ..scope(
+            "store-below-level-2",
+            "Below feature level 2, the store has the released items, replies, bytes, JSON and sizes.",
+            "no replicas; 4 keys, among them that of the users; up to 3 commands",
+            released::explore,
+        )
+    },
+];
+
+/// Searches from each of `starts`. Their released commands come before the raise of the level.
+fn explore(starts: &[Vec<Command>], commands: &Commands, questions: &Questions) -> Found {
+    let start = |script: &Vec<Command>| {
+        let (early, late): (Vec<_>, Vec<_>) = script.iter().partition(|command| command.released().is_some());
+        let mut base = Kv::default();
+        for command in early.iter().filter_map(|command| command.released()) {
+            base.apply(&command);
+        }
+        let pair = Pair::raised(&base).and_then(|mut pair| {
+            late.iter().try_for_each(|command| pair.apply(command).map(drop))?;
+            Ok(pair)
+        });
+        let raise = "the level is raised to 2".to_owned();
+        (early.into_iter().map(Step::tell).chain([raise]).chain(late.into_iter().map(Step::tell)).collect(), pair)
+    };
+    // A command that a node may propose must reach the others.
+    for command in commands.steps.iter().chain(&commands.last) {
+        if !matches!(command, Command::Call(call) if call.request.validate().is_err())
+            && let Err(why) = snapshot::travels(command, Mvcc::size(command))
+        {
+            return Found { unique: 1, broken: Some((vec![command.tell()], why)), ..Found::default() };
+        }
+    }
+    let apply = |pair: &mut Pair, command: &Command| pair.apply(command).map(drop);
+    commands.search(starts.iter().map(start).collect(), apply, |before, pair| pair.inspect(before, questions))
+}
+
+/// A value and a tombstone from feature level 1.
+fn base() -> Vec<Command> {
+    vec![released_write(&[("a", "old", Some(2)), ("b", "", Some(1))], false)]
+}
+
+fn ranges() -> Found {
+    let steps = vec![
+        txn([put("a", "y")]),
+        txn([put("b", "x")]),
+        txn([put("c", ""), put("b", "y")]),
+        txn([put("c", "x"), put("a", "x")]),
+        txn([delete("a", "")]),
+    ];
+    let all = Range::of(KeyRange::all());
+    let mut ranges = Vec::new();
+    for sort_target in [SortTarget::Key, SortTarget::Version, SortTarget::Create, SortTarget::Mod, SortTarget::Value] {
+        for sort_order in [SortOrder::None, SortOrder::Ascend, SortOrder::Descend] {
+            let sorted = Range { sort_target, sort_order, ..all.clone() };
+            ranges.extend([0, 1, 2].map(|limit| Range { limit, keys_only: limit == 2, ..sorted.clone() }));
+            let first = Range { limit: 1, ..sorted };
+            ranges.extend([
+                Range { min_mod_revision: 3, ..first.clone() },
+                Range { max_mod_revision: 3, ..first.clone() },
+                Range { min_create_revision: 3, ..first.clone() },
+                Range { max_create_revision: 3, ..first.clone() },
+                Range { revision: 3, ..first },
+            ]);
+        }
+    }
+    ranges.push(Range { count_only: true, limit: 1, min_mod_revision: 3, ..all.clone() });
+    ranges.push(Range { limit: -1, revision: -2, ..all });
+    let ends = ["", "\0", "a", "b", "b\0", "c"];
+    ranges.extend(["", "a", "b"].into_iter().flat_map(|key| ends.map(|end| Range::of(keys(key, end)))));
+    let questions = Questions { reads: ranges.into_iter().map(Read::Range).collect(), ..Questions::default() };
+    explore(&[vec![], base()], &Commands { steps, depth: 3, last: Vec::new() }, &questions)
+}
+
+fn transactions() -> Found {
+    let steps = vec![txn([put_leased("a", "x", 1)]), txn([put("b", "")]), call(Request::Compact(2))];
+    let to_a = || Put { key: "a".into(), ..Put::default() };
+    let operations = [
+        put("a", "y"),
+        put_leased("b", "y", 1),
+        put_leased("b", "y", 2),
+        Operation::Put(Put { ignore_value: true, ..to_a() }),
+        Operation::Put(Put { ignore_lease: true, ..to_a() }),
+        Operation::Put(Put { ignore_value: true, value: "y".into(), ..to_a() }),
+        Operation::Put(Put { ignore_lease: true, lease: 1, ..to_a() }),
+        put("", "y"),
+        Operation::Delete(Delete { keys: keys("a", ""), previous: false }),
+        delete("a", "c"),
+        delete("a", "\0"),
+        get(KeyRange::all(), 0),
+        get(KeyRange::all(), -1),
+        get(KeyRange::all(), 1),
+        get(KeyRange::all(), 3),
+        Operation::Txn(Box::new(if_exists("a", vec![put("b", "then")], vec![put("b", "else")]))),
+        Operation::Txn(Box::new(if_exists("b", vec![delete("a", "")], vec![put("a", "else")]))),
+    ];
+    let mut all = vec![Txn::default()];
+    for first in &operations {
+        all.push(if_exists("a", vec![], vec![first.clone()]));
+        for second in &operations {
+            all.push(Txn::of(vec![first.clone(), second.clone()]));
+            all.push(Txn::of(vec![nest([first.clone()]), nest([second.clone()])]));
+        }
+    }
+    let numbers = [0, 1, 2].map(|n| [Target::Version(n), Target::Create(n), Target::Mod(n), Target::Lease(n)]);
+    for target in numbers.into_iter().flatten().chain(["", "x"].map(|value| Target::Value(value.into()))) {
+        for relation in [Relation::Equal, Relation::NotEqual, Relation::Less, Relation::Greater] {
+            let of = |keys| Compare { keys, relation, target: target.clone() };
+            all.push(Txn { compares: vec![of(keys("a", "c"))], ..Txn::default() });
+            let mut two = if_exists("b", vec![], vec![]);
+            two.compares.push(of(keys("a", "")));
+            all.push(two);
+        }
+    }
+    let questions =
+        Questions { reads: all.iter().step_by(5).cloned().map(Read::Txn).collect(), ..Questions::default() };
+    let last = all.into_iter().map(|txn| call(Request::Txn(txn))).collect();
+    explore(&[vec![call(Request::Grant { id: 1, ttl: 5 })]], &Commands { steps, depth: 2, last }, &questions)
+}
+
+fn versions() -> Found {
+    let with = |key, value, ver| call(Request::Write(Write { ver, ..write(key, value) }));
+    let mut steps = vec![with("b", "", None), with("b", "x", None), txn([put("a", "")]), txn([delete("a", "c")])];
+    steps.extend([None, Some(VERSION_MAX)].map(|ver| with("a", "x", ver)));
+    steps.extend([None, Some(FLOOR_MAX + 1)].map(|ver| with("a", "", ver)));
+    steps.extend([0, 1].map(|keep| Command::Collect { keep }));
+    let mut last = vec![released_write(&[("a", "x", None)], false), Command::RaiseFloor { to: 9 }, with("", "x", None)];
+    last.extend([with("a", "y", Some(2)), with("a", "", Some(2)), with("a", "y", Some(VERSION_MAX + 1))]);
+    for versions in [Versions::Any, Versions::Listed(vec![1, 3])] {
+        last.push(call(Request::Write(Write { one_of: Some(versions.clone()), ..write("a", "") })));
+        last.push(call(Request::Write(Write { none_of: Some(versions), ver: Some(3), ..write("a", "y") })));
+    }
+    let reads = ["", "a", "b", "c"].map(|key| Read::Get(key.into())).into();
+    explore(&[vec![], base()], &Commands { steps, depth: 3, last }, &Questions { reads, ..Questions::default() })
+}
+
+fn history() -> Found {
+    let steps = vec![
+        txn([put("a", "x")]),
+        txn([put("b", "y"), put("a", "y")]),
+        txn([delete("a", "c")]),
+        txn([delete("a", "\0"), put("a", "z")]),
+        call(Request::Compact(3)),
+        call(Request::SetHistory(200)),
+        Maintenance::Trim(2).into(),
+        Maintenance::Sweep.into(),
+    ];
+    let last = [-1, 0, 2, 4].map(|revision| call(Request::Compact(revision))).into();
+    let questions = Questions { ranges: vec![KeyRange::all(), keys("b", "")], ..Questions::default() };
+    explore(&[vec![], base()], &Commands { steps, depth: 4, last }, &questions)
+}
+
+fn leases() -> Found {
+    let expire = |all: &[(i64, u64)]| {
+        Maintenance::Expire(all.iter().map(|&(lease, serial)| Expiry { lease, serial }).collect()).into()
+    };
+    let leased = |key, value, lease| call(Request::Write(Write { lease, ..write(key, value) }));
+    let steps = vec![
+        call(Request::Grant { id: 1, ttl: 1 }),
+        call(Request::Grant { id: -1, ttl: TTL_MAX }),
+        txn([put_leased("b", "x", 1), put_leased("a", "x", 1)]),
+        leased("a", "y", WithLease::Existing(-1)),
+        leased("b", "y", WithLease::None),
+        call(Request::Renew(vec![1, 7])),
+        call(Request::Revoke(1)),
+        expire(&[(1, 1), (-1, 2)]),
+        Maintenance::Trim(9).into(),
+    ];
+    let last = vec![
+        call(Request::Grant { id: 0, ttl: 5 }),
+        call(Request::Grant { id: 1, ttl: TTL_MAX + 1 }),
+        leased("a", "z", WithLease::New(0)),
+        leased("a", "z", WithLease::New(TTL_MAX + 1)),
+        leased("a", "", WithLease::New(5)),
+        leased("a", "z", WithLease::Existing(0)),
+        expire(&[(1, 2), (1, 2), (-1, 1)]),
+    ];
+    let reads = vec![Read::Leases, Read::Lease { id: 1, keys: true }, Read::Lease { id: -1, keys: false }];
+    explore(&[vec![]], &Commands { steps, depth: 4, last }, &Questions { reads, ..Questions::default() })
+}
+
+/// What the releases keep under the empty key: without and with serial numbers, after all users
+/// were removed, and damaged.
+const RELEASED_USERS: [&str; 4] = [
+    r#"{"users":{"root":{"rights":["admin"],"token":"r"},"u":{"rights":["read:a"]}},"secret":"s"}"#,
+    r#"{"users":{"root":{"rights":["admin"],"token":"r"},"u":{"rights":["write:"],"token":"t"}},"secret":"s",
+        "first_tokens":{"1":"one","18446744073709551615":"{\"last\":2,\"by_name\":{\"u\":2}}"}}"#,
+    r#"{"users":{},"secret":"s",
+        "first_tokens":{"18446744073709551615":"{\"last\":1,\"former\":[[\"root/1\",\"r\"]]}"}}"#,
+    "{",
+];
+
+fn users() -> Found {
+    let by_root = |request| call_by("r", request);
+    let steps = vec![
+        first_token("one", false),
+        first_token("two", true),
+        by_root(set_user("u", &["write:a"], TokenChange::KeepOr("t".into()))),
+        by_root(set_user("u", &[], TokenChange::Add("t2".into()))),
+        by_root(set_user("u", &[], TokenChange::DropOld)),
+        by_root(change(UserChange::Remove("u".into()))),
+        by_root(change(UserChange::RemoveAll)),
+        by_root(change(UserChange::Enforce(false))),
+    ];
+    let without_token = UserChange::Set { name: "root".into(), permissions: None, token: TokenChange::None };
+    let permissions = Some(vec![Permission::Read("p".repeat(512).into())]);
+    let last = vec![
+        by_root(change(UserChange::Enforce(true))),
+        by_root(set_user("u", &["admin"], TokenChange::Replace("t3".into()))),
+        by_root(set_user("u", &[], TokenChange::Add("t3".into()))),
+        by_root(set_user("root", &["health"], TokenChange::DropOld)),
+        by_root(set_user("u/1", &["health"], TokenChange::None)),
+        by_root(change(UserChange::Set { name: "u".into(), permissions, token: TokenChange::None })),
+        by_root(change(UserChange::Remove("root".into()))),
+        by_root(change(without_token.clone())),
+        by_root(Request::Users { change: without_token, takes_certificates: true }),
+        call_by("t", change(UserChange::RemoveAll)),
+        call(change(UserChange::RemoveAll)),
+    ];
+    let mut starts = vec![vec![]];
+    starts.extend(RELEASED_USERS.map(|record| vec![released_write(&[("", record, None)], false)]));
+    let callers = vec![Caller::Token("t".into()), Caller::Token("t2".into()), Caller::Certificate("u".into())];
+    let questions = Questions { callers, ranges: vec![], reads: vec![Read::Get("a".into())] };
+    explore(&starts, &Commands { steps, depth: 3, last }, &questions)
+}
+
+fn permissions() -> Found {
+    let sets: [&[&str]; 5] = [&["health"], &["read:a"], &["write:a", "read:b"], &["write:a", "write:b"], &["write:"]];
+    let start = |set| {
+        let user = call_by("r", set_user("u", set, TokenChange::Replace("t".into())));
+        vec![call(Request::Grant { id: 1, ttl: 5 }), first_token("one", true), user]
+    };
+    let lease = |key| call_by("r", Request::Txn(Txn::of(vec![put_leased(key, "x", 1)])));
+    let ranges = vec![keys("a", ""), keys("a", "b"), keys("a", "b\0"), keys("a", "\0"), keys("b", "")];
+    let restore_users = |accounts| Request::Restore(Restore::Users { accounts, enforced: false, secret: "".into() });
+    let mut requests = vec![
+        Request::Write(write("a", "y")),
+        Request::Write(Write { lease: WithLease::Existing(1), ..write("a", "y") }),
+        Request::Write(Write { lease: WithLease::New(5), ..write("b", "y") }),
+        Request::Txn(Txn::default()),
+        Request::Txn(if_exists("b", vec![put("a", "y")], vec![])),
+        Request::Txn(if_exists("a", vec![nest([put("b", "y")])], vec![get(keys("a", "b"), 0)])),
+        Request::Txn(Txn::of(vec![Operation::Txn(Box::new(if_exists("c", vec![], vec![])))])),
+        Request::Txn(Txn::of(vec![put_leased("a", "y", 1)])),
+        Request::Txn(Txn::of(vec![get(keys("c", ""), 0)])),
+        Request::Compact(1),
+        Request::Grant { id: 2, ttl: 5 },
+        Request::Renew(vec![2, 1]),
+        Request::Revoke(1),
+        Request::SetHistory(0),
+        change(UserChange::Enforce(false)),
+        Request::Restore(Restore::Floor(3)),
+        Request::Restore(Restore::Entries(vec![Entry { key: "a".into(), val: "y".into(), ver: 9 }])),
+        Request::Restore(Restore::Entries(vec![])),
+        restore_users(vec![]),
+        restore_users(vec![Account { name: "new".into(), permissions: vec![Permission::Admin], tokens: vec![] }]),
+    ];
+    let delete = |keys: &KeyRange| Operation::Delete(Delete { keys: keys.clone(), previous: true });
+    requests.extend(ranges.iter().map(|keys| Request::Txn(Txn::of(vec![delete(keys)]))));
+    let token = |hash: &str| Caller::Token(hash.into());
+    let callers = vec![token("t"), token("r"), token("wrong"), Caller::Node, Caller::Anonymous];
+    let by_all = |request: &Request| {
+        let call = |caller: &Caller| Call { attempt: 7, ..Call::new(caller.clone(), request.clone()) }.into();
+        callers.iter().map(call).collect::<Vec<Command>>()
+    };
+    let last = requests.iter().flat_map(by_all).collect();
+    let mut reads = vec![Read::Get("b".into()), Read::Leases, Read::Txn(if_exists("b", vec![], vec![]))];
+    reads.extend([false, true].map(|keys| Read::Lease { id: 1, keys }));
+    let commands = Commands { steps: vec![lease("ab"), lease("b")], depth: 2, last };
+    explore(&sets.map(start), &commands, &Questions { callers, ranges, reads })
+}
+
+fn idempotency() -> Found {
+    let keyed = |token: &str, checksum, request| {
+        let idempotency_key = Some(IdempotencyKey { name: (u64::MAX, u64::MAX), checksum });
+        Command::from(Call { idempotency_key, ..Call::new(Caller::Token(token.into()), request) })
+    };
+    let create = || Request::Write(Write { none_of: Some(Versions::Any), ..write("a", &"x".repeat(1024)) });
+    let steps = vec![
+        keyed("nobody", 1, create()),
+        keyed("r", 1, create()),
+        keyed("r", 2, Request::Txn(Txn::of(vec![delete("a", "")]))),
+        keyed("r", 3, set_user("root", &[], TokenChange::Replace("r2".into()))),
+        keyed("r", 4, change(UserChange::RemoveAll)),
+        first_token("one", false),
+        first_token("two", true),
+        Maintenance::Forget(1).into(),
+    ];
+    let last = vec![keyed("r2", 1, create()), keyed("nobody", 5, Request::Grant { id: 0, ttl: 5 })];
+    explore(&[vec![]], &Commands { steps, depth: 5, last }, &Questions { ranges: vec![], ..Questions::default() })
+}
+
+fn restore() -> Found {
+    let part = |part| call(Request::Restore(part));
+    let record = |key: &str, lease, ver| Record {
+        key: key.into(),
+        value: "saved".into(),
+        create_revision: 1,
+        mod_revision: 2,
+        version: 2,
+        lease,
+        ver,
+    };
+    let entries = |all: &[(&str, &str, u64)]| {
+        let entries = all.iter().map(|&(key, val, ver)| Entry { key: key.into(), val: val.into(), ver });
+        part(Restore::Entries(entries.collect()))
+    };
+    let users = |permission, enforced| {
+        let accounts = vec![Account { name: "root".into(), permissions: vec![permission], tokens: vec!["r".into()] }];
+        Request::Restore(Restore::Users { accounts, enforced, secret: "new".into() })
+    };
+    let begin = part(Restore::Begin { revision: 5, clock: 0 });
+    let lease = part(Restore::Leases(vec![(1, 5)]));
+    let records = part(Restore::Records(vec![record("a", 0, 3), record("b", 1, 2)]));
+    // Its lease never exists, so no state or reply has the large value.
+    let large = |beyond| {
+        let length = REQUEST_BYTES_MAX - Request::Restore(Restore::Records(vec![])).size() - "c".len() + beyond;
+        part(Restore::Records(vec![Record { value: "x".repeat(length).as_str().into(), ..record("c", 7, 9) }]))
+    };
+    let steps = vec![
+        begin.clone(),
+        lease.clone(),
+        records.clone(),
+        part(Restore::Records(vec![Record { key: "b".into(), ver: 4, ..Record::default() }])),
+        entries(&[("b", "", 2), ("a", "saved", 3)]),
+        call(users(Permission::Admin, false)),
+        txn([put("a", "x"), put("b", "x")]),
+        Maintenance::Sweep.into(),
+    ];
+    let last = vec![
+        part(Restore::Begin { revision: 0, clock: i64::MAX }),
+        part(Restore::Begin { revision: JUMP_MAX, clock: 0 }),
+        part(Restore::Begin { revision: i64::MIN, clock: -9_000_000_000 }),
+        part(Restore::Floor(u64::MAX)),
+        part(Restore::Leases(vec![(2, 5), (0, 5)])),
+        part(Restore::Records(vec![record("a", 0, 9), record("a", 0, 9)])),
+        part(Restore::Records(vec![record("c", 0, 9), Record { mod_revision: i64::MAX, ..record("a", 0, 9) }])),
+        part(Restore::Records(vec![record("b", 0, 2)])),
+        large(0),
+        large(1),
+        entries(&[("a", "x", 8), ("a", "y", 9)]),
+        entries(&[("a", "x", 9), ("a", "y", 8)]),
+        entries(&[("a", "x", 0)]),
+        call(users(Permission::Health, true)),
+        call(users(Permission::Write("p".repeat(512).into()), true)),
+        call_by("r", users(Permission::Admin, true)),
+    ];
+    let lease_ended = vec![begin.clone(), lease, records, call(Request::Revoke(1))];
+    let starts = [vec![], [base(), vec![begin]].concat(), lease_ended];
+    explore(&starts, &Commands { steps, depth: 3, last }, &Questions::default())
+}

@@ -1,0 +1,239 @@
+//! Compares the machine with the reference store.
+
+use super::reference::{Reference, adds_data, has, sizes, weight};
+use super::{Check, brief, snapshot};
+use paxos_model::kv::Kv;
+use paxos_model::machine::StateMachine;
+use paxos_model::mvcc::{
+    self, Answer, Caller, Command, Error, Item, ItemKey, KeyRange, Maintenance, Mvcc, Query, Range, Read, Record,
+    Reply, Request, Required, Response, Returned, Revision, TableItem, Users, Waiting,
+};
+
+/// No budget, one that ends after the second small record, and one that never ends.
+const BUDGETS: [usize; 3] = [0, 150, usize::MAX];
+
+/// The machine at feature level 2, and the reference store after the same commands.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub struct Pair {
+    /// The machine.
+    pub machine: Mvcc,
+    reference: Reference,
+}
+
+/// What is asked in a state.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Questions {
+    /// Each of them asks everything.
+    pub callers: Vec<Caller>,
+    /// These are read at every revision, and watched from every revision.
+    pub ranges: Vec<KeyRange>,
+    /// Further reads.
+    pub reads: Vec<Read>,
+}
+
+impl Default for Questions {
+    fn default() -> Questions {
+        Questions { callers: vec![Caller::Anonymous], ranges: vec![KeyRange::all()], reads: Vec::new() }
+    }
+}
+
+fn compare_size(returned: &Returned) -> Check {
+    if let Ok(response) = &returned.result {
+        same!(response.size(), sizes::response(response), "the size of `{}`", brief(response));
+    }
+    Ok(())
+}
+
+impl Pair {
+    /// Raises the level of `base`.
+    pub fn raised(base: &Kv) -> Result<Pair, String> {
+        let before = Mvcc::from(base.clone());
+        let (mut machine, mut reference) = (before.clone(), Reference::raised(base));
+        machine.raise_level(mvcc::LEVEL);
+        reference.adopt(&machine)?;
+        snapshot::check(&before, &machine)?;
+        let rewritten =
+            machine.changes(&before).find(|(place, _)| matches!(place, ItemKey::Key(key) if !key.is_empty()));
+        ensure!(rewritten.is_none(), "the raise rewrites `{}`", brief(&rewritten));
+        ensure!(machine.permissions().0 > before.permissions().0, "the raise keeps the version of the users");
+        same!([machine.level(), Mvcc::highest_level()], [2, 2], "the level, and the highest one");
+        let mut again = machine.clone();
+        again.raise_level(mvcc::LEVEL);
+        ensure!(again == machine, "a second raise changes the machine");
+        Ok(Pair { machine, reference })
+    }
+
+    /// Applies `command` to both stores. Compares the replies, the present keys and the new events.
+    pub fn apply(&mut self, command: &Command) -> Result<Reply, String> {
+        let before = self.machine.clone();
+        let reply = self.machine.apply(command);
+        let new_lease = self.machine.leases().map(|(id, _)| id).find(|id| before.lease(*id).is_none());
+        let wanted = self.reference.apply(command, new_lease.unwrap_or(0));
+        let mut is_done = reply != Reply::Outdated;
+        if let (Command::Call(call), Reply::Returned(found), Reply::Returned(wanted)) = (command, &reply, &wanted) {
+            same!(self.normal(&call.caller, found), self.normal(&call.caller, wanted), "the reply");
+            is_done = !found.repeated
+                && !matches!(found.result, Err(_) | Ok(Response::Conflict(_) | Response::ConditionFailed(_)));
+            for caller in [&Caller::Anonymous, &call.caller].into_iter().filter(|_| call.attempt != 0) {
+                let allowed = self.reference.authorize(caller, &wanted.required).is_ok();
+                same!(self.machine.may_show(caller, found).is_ok(), allowed, "whether {caller:?} sees the kept reply");
+            }
+            same!(call.request.size(), sizes::request(&call.request), "the size of the request");
+            same!(call.request.adds_data(), adds_data(&call.request), "whether a full disk refuses the request");
+            compare_size(found)?;
+        } else {
+            same!(reply, wanted, "the reply");
+        }
+        // The releases only estimate the size of their replies.
+        snapshot::travels(&reply, if reply.released().is_some() { usize::MAX } else { Mvcc::reply_size(&reply) })?;
+        same!(Mvcc::is_final(&reply), reply != Reply::Outdated, "whether a session keeps the reply");
+        ensure!(is_done || self.machine == before, "a request that was not done has changed the machine");
+        self.reference.adopt(&self.machine)?;
+        if is_done {
+            let sweeps = match command {
+                Command::Maintain(it) => matches!(**it, Maintenance::Sweep | Maintenance::Trim(_)),
+                Command::Call(call) => matches!(call.request, Request::Compact(_)),
+                _ => false,
+            };
+            ensure!(!sweeps || !self.machine.needs_sweep(), "the sweep of a short history does not end");
+            self.compare_present(&before)?;
+        }
+        Ok(reply)
+    }
+
+    /// The order of the required permissions is free, and so is which lacking one a refusal names.
+    fn normal(&self, caller: &Caller, returned: &Returned) -> Returned {
+        let mut returned = returned.clone();
+        returned.required.sort();
+        if let Err(Error::Denied(_, named)) = &mut returned.result
+            && self.reference.authorize(caller, std::slice::from_ref(named)).is_err()
+        {
+            *named = Required::User;
+        }
+        returned
+    }
+
+    fn compare_present(&self, before: &Mvcc) -> Check {
+        let Pair { machine, reference } = self;
+        same!(machine.revision(), reference.revision, "the revision");
+        same!(machine.compacted(), reference.compacted, "the compacted revision");
+        same!(machine.history_bytes_max(), reference.history_bytes_max, "the limit of the history");
+        same!(machine.floor(), reference.floor, "the floor");
+        same!(machine.tombstones(), reference.deleted.len(), "the number of tombstones");
+        same!(machine.oldest_remembered(), reference.oldest_remembered(), "the oldest idempotency key");
+        same!(Vec::from_iter(machine.leases()), Vec::from_iter(reference.leases.clone()), "the leases");
+        let (all, keys) = (KeyRange::all(), Vec::from_iter(reference.keys.values().cloned()));
+        same!(Vec::from_iter(machine.records(&all)), keys, "the keys");
+        for key in reference.keys.keys().chain(reference.deleted.keys()) {
+            same!(machine.get(key), reference.get(key), "key {key:?}");
+        }
+        for id in before.leases().chain(machine.leases()).map(|(id, _)| id) {
+            same!(machine.keys_of(id), reference.keys_of(id), "the keys of lease {id}");
+        }
+        if machine.users() != before.users() {
+            ensure!(machine.permissions().0 > before.permissions().0, "the users change, but not their version");
+        }
+        self.compare_watch(&Caller::Anonymous, &all, before.revision() + 1, usize::MAX)
+    }
+
+    /// Compares all that `questions` ask, and checks snapshots. `before` is an earlier state.
+    pub fn inspect(&self, before: &Pair, questions: &Questions) -> Check {
+        let Pair { machine, reference } = self;
+        self.compare_present(&before.machine)?;
+        let (version, record) = machine.permissions();
+        same!(Users::parse(version, &record), **machine.users(), "the users that the node reads");
+        let old = (reference.compacted - 1).max(1)..=reference.revision + 2;
+        for caller in &questions.callers {
+            for keys in &questions.ranges {
+                for revision in [0].into_iter().chain(old.clone()) {
+                    self.compare_read(caller, &Read::Range(Range { revision, ..Range::of(keys.clone()) }))?;
+                    BUDGETS.into_iter().try_for_each(|budget| self.compare_watch(caller, keys, revision, budget))?;
+                }
+            }
+            questions.reads.iter().try_for_each(|read| self.compare_read(caller, read))?;
+            for required in [Required::Health, Required::WriteAny, Required::Admin] {
+                let wanted = reference.authorize(caller, std::slice::from_ref(&required));
+                same!(machine.authorize(caller, &required), wanted, "the refusal of {required:?} to {caller:?}");
+            }
+            let answer = machine.query(&Query::Read((caller.clone(), Read::Leases).into()));
+            same!(answer, Answer::Returned(reference.read(caller, &Read::Leases).into()), "the answer to a query");
+        }
+        for keys in &questions.ranges {
+            self.check_waiting(&before.machine, keys)?;
+            same!(Vec::from_iter(machine.records_with_deleted(keys)), reference.backup(keys), "a backup of {keys}");
+        }
+        snapshot::check(&before.machine, machine)?;
+        self.check_history_size()
+    }
+
+    /// Compares the answers to a read.
+    pub fn compare_read(&self, caller: &Caller, read: &Read) -> Check {
+        let (found, wanted) = (self.machine.read(caller, read), self.reference.read(caller, read));
+        compare_size(&found)?;
+        if found != wanted {
+            let (found, wanted) = (self.normal(caller, &found), self.normal(caller, &wanted));
+            same!(found, wanted, "the read {} by {}", brief(read), brief(caller));
+        }
+        Ok(())
+    }
+
+    /// Checks one batch. The next one is that of another `start`, so this covers whole watches.
+    fn compare_watch(&self, caller: &Caller, keys: &KeyRange, start: Revision, budget: usize) -> Check {
+        let Reference { revision, compacted, .. } = self.reference;
+        let watch = || format!("a watch of {keys} from revision {start} with a budget of {budget} bytes");
+        let first = if start > 0 { start } else { revision + 1 };
+        let allowed = self.reference.authorize(caller, &[Required::Read(keys.clone())]);
+        let refusal = allowed.err().or((first < compacted).then_some(Error::Compacted(compacted)));
+        let batch = self.machine.poll(caller, &self.machine.watch(keys.clone(), start), budget);
+        same!(batch.as_ref().err(), refusal.as_ref(), "the refusal of {}", watch());
+        let Ok(batch) = batch else { return Ok(()) };
+        let (next, end) = (batch.cursor.next, first.max(revision + 1));
+        let least = if budget == usize::MAX { end } else { end.min(first.saturating_add(1)) };
+        ensure!(batch.cursor.keys == *keys && (least..=end).contains(&next), "{} goes on at {next}", watch());
+        let wanted = self.reference.events(first).filter(|(new, _)| new.mod_revision < next && has(keys, &new.key));
+        let events = Vec::from_iter(batch.events.iter().map(|event| (&event.record, event.previous.as_ref())));
+        same!(events, Vec::from_iter(wanted), "the events below revision {next} of {}", watch());
+        same!(batch.progress, (next == revision + 1).then_some(revision), "the progress of {}", watch());
+        let last = events.last().map(|(new, _)| new.mod_revision);
+        let earlier = events.iter().filter(|(new, _)| Some(new.mod_revision) != last);
+        let bytes: usize = earlier.map(|(new, old)| new.size() + old.map_or(0, Record::size)).sum();
+        ensure!(bytes < budget.max(1), "{} goes on after {bytes} bytes", watch());
+        Ok(())
+    }
+
+    /// A watch that waits since `before` is woken if it has an event or may have missed one.
+    fn check_waiting(&self, before: &Mvcc, keys: &KeyRange) -> Check {
+        let (mut waiting, first) = (Waiting::default(), before.revision() + 1);
+        waiting.advance(before);
+        ensure!(waiting.insert(1, before.watch(keys.clone(), 0)).is_ok(), "a watch that is up to date cannot wait");
+        let woken = waiting.advance(&self.machine).pop().map(|(_, cursor)| cursor.next);
+        let is_due = first < self.reference.compacted || self.reference.events(first).any(|(it, _)| has(keys, &it.key));
+        let found = (woken, waiting.remove(1).map(|cursor| cursor.next));
+        let wanted = if is_due { (Some(first), None) } else { (None, Some(self.reference.revision + 1)) };
+        same!(found, wanted, "where a watch of {keys} is woken, or waits");
+        Ok(())
+    }
+
+    /// The machine counts exactly the old records that it stores. Once the sweep has ended, these
+    /// are the ones that a readable revision needs, and they fit unless they are of the newest.
+    fn check_history_size(&self) -> Check {
+        let Pair { machine, reference } = self;
+        let stored = machine.items(None).map(|item| match item {
+            (_, Item::Table(TableItem::Record(record))) => weight(&record),
+            (ItemKey::Key(key), Item::Released(item)) if !item.val.is_empty() => {
+                weight(&Record { key: key.into(), value: item.val.into(), ..Record::default() })
+            }
+            _ => 0,
+        });
+        let (bytes, present) = (machine.history_bytes(), reference.keys.values().map(weight).sum::<u64>());
+        same!(bytes + present, stored.sum::<u64>(), "the size of all records");
+        if !machine.needs_sweep() {
+            same!(bytes, reference.history_bytes(reference.compacted), "the size of the history after the sweep");
+            let most = reference.history_bytes_max.max(reference.history_bytes(reference.revision));
+            ensure!(bytes <= most, "the sweep ends with a history of {bytes} bytes");
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,437 @@
+//! A naive store of feature level 2. It keeps a full copy of all keys for each revision, has no
+//! index, and undoes a refused request by going back to a copy of itself.
+//!
+//! It shares only the types of requests and replies, and the limits, with [`Mvcc`]. Where the
+//! specification leaves a choice, [`Reference::adopt`] checks the machine's choice and takes it
+//! over. It knows no limit that takes thousands of keys or leases to reach: [`super::capacity`] has
+//! those.
+
+mod keys;
+mod restore;
+pub(super) mod sizes;
+mod users;
+
+pub(super) use keys::has;
+
+use super::Check;
+use paxos_model::kv::{FLOOR_MAX, Kv, StoreKey, VERSION_MAX};
+use paxos_model::machine::StateMachine;
+use paxos_model::mvcc::limits::{
+    HISTORY_BYTES, LEASE_BATCH_MAX, REMEMBERED_BYTES_MAX, REQUEST_BYTES_MAX, TTL_MAX, TTL_MIN,
+};
+use paxos_model::mvcc::{
+    Bytes, Call, Caller, Command, Error, IdempotencyKey, KeyRange, Lease, LeaseId, Maintenance, Mvcc, Operation, Read,
+    Record, Reply, Request, Response, Restore, Returned, Revision, TxnResponse, Versions, WithLease, Write,
+};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Stands for a serial number until the machine has chosen it.
+const UNCHOSEN: u64 = u64::MAX;
+
+/// The keys that exist.
+type Keys = BTreeMap<Bytes, Record>;
+
+/// All about one revision.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct Past {
+    keys: Keys,
+    /// Each write, with the record that its key had at the revision before.
+    events: Vec<(Record, Option<Record>)>,
+    /// The weight of its deletions and of the records that it has replaced.
+    history_bytes: u64,
+}
+
+/// A request with an idempotency key that was done.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Done {
+    user: Option<usize>,
+    key: IdempotencyKey,
+    serial: u64,
+    revision: Revision,
+    response: Response,
+}
+
+/// The store.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Reference {
+    pub(super) keys: Keys,
+    /// The `ver` of deleted keys.
+    pub(super) deleted: BTreeMap<Bytes, u64>,
+    pub(super) floor: u64,
+    pub(super) revision: Revision,
+    pub(super) compacted: Revision,
+    pub(super) history_bytes_max: u64,
+    pub(super) leases: BTreeMap<LeaseId, Lease>,
+    pub(super) users: users::Table,
+    compacted_by_client: Revision,
+    past: BTreeMap<Revision, Arc<Past>>,
+    /// The writes of the running request.
+    pending: Past,
+    last_serial: u64,
+    done: Vec<Done>,
+    is_restoring: bool,
+}
+
+/// What a record counts towards the size of the history.
+pub(super) fn weight(record: &Record) -> u64 {
+    sizes::record(record) as u64 + 128
+}
+
+/// For the variants that an enum of the model may gain.
+fn unknown(what: &dyn std::fmt::Debug) -> ! {
+    panic!("the reference store does not know {what:?}")
+}
+
+fn refuse_if(condition: bool, error: Error) -> Result<(), Error> {
+    if condition { Err(error) } else { Ok(()) }
+}
+
+impl Reference {
+    /// The store just after the level of `base` was raised.
+    pub(super) fn raised(base: &Kv) -> Reference {
+        let mut store = Reference {
+            compacted: -1,
+            compacted_by_client: -1,
+            history_bytes_max: HISTORY_BYTES,
+            ..Reference::default()
+        };
+        for (place, item) in base.items(None) {
+            match place {
+                StoreKey::Floor => store.floor = item.ver,
+                StoreKey::Key(key) if key.is_empty() => store.users = users::Table::released(&item.val),
+                StoreKey::Key(key) if item.val.is_empty() => drop(store.deleted.insert(key.into(), item.ver)),
+                StoreKey::Key(key) => store.set(&key.into(), Some(item.val.into()), 0, item.ver),
+            }
+        }
+        store.pending = Past::default();
+        store.begin_revision(1);
+        store
+    }
+
+    fn begin_revision(&mut self, revision: Revision) {
+        self.revision = revision;
+        self.past.insert(revision, Arc::new(Past { keys: self.keys.clone(), ..std::mem::take(&mut self.pending) }));
+    }
+
+    /// Gives the pending writes their revision, if there are any.
+    fn commit(&mut self) {
+        if !self.pending.events.is_empty() {
+            self.begin_revision(self.revision + 1);
+        }
+    }
+
+    fn compact(&mut self, revision: Revision) {
+        if revision > self.revision {
+            self.begin_revision(revision);
+        }
+        self.compacted = self.compacted.max(revision);
+        self.past.retain(|kept, _| *kept >= revision);
+    }
+
+    pub(super) fn get(&self, key: &Bytes) -> Record {
+        let ver = self.deleted.get(key).copied().unwrap_or(self.floor);
+        self.keys.get(key).cloned().unwrap_or_else(|| Record { key: key.clone(), ver, ..Record::default() })
+    }
+
+    /// What a backup holds of `range`: its keys, and its deleted keys whose `ver` is remembered.
+    pub(super) fn backup(&self, range: &KeyRange) -> Vec<Record> {
+        let known: BTreeSet<&Bytes> = self.keys.keys().chain(self.deleted.keys()).collect();
+        known.into_iter().filter(|key| has(range, key)).map(|key| self.get(key)).collect()
+    }
+
+    /// Writes a key, or with `None` deletes it.
+    fn set(&mut self, key: &Bytes, value: Option<Bytes>, lease: LeaseId, ver: u64) {
+        let (old, mod_revision) = (self.keys.remove(key), self.revision + 1);
+        let mut record = Record { key: key.clone(), mod_revision, ver, ..Record::default() };
+        let mut before = self.past.get(&self.revision).and_then(|past| past.keys.get(key)).cloned();
+        if let Some(value) = value {
+            let (create_revision, version) =
+                old.as_ref().map_or((mod_revision, 1), |old| (old.create_revision, old.version + 1));
+            record = Record { value, create_revision, version, lease, ..record };
+            before = before.filter(|_| old.is_some());
+            self.deleted.remove(key);
+            self.keys.insert(key.clone(), record.clone());
+        } else {
+            self.deleted.insert(key.clone(), ver);
+            if old.is_none() {
+                return;
+            }
+            self.pending.history_bytes += weight(&record);
+        }
+        self.pending.history_bytes += old.as_ref().map_or(0, weight);
+        self.pending.events.push((record, before));
+    }
+
+    fn next_ver(&self, key: &Bytes) -> u64 {
+        VERSION_MAX.min(self.get(key).ver + 1)
+    }
+
+    /// All events from revision `start` on, each with the previous record that it shows.
+    pub(super) fn events(&self, start: Revision) -> impl Iterator<Item = (&Record, Option<&Record>)> {
+        // Of a key that the compacted revision has put and deleted, etcd keeps only the deletion.
+        let events = self.past.range(start..).flat_map(move |(revision, past)| {
+            let is_gone = |new: &Record| new.exists() && !past.keys.contains_key(&new.key);
+            past.events.iter().filter(move |(new, _)| *revision != self.compacted_by_client || !is_gone(new))
+        });
+        events.map(|(new, old)| (new, old.as_ref().filter(|_| new.mod_revision != self.compacted_by_client)))
+    }
+
+    /// The size of the history if all below `start` is compacted and freed.
+    pub(super) fn history_bytes(&self, start: Revision) -> u64 {
+        self.past.range(start..).map(|(_, past)| past.history_bytes).sum()
+    }
+
+    pub(super) fn keys_of(&self, id: LeaseId) -> Vec<Bytes> {
+        self.keys.values().filter(|record| id != 0 && record.lease == id).map(|record| record.key.clone()).collect()
+    }
+
+    pub(super) fn oldest_remembered(&self) -> Option<u64> {
+        self.done.first().map(|done| done.serial)
+    }
+
+    fn returned(&self, result: Result<Response, Error>) -> Returned {
+        Returned { revision: self.revision, result, repeated: false, attempt: 0, required: Vec::new() }
+    }
+
+    pub(super) fn read(&self, caller: &Caller, read: &Read) -> Returned {
+        self.returned(self.authorize(caller, &users::required_to_read(read)).and_then(|()| match read {
+            Read::Get(key) => keys::validate_key(key).map(|()| Response::Record(self.get(key))),
+            Read::Range(range) => {
+                keys::validate_key(&range.keys.key)?;
+                refuse_if(sizes::range(&range.keys) > REQUEST_BYTES_MAX, Error::RequestTooLarge)?;
+                self.range(range).map(Response::Range)
+            }
+            Read::Txn(txn) => {
+                keys::validate(txn)?;
+                refuse_if(sizes::txn(txn) > REQUEST_BYTES_MAX, Error::RequestTooLarge)?;
+                refuse_if(keys::may_write(txn), Error::WriteInRead)?;
+                self.clone().txn(txn).map(Response::Txn)
+            }
+            Read::Lease { id, keys } => {
+                Ok(Response::Lease(self.leases.get(id).copied(), if *keys { self.keys_of(*id) } else { Vec::new() }))
+            }
+            Read::Leases => Ok(Response::Leases(self.leases.keys().copied().collect())),
+            other => unknown(other),
+        }))
+    }
+
+    /// Applies `command`. If it lets the store choose the ID of a lease, that is `new_lease`.
+    pub(super) fn apply(&mut self, command: &Command, new_lease: LeaseId) -> Reply {
+        let before = self.clone();
+        let returned = match command {
+            Command::Write { .. } | Command::RaiseFloor { .. } => return Reply::Outdated,
+            Command::Collect { keep } => return Reply::Collected(self.collect(*keep)),
+            Command::Call(call) => {
+                let required = users::required(&call.request);
+                let allowed = self.authorize(&call.caller, &required);
+                let result = allowed.and_then(|()| validate(&call.request)).and_then(|()| self.call(call, new_lease));
+                let returned = result.unwrap_or_else(|error| before.returned(Err(error)));
+                Returned {
+                    attempt: call.attempt,
+                    required: if call.attempt == 0 { vec![] } else { required },
+                    ..returned
+                }
+            }
+            Command::Maintain(maintenance) => {
+                let result = self.maintain(maintenance);
+                self.returned(result.map(|()| Response::Done))
+            }
+            other => unknown(other),
+        };
+        if returned.result.is_err() {
+            *self = before;
+        }
+        Reply::Returned(Arc::new(returned))
+    }
+
+    fn call(&mut self, call: &Call, new_lease: LeaseId) -> Result<Returned, Error> {
+        let user = self.users.number_of(&call.caller);
+        if let Some(key) = call.idempotency_key {
+            let own = self.done.iter().find(|done| done.user == user && done.key.name == key.name);
+            refuse_if(own.is_some_and(|own| own.key != key), Error::IdempotencyKeyReused)?;
+            if let Some(done) = own.or(self.done.iter().find(|done| done.user.is_none() && done.key == key)) {
+                let first = self.returned(Ok(done.response.clone()));
+                return Ok(Returned { revision: done.revision, repeated: true, ..first });
+            }
+        }
+        let response = self.perform(&call.caller, &call.request, new_lease)?;
+        self.commit();
+        let is_large = sizes::response(&response) > REMEMBERED_BYTES_MAX;
+        let kept = match &response {
+            Response::Conflict(_) | Response::ConditionFailed(_) => None,
+            Response::Written(_) => Some(response.clone()),
+            Response::Txn(txn) if is_large => Some(Response::Txn(TxnResponse { responses: vec![], ..txn.clone() })),
+            _ => Some(if is_large { Response::Done } else { response.clone() }),
+        };
+        if let Some((key, response)) = call.idempotency_key.zip(kept) {
+            self.done.push(Done { user, key, serial: UNCHOSEN, revision: self.revision, response });
+        }
+        Ok(self.returned(Ok(response)))
+    }
+
+    fn perform(&mut self, caller: &Caller, request: &Request, new_lease: LeaseId) -> Result<Response, Error> {
+        match request {
+            Request::Write(write) => return self.write(write, new_lease),
+            Request::Txn(txn) => return self.txn(txn).map(Response::Txn),
+            Request::Grant { id, ttl } => {
+                let id = if *id == 0 { new_lease } else { *id };
+                return self.grant(id, *ttl).map(|ttl| Response::Granted { id, ttl });
+            }
+            Request::Renew(ids) => {
+                let renew = |id| {
+                    let lease = self.leases.get_mut(id)?;
+                    lease.serial = UNCHOSEN;
+                    Some(lease.ttl)
+                };
+                return Ok(Response::Renewed(ids.iter().map(renew).collect()));
+            }
+            Request::Users { change, takes_certificates } => {
+                self.demand_administrator(caller)?;
+                return self.users.change(change, *takes_certificates);
+            }
+            Request::Restore(part) => return self.restore(caller, part),
+            Request::Compact(revision) => {
+                refuse_if(*revision <= self.compacted_by_client, Error::Compacted(self.compacted))?;
+                refuse_if(*revision > self.revision, Error::FutureRevision)?;
+                self.compacted_by_client = *revision;
+                self.compact(*revision);
+            }
+            Request::Revoke(id) => {
+                refuse_if(!self.leases.contains_key(id), Error::LeaseNotFound)?;
+                self.revoke(*id);
+            }
+            Request::SetHistory(bytes) => self.history_bytes_max = *bytes,
+            other => unknown(other),
+        }
+        Ok(Response::Done)
+    }
+
+    fn write(&mut self, write: &Write, new_lease: LeaseId) -> Result<Response, Error> {
+        let old = self.get(&write.key);
+        let matches = |versions: &Versions| match versions {
+            _ if old.value.is_empty() => false,
+            Versions::Listed(listed) => listed.contains(&old.ver),
+            _ => true,
+        };
+        if !write.one_of.iter().all(matches) || write.none_of.iter().any(matches) {
+            return Ok(Response::ConditionFailed(old));
+        }
+        let ver = write.ver.unwrap_or(self.next_ver(&write.key));
+        let always_works = write.value.is_empty() && write.ver.is_none();
+        if !always_works && (ver <= old.ver || ver > VERSION_MAX) {
+            return Ok(Response::Conflict(old));
+        }
+        if write.value.is_empty() {
+            self.set(&write.key, None, 0, ver);
+        } else {
+            let lease = match write.lease {
+                WithLease::Existing(id) => self.check_lease(id).map(|()| id)?,
+                WithLease::New(ttl) => self.grant(new_lease, ttl).map(|_| new_lease)?,
+                _ => 0,
+            };
+            self.set(&write.key, Some(write.value.clone()), lease, ver);
+        }
+        let event = self.pending.events.last().map(|(record, _)| record.clone());
+        Ok(Response::Written(event.unwrap_or_else(|| self.get(&write.key))))
+    }
+
+    fn check_lease(&self, id: LeaseId) -> Result<(), Error> {
+        refuse_if(id != 0 && !self.leases.contains_key(&id), Error::LeaseNotFound)
+    }
+
+    fn grant(&mut self, id: LeaseId, ttl: i64) -> Result<i64, Error> {
+        refuse_if(ttl > TTL_MAX, Error::TtlTooLarge)?;
+        refuse_if(self.leases.contains_key(&id), Error::LeaseExists)?;
+        self.leases.insert(id, Lease { ttl: ttl.max(TTL_MIN), serial: UNCHOSEN });
+        Ok(self.leases[&id].ttl)
+    }
+
+    fn revoke(&mut self, id: LeaseId) {
+        self.leases.remove(&id);
+        for key in self.keys_of(id) {
+            self.set(&key, None, 0, self.next_ver(&key));
+        }
+        self.commit();
+    }
+
+    fn collect(&mut self, keep: u64) -> u64 {
+        let mut deleted: Vec<(u64, Bytes)> = self.deleted.iter().map(|(key, ver)| (*ver, key.clone())).collect();
+        deleted.sort();
+        for (ver, key) in deleted {
+            if self.deleted.len() as u64 > keep && ver <= FLOOR_MAX {
+                self.deleted.remove(&key);
+                self.floor = self.floor.max(ver);
+            }
+        }
+        self.floor
+    }
+
+    fn maintain(&mut self, maintenance: &Maintenance) -> Result<(), Error> {
+        match maintenance {
+            Maintenance::Expire(expiries) => {
+                for expiry in expiries {
+                    if self.leases.get(&expiry.lease).is_some_and(|lease| lease.serial == expiry.serial) {
+                        self.revoke(expiry.lease);
+                    }
+                }
+            }
+            Maintenance::Sweep => {}
+            Maintenance::Trim(revision) => self.compact(self.revision.min(*revision) + 1),
+            Maintenance::Forget(serial) => self.done.retain(|done| done.serial > *serial),
+            Maintenance::FirstToken(token) => self.users.first_token(token)?,
+            other => unknown(other),
+        }
+        Ok(())
+    }
+
+    /// Checks and takes over what `machine` has chosen in the last command: serial numbers, the
+    /// owners of new users, and how far it has compacted by itself.
+    pub(super) fn adopt(&mut self, machine: &Mvcc) -> Check {
+        let (used, last) = (self.last_serial, machine.last_serial());
+        ensure!(last >= used, "the last serial number is {last}, although {used} may have been used");
+        let mut given = BTreeSet::new();
+        let mut is_new = |serial| serial > used && serial <= last && given.insert(serial);
+        for (id, lease) in self.leases.iter_mut().filter(|(_, lease)| lease.serial == UNCHOSEN) {
+            lease.serial = machine.lease(*id).map_or(0, |lease| lease.serial);
+            ensure!(*id != 0 && is_new(lease.serial), "lease {id} has no new serial number");
+        }
+        for done in self.done.iter_mut().filter(|done| done.serial == UNCHOSEN) {
+            done.serial = last;
+            ensure!(is_new(last), "an idempotency key has no new serial number");
+        }
+        self.last_serial = last;
+        let compacted = machine.compacted();
+        if compacted > self.compacted {
+            ensure!(compacted <= self.revision, "the machine has compacted its newest revision");
+            let bytes = self.history_bytes(compacted - 1);
+            ensure!(bytes > self.history_bytes_max, "the machine has compacted a history of only {bytes} bytes");
+            self.compact(compacted);
+        }
+        self.users.adopt(machine.users())
+    }
+}
+
+/// Whether a full disk refuses `request`. It must not refuse what frees space or keeps a lease.
+pub(super) fn adds_data(request: &Request) -> bool {
+    match request {
+        Request::Write(write) => !write.value.is_empty(),
+        Request::Txn(txn) => keys::operations(txn).iter().any(|operation| matches!(operation, Operation::Put(_))),
+        other => matches!(other, Request::Grant { .. } | Request::Restore(_)),
+    }
+}
+
+fn validate(request: &Request) -> Result<(), Error> {
+    match request {
+        Request::Write(write) => keys::validate_key(&write.key)?,
+        Request::Txn(txn) => keys::validate(txn)?,
+        Request::Renew(ids) => refuse_if(ids.len() > LEASE_BATCH_MAX, Error::RequestTooLarge)?,
+        Request::Users { change, .. } => users::validate(change)?,
+        Request::Restore(part) => restore::validate(part)?,
+        _ => {}
+    }
+    // The numbers of one record don't count, so that the largest key and value can be restored.
+    let is_records = matches!(request, Request::Restore(Restore::Records(_)));
+    let free = if is_records { sizes::record(&Record::default()) } else { 0 };
+    refuse_if(sizes::request(request) - free > REQUEST_BYTES_MAX, Error::RequestTooLarge)
+}

@@ -1,0 +1,129 @@
+//! The parts of a restore.
+
+use super::{Reference, keys, refuse_if, unknown, users};
+use paxos_model::kv::{FLOOR_MAX, VERSION_MAX};
+use paxos_model::mvcc::limits::{JUMP_MAX, LEASE_BATCH_MAX, RESTORE_BATCH_MAX, TTL_MAX, USERS_MAX};
+use paxos_model::mvcc::{Bytes, Caller, Error, Record, Response, Restore};
+use std::collections::BTreeMap;
+
+/// How many revisions the lost cluster may have made after its backup.
+const GAP: i64 = 1 << 30;
+
+pub(super) fn validate(part: &Restore) -> Result<(), Error> {
+    let is_bad = |key: &[u8], ver| keys::validate_key(key).is_err() || ver == 0 || ver > VERSION_MAX;
+    let fits = |count, most| refuse_if(count > most, Error::RequestTooLarge);
+    let is_invalid = match part {
+        Restore::Begin { revision, .. } => revision.saturating_add(GAP) > JUMP_MAX,
+        Restore::Leases(leases) => {
+            fits(leases.len(), LEASE_BATCH_MAX)?;
+            leases.iter().any(|(id, ttl)| *id == 0 || *ttl > TTL_MAX)
+        }
+        Restore::Entries(entries) => {
+            fits(entries.len(), RESTORE_BATCH_MAX)?;
+            entries.iter().any(|entry| is_bad(entry.key.as_bytes(), entry.ver))
+        }
+        Restore::Records(records) => {
+            fits(records.len(), RESTORE_BATCH_MAX)?;
+            records.iter().any(|it| {
+                let is_value = it.version > 0 && 0 < it.create_revision && it.create_revision <= it.mod_revision;
+                let is_deletion = it.version == 0 && it.value.is_empty() && it.lease == 0;
+                let is_twice = records.iter().filter(|other| other.key == it.key).count() > 1;
+                is_bad(&it.key, it.ver) || is_twice || !(is_value || is_deletion)
+            })
+        }
+        Restore::Users { accounts, .. } => {
+            accounts.iter().try_for_each(|account| users::validate_permissions(&account.permissions))?;
+            fits(accounts.len(), USERS_MAX)?;
+            false
+        }
+        _ => false,
+    };
+    refuse_if(is_invalid, Error::InvalidBackup)
+}
+
+impl Reference {
+    /// Whether the store has what a backup has of a key, whose `ver` is not above the store's.
+    fn agrees(&self, key: &Bytes, value: Option<&Bytes>, ver: u64) -> bool {
+        self.keys.get(key).map(|record| (&record.value, record.ver)) == value.map(|value| (value, ver))
+    }
+
+    pub(super) fn restore(&mut self, caller: &Caller, part: &Restore) -> Result<Response, Error> {
+        match part {
+            Restore::Begin { revision, clock } => {
+                self.is_restoring |= self.keys.is_empty();
+                let to = JUMP_MAX.min((revision + GAP).max(*clock));
+                self.compact(to.max(self.revision + 1));
+                self.last_serial = self.last_serial.max(to.max(0) as u64);
+            }
+            Restore::Leases(leases) => {
+                for (id, ttl) in leases.iter().rev() {
+                    if !self.leases.contains_key(id) {
+                        self.grant(*id, *ttl)?;
+                    }
+                }
+            }
+            Restore::Floor(floor) => {
+                self.floor = self.floor.max(FLOOR_MAX.min(*floor));
+                return Ok(Response::Floor(self.floor));
+            }
+            Restore::Records(records) => return self.restore_records(records),
+            Restore::Entries(entries) => {
+                // Of several entries of a key, only the last makes an event.
+                let (mut trial, mut last, mut written) = (self.clone(), BTreeMap::new(), 0);
+                for entry in entries {
+                    let key = Bytes::from(&*entry.key);
+                    let value = (!entry.val.is_empty()).then(|| Bytes::from(&*entry.val));
+                    if entry.ver > trial.get(&key).ver {
+                        last.insert(key, (value, entry.ver));
+                        trial = self.clone();
+                        last.iter().for_each(|(key, (value, ver))| trial.set(key, value.clone(), 0, *ver));
+                        written += 1;
+                    } else if !trial.agrees(&key, value.as_ref(), entry.ver) {
+                        return Ok(Response::Conflict(self.get(&key)));
+                    }
+                }
+                *self = trial;
+                return Ok(Response::Restored { written, present: entries.len() as u64 - written });
+            }
+            Restore::Users { accounts, enforced, secret } => {
+                if !accounts.is_empty() {
+                    if !self.is_restoring || !self.users.is_empty() {
+                        self.demand_administrator(caller)?;
+                    }
+                    self.users.restore(accounts, *enforced, secret)?;
+                }
+                self.is_restoring = false;
+            }
+            other => unknown(other),
+        }
+        Ok(Response::Done)
+    }
+
+    fn restore_records(&mut self, records: &[Record]) -> Result<Response, Error> {
+        let (mut next, mut written) = (self.clone(), 0);
+        for record in records.iter().filter(|record| self.check_lease(record.lease).is_ok()) {
+            let Record { key, value, version, ver, .. } = record;
+            refuse_if(record.mod_revision >= self.compacted, Error::InvalidBackup)?;
+            // A key with a lease may go at any time, also between two attempts to restore it.
+            let has_ended = record.lease != 0 && !self.keys.contains_key(key);
+            if *ver > self.get(key).ver {
+                written += 1;
+                if *version > 0 {
+                    next.deleted.remove(key);
+                    next.keys.insert(key.clone(), record.clone());
+                } else {
+                    next.keys.remove(key);
+                    next.deleted.insert(key.clone(), *ver);
+                }
+            } else if !has_ended && !self.agrees(key, (*version > 0).then_some(value), *ver) {
+                return Ok(Response::Conflict(self.get(key)));
+            }
+        }
+        if written > 0 {
+            // These keys make no events, so even a watch that is up to date must be compacted.
+            next.compact(self.revision + 2);
+        }
+        *self = next;
+        Ok(Response::Restored { written, present: records.len() as u64 - written })
+    }
+}

@@ -1,0 +1,59 @@
+//! Checks that a store survives snapshots and that its values survive messages.
+
+use super::{Check, brief};
+use paxos_model::machine::{StateMachine, Value};
+use paxos_model::mvcc::{Caller, Item, ItemKey, KeyRange, Mvcc, Record};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Checks that `value` comes back from postcard and from JSON, and takes `size` bytes at most.
+pub(super) fn travels<T: Value>(value: &T, size: usize) -> Check {
+    let bytes = postcard::to_stdvec(value).map_err(|error| error.to_string())?;
+    ensure!(bytes.len() <= size, "`{}` takes {} bytes, but its size is {size}", brief(value), bytes.len());
+    let back = postcard::take_from_bytes::<T>(&bytes).ok().filter(|(_, rest)| rest.is_empty());
+    ensure!(back.is_some_and(|(back, _)| back == *value), "`{}` does not come back from a message", brief(value));
+    let json = serde_json::to_string(value).map_err(|error| error.to_string())?;
+    let back = serde_json::from_str::<T>(&json);
+    ensure!(back.is_ok_and(|back| back == *value), "`{}` does not come back from JSON", brief(value));
+    Ok(())
+}
+
+fn restored<'a>(items: impl Iterator<Item = &'a (ItemKey, Item)>) -> Mvcc {
+    let mut machine = Mvcc::default();
+    items.cloned().for_each(|(place, item)| machine.put(place, item));
+    machine
+}
+
+fn all_events(machine: &Mvcc) -> Vec<(Record, Option<Record>)> {
+    let cursor = machine.watch(KeyRange::all(), machine.compacted().max(1));
+    let events = machine.poll(&Caller::Anonymous, &cursor, usize::MAX).into_iter().flat_map(|batch| batch.events);
+    events.map(|event| (event.record, event.previous)).collect()
+}
+
+/// Checks the items of `machine`, and its changes since `before`.
+pub(super) fn check(before: &Mvcc, machine: &Mvcc) -> Check {
+    let items: Vec<_> = machine.items(None).collect();
+    ensure!(items.is_sorted_by(|a, b| a.0 < b.0), "the items are out of order: `{}`", brief(&items));
+    for copy in [restored(items.iter()), restored(items.iter().rev())] {
+        ensure!(copy == *machine, "the machine differs from the one restored from its items `{}`", brief(&items));
+        // Equality leaves out the links between the records of a key, which events follow.
+        same!(all_events(&copy), all_events(machine), "the events of the machine that is restored from its items");
+    }
+    let (old, new): (BTreeMap<_, _>, BTreeMap<_, _>) = (before.items(None).collect(), items.iter().cloned().collect());
+    let places: BTreeSet<&ItemKey> = old.keys().chain(new.keys()).collect();
+    let mut changes = Vec::new();
+    for place in places {
+        let rest = items.iter().filter(|(later, _)| later > place).cloned();
+        ensure!(machine.items(Some(place)).eq(rest), "a snapshot that resumes after {} is wrong", brief(place));
+        if old.get(place) != new.get(place) {
+            changes.push((place.clone(), new.get(place).cloned()));
+        }
+    }
+    same!(machine.changes(before).collect::<Vec<_>>(), changes, "the changed items");
+    for (place, item) in changes {
+        if let Some(item) = item {
+            let size = Mvcc::item_size(&place, &item);
+            travels(&(place, item), size)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,94 @@
+//! Compares the timers of leases with a table of the age of each renewal.
+
+use super::requests::call;
+use super::{Check, Commands, Found, Step, raised};
+use paxos_model::machine::StateMachine;
+use paxos_model::mvcc::{Expiry, Lease, LeaseId, LeaseTimers, Mvcc, Request};
+use std::collections::BTreeMap;
+
+/// What the log has. A node may show its timers the store after any number of these.
+fn log() -> [Request; 5] {
+    use Request::{Grant, Renew, Revoke};
+    [Grant { id: 1, ttl: 2 }, Grant { id: 2, ttl: 3 }, Renew(vec![1]), Revoke(1), Grant { id: 1, ttl: 2 }]
+}
+
+#[derive(Clone, Copy)]
+enum Ticks {
+    /// One of a millisecond, with the store after so many requests.
+    With(usize),
+    /// So many of so many milliseconds, with or without a quorum, and with the same store.
+    Pass(usize, u64, bool),
+}
+
+impl Step for Ticks {
+    fn tell(&self) -> String {
+        match *self {
+            Ticks::With(applied) => format!("1 ms passes, and the node has applied {:?}", &log()[..applied]),
+            Ticks::Pass(count, ms, true) => format!("{count} ticks of {ms} ms pass"),
+            Ticks::Pass(count, ms, false) => format!("{count} ticks of {ms} ms pass without a quorum"),
+        }
+    }
+}
+
+#[derive(Clone, Default, PartialEq, Eq, Hash)]
+struct Node {
+    timers: LeaseTimers,
+    applied: usize,
+    /// The highest serial number that the node has seen.
+    newest: u64,
+    /// The milliseconds that have counted since each renewal was first seen.
+    ages: BTreeMap<(LeaseId, Lease), u64>,
+}
+
+impl Node {
+    fn tick(&mut self, ms: u64, has_quorum: bool, store: &Mvcc) {
+        self.timers.tick(ms, has_quorum, store);
+        // Of a longer tick, the node may have been paused for the rest.
+        self.ages.values_mut().for_each(|age| *age += if has_quorum { ms.min(500) } else { 0 });
+        if store.last_serial() >= self.newest {
+            self.newest = store.last_serial();
+            self.ages = store.leases().map(|it| (it, self.ages.get(&it).copied().unwrap_or(0))).collect();
+        }
+    }
+
+    fn inspect(&self, stores: &[Mvcc]) -> Check {
+        for (leads, delay) in [(true, 0), (false, 500)] {
+            let over = self.ages.iter().filter(|((_, lease), age)| **age >= 1000 * lease.ttl as u64 + delay);
+            let wanted = Vec::from_iter(over.map(|((id, lease), _)| Expiry { lease: *id, serial: lease.serial }));
+            let mut due = self.timers.due(leads);
+            due.sort();
+            same!(due, wanted, "the expiries that are due {delay} ms after the TTL");
+        }
+        for (id, lease) in stores.iter().flat_map(Mvcc::leases) {
+            let wanted = (1000 * lease.ttl as u64).saturating_sub(self.ages.get(&(id, lease)).copied().unwrap_or(0));
+            same!(self.timers.remaining_ms(id, lease), wanted, "what {lease:?} of lease {id} has left");
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn explore() -> Found {
+    let mut stores = vec![raised()];
+    for request in log() {
+        let mut next = stores[stores.len() - 1].clone();
+        next.apply(&call(request));
+        stores.push(next);
+    }
+    let mut steps = Vec::from_iter((1..stores.len()).map(Ticks::With));
+    steps.extend([Ticks::Pass(3, 500, true), Ticks::Pass(1, 499, true), Ticks::Pass(1, 9000, true)]);
+    steps.push(Ticks::Pass(1, 500, false));
+    let apply = |node: &mut Node, ticks: &Ticks| {
+        match *ticks {
+            Ticks::With(applied) => {
+                node.applied = applied;
+                node.tick(1, true, &stores[applied]);
+            }
+            Ticks::Pass(count, ms, has_quorum) => {
+                (0..count).for_each(|_| node.tick(ms, has_quorum, &stores[node.applied]));
+            }
+        }
+        Ok(())
+    };
+    let start = (vec!["the node starts".into()], Ok(Node::default()));
+    Commands { steps, depth: 5, last: Vec::new() }.search(vec![start], apply, |_, node| node.inspect(&stores))
+}

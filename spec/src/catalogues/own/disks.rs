@@ -1,0 +1,180 @@
+//! User-defined scopes in which a node loses its disk.
+//!
+//! A voter loses it at the worst moment: a bare majority has voted for a write, and the voter is
+//! one of them. With an odd number of voters, it and those that missed the write are a majority.
+
+use super::{described, item};
+use crate::cli::{Ballots, Bounds, Crashes, Rejoin};
+use paxos_model::replica::Timer;
+use paxos_model::replica::message::{Act, Message, Operation, OperationId, SessionId};
+use paxos_rules::bounds::OWN;
+use paxos_rules::properties::audit::Tagged;
+use paxos_rules::properties::participants::{ClientOf, WantOf};
+use paxos_rules::properties::specified::Specified;
+use paxos_rules::scopes::ScopeOf;
+use paxos_rules::scopes::identity::{self, Action, Founding, IdentityScope, Seat};
+use paxos_rules::scopes::prefix::Play;
+use paxos_rules::scopes::witness::Witness;
+
+/// The number of the new store. It differs from that of the first one, which is 0.
+const NEW_STORE: u64 = 1 << 4;
+/// The slots that the scripts fill, with sessions and writes.
+const SLOTS: u64 = 3;
+
+/// The voters but the wiped one, by whether they have voted for the last write.
+struct Sides {
+    /// The first of these leads.
+    voted: Vec<usize>,
+    missed: Vec<usize>,
+}
+
+impl Sides {
+    fn of(voters: usize, wiped: usize) -> Sides {
+        let mut voted: Vec<usize> = (0..voters).filter(|node| *node != wiped).collect();
+        let missed = voted.split_off(voters / 2);
+        Sides { voted, missed }
+    }
+}
+
+/// Sample command `number`. Its tag is none of those that `clients` and `values` use.
+fn command<M: Specified>(number: u8) -> Tagged<M::Command> {
+    Tagged { tag: 201 + number, command: M::sample(number) }
+}
+
+fn ensure_slots(slots: u64) -> Result<(), String> {
+    if slots < SLOTS {
+        return Err(format!("the writes around the wiped disk need at least {SLOTS} `slots`"));
+    }
+    Ok(())
+}
+
+/// A learner comes back under its number, and serves a read of what it has forgotten.
+pub(super) fn of_learner<M: Specified>(bounds: &Bounds, node: usize) -> Result<ScopeOf<M>, String> {
+    let mut scope = ScopeOf::<M>::own(&Bounds {
+        ballots: bounds.ballots.clone().or(Some(Ballots(vec![0]))),
+        clients: bounds.clients.or(Some(0)),
+        slots: bounds.slots.or(Some(SLOTS)),
+        ..bounds.clone()
+    })?;
+    ensure_slots(scope.slots)?;
+    let client = scope.replicas + scope.clients.len();
+    let write = |number| item(WantOf::Command(command::<M>(number)), 0);
+    // The learner hears of the leader through the second write.
+    let script = vec![write(0), write(1), item(WantOf::Read(M::question(0)), node)];
+    scope.clients.push(ClientOf::Script(script));
+    scope.prefix = vec![
+        Play::Fire(0, Timer::Election),
+        Play::Admit(client),
+        Play::Fire(0, Timer::Resend),
+        Play::ReplaceDisk(node, NEW_STORE),
+    ];
+    scope.witnesses = vec![Witness::ReadAnswered];
+    scope.description =
+        described(format!("Learner {node} loses its disk after a write, and a client writes again and reads there."));
+    Ok(scope)
+}
+
+/// The replicas alone, without the handshakes that keep a wiped voter out.
+pub(super) fn unchecked<M: Specified>(bounds: &Bounds, node: usize) -> Result<ScopeOf<M>, String> {
+    let mut scope = ScopeOf::<M>::own(&Bounds {
+        slots: bounds.slots.or(Some(SLOTS)),
+        clients: bounds.clients.or(Some(0)),
+        ..bounds.clone()
+    })?;
+    ensure_slots(scope.slots)?;
+    let voters = scope.replicas - scope.learners.len();
+    if voters.is_multiple_of(2) {
+        return Err(format!(
+            "majorities of {voters} voters share two, so one may forget: give an odd number of voters"
+        ));
+    }
+    let Sides { voted, missed } = Sides::of(voters, node);
+    let (leader, rival) = (voted[0], missed[0]);
+    if bounds.ballots.is_none() {
+        scope.elections = (0..scope.replicas).map(|other| u8::from(other == rival)).collect();
+    }
+    if scope.elections[rival] == 0 || !scope.timers.election {
+        return Err(format!(
+            "node {rival} misses the write and must campaign: give it a ballot and the election timer"
+        ));
+    }
+    // Its session was never opened, so the operation can be chosen but changes nothing.
+    let id = OperationId { session: SessionId { slot: 1000, position: 0 }, sequence: 202 };
+    let other = Operation::InSession { id, by_node: false, acknowledged_below: 1, act: Act::Apply(command::<M>(1)) };
+    let other = Message::Forward { operations: [other].into_iter().collect(), relayed: true };
+    let client = scope.replicas + scope.clients.len();
+    let script = vec![item(WantOf::Session, leader), item(WantOf::Command(command::<M>(0)), leader)];
+    scope.clients.extend([ClientOf::Script(script), ClientOf::Source(vec![(rival.into(), other)])]);
+    scope.prefix = vec![
+        Play::Fire(leader, Timer::Election),
+        Play::Admit(client),
+        Play::Fire(leader, Timer::Resend),
+        Play::AdmitWithout(client, missed),
+        Play::ReplaceDisk(node, NEW_STORE),
+    ];
+    scope.description = described(format!(
+        "Node {node} votes for a write that node {rival} misses, loses its disk, and votes again under its number. \
+         Deployed nodes refuse such a node."
+    ));
+    Ok(scope)
+}
+
+/// The hosts with their handshakes, as they are deployed.
+pub(super) fn of_voter(bounds: &Bounds, node: usize, rejoin: Rejoin) -> Result<IdentityScope, String> {
+    let (hosts, crashes) = (bounds.replicas.unwrap_or(3), bounds.crashes);
+    if *bounds != (Bounds { replicas: bounds.replicas, crashes, ..Bounds::default() }) {
+        return Err("a wiped voter is checked in whole exchanges between hosts, which only `replicas` and `crashes` \
+                    bound; `--rejoin unchecked` takes the other bounds"
+            .into());
+    }
+    let Crashes(Some(crashes)) = crashes.unwrap_or(Crashes(Some(0))) else {
+        return Err("with a wiped voter, `crashes` must be a number".into());
+    };
+    let Sides { voted, missed } = Sides::of(hosts, node);
+    let all: Vec<usize> = (0..hosts).collect();
+    let others = [&missed[..], &voted].concat();
+    let forgetful = [&missed[..], &[node]].concat();
+    let wiped_first = [&[node], &missed[..]].concat();
+    let write = |group: &[usize]| Action::Write(group[0], group.to_vec());
+    let read = |group: &[usize]| Action::Read(group[0], group.to_vec());
+
+    let mut script: Vec<Action> = all.iter().map(|host| Action::Empty(*host, Founding::Implicit)).collect();
+    script.extend([Action::Listen, write(&all), Action::Raise(all.clone()), Action::Chores(all.clone())]);
+    script.extend([write(&[&voted[..], &[node]].concat()), Action::Empty(node, Founding::Implicit)]);
+    let mut seats = Seat::cluster(hosts, hosts, false);
+    let mut requests = vec![write(&forgetful), read(&forgetful), write(&wiped_first), read(&others)];
+    let (listed, how, mut moves) = match rejoin {
+        Rejoin::Replaced => {
+            script.push(Action::Replace(missed[0], node));
+            let group = [&others[..], &[node]].concat();
+            ("replaced-at-level-1", "after `node replace`", vec![(5, vec![Action::Chore(group)])])
+        }
+        Rejoin::NewNumber => {
+            seats = Seat::cluster(hosts + 1, hosts, false);
+            let group = [&others[..], &[hosts]].concat();
+            script.extend([Action::Add(hosts, others.clone()), Action::Empty(hosts, Founding::Implicit)]);
+            script.push(Action::Run(group.clone()));
+            requests.push(read(&[&[hosts], &missed[..]].concat()));
+            let moves = vec![(1, vec![Action::Chores(group.clone())]), (1, vec![Action::Remove(node, group)])];
+            ("removed-node-returns", "while a new number takes its place", moves)
+        }
+        _ => {
+            requests.extend([Action::Listen, write(&others)]);
+            ("replaced-by-a-blank-store", "although nobody admits it", Vec::new())
+        }
+    };
+    moves.push((if moves.is_empty() { 3 } else { 2 }, requests));
+    if crashes > 0 {
+        moves.push((crashes, (0..seats.len()).map(Action::Restart).collect()));
+    }
+    // The listed scope has the witness of this way to come back.
+    let mut scope = identity::find(listed).ok_or_else(|| format!("there is no scope `{listed}`"))?;
+    scope.description = described(format!(
+        "Node {node} votes for a write that node {} misses, loses its disk, and starts again {how}.",
+        missed[0]
+    ));
+    (scope.name, scope.default) = (OWN, false);
+    scope.recovering = if rejoin == Rejoin::Replaced { all } else { Vec::new() };
+    (scope.seats, scope.script, scope.moves) = (seats, script, moves);
+    Ok(scope)
+}

@@ -1,0 +1,144 @@
+//! A user-defined scope in which the members change.
+//!
+//! Its script elects node 0, opens a session and raises the feature level. The request for the
+//! change is then in flight, so the search has every step of the change.
+
+use super::{described, exists, item};
+use crate::cli::{Ballots, Bounds, Events};
+use paxos_model::replica::Timer;
+use paxos_model::replica::configuration::{Configuration, Role};
+use paxos_model::replica::message::{Act, Message, Operation, OperationId, SessionId};
+use paxos_model::replica::settings::Settings;
+use paxos_rules::properties::participants::{ClientOf, WantOf};
+use paxos_rules::properties::progress::Links;
+use paxos_rules::properties::specified::Specified;
+use paxos_rules::scopes::prefix::Play;
+use paxos_rules::scopes::witness::Witness;
+use paxos_rules::scopes::{Losses, ScopeOf};
+use stateright::actor::Id;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The script fills the slots below this one.
+const FIRST_SLOT: u64 = 3;
+/// The operator's session follows that of node 0 in the log.
+const SESSION: SessionId = SessionId { slot: 1, position: 0 };
+
+pub(super) fn scope<M: Specified>(bounds: &Bounds, events: &Events) -> Result<ScopeOf<M>, String> {
+    // The shortest horizon lets the change take effect soonest.
+    let horizon = bounds.window.unwrap_or(1);
+    let takes_effect = FIRST_SLOT + 1 + horizon;
+    let mut scope = ScopeOf::<M>::own(&Bounds {
+        slots: bounds.slots.or(Some(takes_effect + 1)),
+        ballots: bounds.ballots.clone().or(Some(Ballots(vec![1]))),
+        clients: bounds.clients.or(Some(0)),
+        // Without pre-votes, a node that has not heard of its removal deposes the leader.
+        pre_vote: bounds.pre_vote.or(bounds.progress),
+        ..bounds.clone()
+    })?;
+    let role = |node| if scope.learners.contains(&node) { Role::Learner } else { Role::Voter };
+    let before: BTreeMap<Id, Role> = (0..scope.replicas).map(|node| (node.into(), role(node))).collect();
+    let after = changed(&before, events)?;
+    if scope.slots <= takes_effect {
+        let needed = takes_effect + 1;
+        return Err(format!("the new members decide from slot {takes_effect} on: give at least {needed} `slots`"));
+    }
+    if scope.losses != Losses::None {
+        return Err("a change of members needs heartbeats to take effect: `lose` can only be `none`".into());
+    }
+
+    scope.joining = (scope.replicas..).take(events.add.len()).collect();
+    scope.replicas += scope.joining.len();
+    scope.elections.resize(scope.replicas, 0);
+    if !scope.restarting.is_empty() {
+        scope.restarting.extend(&scope.joining);
+    }
+    if !scope.progress.is_empty() {
+        scope.progress = vec![Links::among(&(0..scope.replicas).collect::<Vec<_>>())];
+    }
+    // Four nodes that all talk have millions of states.
+    let is_third_cut_off =
+        bounds.lose.is_none() && scope.replicas > 3 && [&before, &after].into_iter().all(spares_third);
+    if is_third_cut_off {
+        scope.losses = Losses::Third;
+    }
+    scope.options.horizon = horizon;
+    let (sessions_max, replies_max) = scope.sessions;
+    let configuration = Configuration { members: before.into_iter().collect(), sessions_max, replies_max };
+    let settings = Settings { horizon, ..Settings::of_file(&configuration, &scope.options) };
+    let raises = ClientOf::Script(vec![item(WantOf::Session, 0), item(WantOf::RaiseLevel(Arc::new(settings)), 0)]);
+    let change = Operation::InSession {
+        id: OperationId { session: SESSION, sequence: 2 },
+        by_node: false,
+        acknowledged_below: 1,
+        act: Act::ChangeMembers { based_on: FIRST_SLOT, members: after.into_iter().collect() },
+    };
+    let request = Message::Forward { operations: [change].into_iter().collect(), relayed: true };
+    let operator = scope.replicas + scope.clients.len();
+    scope.clients.extend([raises, ClientOf::Source(vec![(0.into(), request)])]);
+    scope.prefix = vec![
+        Play::Fire(0, Timer::Election),
+        Play::Admit(operator),
+        Play::Admit(operator),
+        Play::Fire(0, Timer::Resend),
+    ];
+    scope.witnesses = vec![Witness::NamedRule];
+    let note = if is_third_cut_off { " Node 2 is cut off, for fewer states; `--lose none` connects it." } else { "" };
+    scope.description = described(format!("Node 0 leads, and is asked to {}.{note}", in_words(events)));
+    Ok(scope)
+}
+
+/// Whether the voters are a majority without node 2.
+fn spares_third(members: &BTreeMap<Id, Role>) -> bool {
+    let voters = members.values().filter(|role| **role == Role::Voter).count();
+    voters >= 3 || members.get(&Id::from(2)) != Some(&Role::Voter)
+}
+
+fn by_option(events: &Events) -> impl Iterator<Item = (&'static str, usize)> {
+    let Events { add, promote, demote, remove, .. } = events;
+    let all = [("add", add), ("promote", promote), ("demote", demote), ("remove", remove)];
+    all.into_iter().flat_map(|(option, nodes)| nodes.iter().map(move |node| (option, *node)))
+}
+
+fn in_words(events: &Events) -> String {
+    by_option(events).map(|(option, node)| format!("{option} node {node}")).collect::<Vec<_>>().join(" and ")
+}
+
+/// The members after the change.
+fn changed(before: &BTreeMap<Id, Role>, events: &Events) -> Result<BTreeMap<Id, Role>, String> {
+    let replicas = before.len();
+    let (mut after, mut named) = (before.clone(), BTreeSet::new());
+    for (option, node) in by_option(events) {
+        let id = Id::from(node);
+        if option == "promote" && events.add.contains(&node) {
+            let replicas = node + 1;
+            return Err(format!(
+                "a node joins as a learner, and its promotion is a second change: check that one with \
+                 `--replicas {replicas} --learners 1 --promote {node}`"
+            ));
+        }
+        if !named.insert(node) {
+            return Err(format!("the change of members names node {node} twice"));
+        }
+        if option != "add" {
+            exists(option, node, replicas)?;
+        }
+        match (option, before.get(&id)) {
+            ("add", None) if node < replicas + events.add.len() => after.insert(id, Role::Learner),
+            ("add", _) => {
+                return Err(format!("`add` names node {node}, but new nodes are numbered from {replicas} on"));
+            }
+            ("promote", Some(Role::Learner)) => after.insert(id, Role::Voter),
+            ("promote", _) => {
+                return Err(format!("node {node} votes already; `learners` makes the last nodes learners"));
+            }
+            ("demote", Some(Role::Voter)) => after.insert(id, Role::Learner),
+            ("demote", _) => return Err(format!("node {node} is a learner already")),
+            _ => after.remove(&id),
+        };
+    }
+    if !after.values().any(|role| *role == Role::Voter) {
+        return Err("the change of members leaves no voter".into());
+    }
+    Ok(after)
+}

@@ -1,0 +1,63 @@
+//! User-defined scopes in which the members change or a disk is wiped.
+
+mod disks;
+mod members;
+#[cfg(test)]
+mod tests;
+
+use crate::cli::{Bounds, Events, Rejoin};
+use paxos_rules::properties::participants::{ItemOf, WantOf};
+use paxos_rules::properties::specified::Specified;
+use paxos_rules::scopes::ScopeOf;
+use paxos_rules::scopes::identity::IdentityScope;
+
+/// A user-defined scope. Who may vote after a lost disk is decided in the handshakes, which only
+/// the scopes of identity have.
+pub(super) enum Own<M: Specified> {
+    Replicas(Box<ScopeOf<M>>),
+    Identity(IdentityScope),
+}
+
+/// The scope with these bounds and events. An error says in one line what does not fit together.
+pub(super) fn scope<M: Specified>(bounds: &Bounds, events: &Events) -> Result<Own<M>, String> {
+    let of_replicas = |scope| Own::Replicas(Box::new(ScopeOf { default: false, ..scope }));
+    let Some(node) = events.wipe else {
+        return match (events.rejoin, events.changes_members()) {
+            (Some(_), _) => Err("`rejoin` says how a wiped node comes back: name that node with `wipe`".into()),
+            (None, true) => members::scope(bounds, events).map(of_replicas),
+            (None, false) => ScopeOf::own(bounds).map(of_replicas),
+        };
+    };
+    if events.changes_members() {
+        return Err("`wipe` does not go with a change of members; `--rejoin new-number` replaces a wiped node".into());
+    }
+    let plain = ScopeOf::<M>::own(bounds)?;
+    exists("wipe", node, plain.replicas)?;
+    match (plain.learners.contains(&node), events.rejoin.unwrap_or(Rejoin::Refused)) {
+        (true, _) if events.rejoin.is_some() => {
+            Err(format!("`rejoin` is for voters: node {node} is a learner, and has no votes to forget"))
+        }
+        (true, _) => disks::of_learner(bounds, node).map(of_replicas),
+        (false, _) if plain.replicas - plain.learners.len() < 3 => {
+            Err("a wiped voter needs at least 3 voters, so that the others are a majority".into())
+        }
+        (false, Rejoin::Unchecked) => disks::unchecked(bounds, node).map(of_replicas),
+        (false, rejoin) => disks::of_voter(bounds, node, rejoin).map(Own::Identity),
+    }
+}
+
+fn exists(option: &str, node: usize, replicas: usize) -> Result<(), String> {
+    if node < replicas {
+        return Ok(());
+    }
+    Err(format!("`{option}` names node {node}, but the last of {replicas} replicas is node {}", replicas - 1))
+}
+
+fn item<M: Specified>(want: WantOf<M>, node: usize) -> ItemOf<M> {
+    ItemOf { want, nodes: vec![node.into()] }
+}
+
+/// A scope's description lives as long as the process, which makes one such scope.
+fn described(text: String) -> &'static str {
+    text.leak()
+}

@@ -1,0 +1,221 @@
+//! The scopes with coarse steps in the Explorer, and in the steps of their counterexamples.
+
+use super::stepwise::{self, BEYOND_THE_BOUNDS, Choice, NO_EFFECT, Stepwise};
+use crate::engine::NO_PANIC;
+use crate::report::{Counterexample, StoryStep};
+use paxos_rules::scopes::coarse::{Coarse, CoarseScope};
+use paxos_rules::scopes::identity::Findings;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::rc::Rc;
+
+/// The most states that the search for a witness visits, so that the page gets an answer.
+const STATES_MAX: usize = 20_000;
+
+/// A world that the page can show.
+pub(crate) trait Described: Coarse {
+    /// The host in whose lane an action stands, and what it does there.
+    fn headline(action: &Self::Action) -> (usize, String);
+
+    /// The parts of the page's moment that describe the last step: `step`, `meets` and `say`.
+    fn step(&self, scope: &CoarseScope<Self>, taken: &Taken<Self>) -> Value;
+
+    /// A node of the page.
+    fn card(&self, host: usize, seat: &Self::Seat) -> Value;
+}
+
+pub(super) fn who(host: usize) -> String {
+    format!("host {host}")
+}
+
+/// A state, with the step that has led to it.
+#[derive(Clone)]
+pub(crate) struct Reached<W: Coarse> {
+    world: Rc<W>,
+    by: Option<Taken<W>>,
+    /// How many steps are left of each set of actions.
+    left: Vec<u8>,
+    /// What has been violated so far, and why.
+    violated: BTreeMap<&'static str, String>,
+    /// The properties that have had something to check so far.
+    exercised: BTreeSet<&'static str>,
+}
+
+/// A step that was taken.
+#[derive(Clone)]
+pub(crate) struct Taken<W: Coarse> {
+    pub(super) before: Rc<W>,
+    pub(super) action: W::Action,
+    pub(super) findings: Findings,
+    /// The steps of the script and those of the search each count from 1.
+    pub(super) number: usize,
+    is_scripted: bool,
+}
+
+/// What `run` finds. A panic is a violation, as in the search.
+fn caught(run: impl FnOnce() -> Findings) -> Findings {
+    let mut findings = catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
+        let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
+        let mut findings = Findings::default();
+        findings.violated.insert(NO_PANIC, text.or_else(|| panic.downcast_ref().cloned()).unwrap_or_default());
+        findings
+    });
+    findings.seen.insert(NO_PANIC);
+    findings
+}
+
+impl<W: Coarse> Reached<W> {
+    fn after(&self, action: &W::Action, is_scripted: bool) -> Self {
+        let mut world = W::clone(&self.world);
+        let findings = caught(|| world.apply(action));
+        let mut next = self.clone();
+        // A panic leaves a host in the middle of a handler.
+        if !findings.violated.contains_key(NO_PANIC) {
+            next.world = Rc::new(world);
+        }
+        next.note(&findings);
+        let number = self.by.as_ref().filter(|by| by.is_scripted == is_scripted).map_or(1, |by| by.number + 1);
+        next.by = Some(Taken { before: Rc::clone(&self.world), action: action.clone(), findings, number, is_scripted });
+        next
+    }
+
+    fn note(&mut self, findings: &Findings) {
+        self.exercised.extend(&findings.seen);
+        for (property, why) in &findings.violated {
+            self.violated.entry(property).or_insert_with(|| why.clone());
+        }
+    }
+
+    fn has_panicked(&self) -> bool {
+        self.violated.contains_key(NO_PANIC)
+    }
+
+    fn shows(&self, witness: &str) -> bool {
+        self.by.as_ref().is_some_and(|by| by.findings.seen.contains(witness))
+    }
+}
+
+impl<W: Coarse> Taken<W> {
+    /// Whether nothing at all has happened. A handshake that is refused changes no state either,
+    /// but is worth seeing.
+    fn is_idle(&self, after: &W) -> bool {
+        let Findings { events, violated, .. } = &self.findings;
+        events.is_empty() && violated.is_empty() && self.before.fingerprint() == after.fingerprint()
+    }
+}
+
+/// Gives a counterexample of the search the steps of the page, and its address there.
+pub(crate) fn elaborate<W: Described>(scope: &CoarseScope<W>, example: &mut Counterexample) {
+    let (mut state, mut path, mut steps) = (scope.beginning().1, Vec::new(), Vec::<StoryStep>::new());
+    for step in &example.steps {
+        let is_step = |(_, choice): &(usize, Choice<Reached<W>>)| choice.detail.as_ref() == Some(&step.what);
+        let Some((index, Choice { next: Ok(next), .. })) = scope.choices(&state).into_iter().enumerate().find(is_step)
+        else {
+            return;
+        };
+        state = next;
+        path.push(index);
+        steps.extend(serde_json::from_value(scope.moment(&state)["step"].take()));
+    }
+    (example.steps, example.explore) = (steps, stepwise::address(scope, &path));
+}
+
+impl<W: Described> Stepwise for CoarseScope<W> {
+    type State = Reached<W>;
+
+    fn about(&self) -> Value {
+        let witness = |name: &&str| json!({"name": name, "text": name.trim_start_matches("sometimes ")});
+        json!({
+            "scope": self.name,
+            "description": self.description,
+            "bounds": self.bounds(),
+            "beginning": self.script.iter().map(ToString::to_string).collect::<Vec<_>>(),
+            "sources": "",
+            "replicas": self.seats.len(),
+            "nodes": (0..self.seats.len()).map(who).collect::<Vec<_>>(),
+            "properties": super::properties::meanings(self.properties()),
+            "witnesses": self.witnesses.iter().map(witness).collect::<Vec<_>>(),
+        })
+    }
+
+    fn beginning(&self) -> (Vec<Reached<W>>, Reached<W>) {
+        let mut state = Reached {
+            world: Rc::new(W::new(&self.seats)),
+            by: None,
+            left: self.moves.iter().map(|(steps, _)| *steps).collect(),
+            violated: BTreeMap::new(),
+            exercised: BTreeSet::new(),
+        };
+        let mut script = Vec::new();
+        for action in &self.script {
+            if !state.has_panicked() {
+                let next = state.after(action, true);
+                script.push(std::mem::replace(&mut state, next));
+            }
+        }
+        (script, state)
+    }
+
+    fn choices(&self, state: &Reached<W>) -> Vec<Choice<Reached<W>>> {
+        let choice = |set: usize, action: &W::Action| {
+            let next = if state.left[set] == 0 || state.has_panicked() {
+                Err(BEYOND_THE_BOUNDS)
+            } else {
+                let mut next = state.after(action, false);
+                next.left[set] -= 1;
+                if next.by.as_ref().is_some_and(|by| by.is_idle(&next.world)) { Err(NO_EFFECT) } else { Ok(next) }
+            };
+            let (node, label) = W::headline(action);
+            Choice { node, src: None, label, detail: Some(action.to_string()), next }
+        };
+        let sets = self.moves.iter().enumerate();
+        sets.flat_map(|(set, (_, actions))| actions.iter().map(move |action| choice(set, action))).collect()
+    }
+
+    fn moment(&self, state: &Reached<W>) -> Value {
+        let mut state = state.clone();
+        let is_searched = state.by.as_ref().is_some_and(|by| !by.is_scripted || by.number == self.script.len());
+        if is_searched && !self.recovering.is_empty() {
+            let recovery = caught(|| state.world.judge_recovery(&self.recovering));
+            state.note(&recovery);
+            state.by.iter_mut().for_each(|by| by.findings.violated.extend(recovery.violated.clone()));
+        }
+        let rule =
+            |name| json!({"name": name, "broken": state.violated.get(name), "asked": state.exercised.contains(name)});
+        let mut moment = state.by.as_ref().map_or_else(|| json!({}), |by| state.world.step(self, by));
+        moment["nodes"] = self.seats.iter().enumerate().map(|(host, seat)| state.world.card(host, seat)).collect();
+        moment["chosen"] = json!([]);
+        moment["rules"] = self.properties().into_iter().map(rule).collect();
+        moment
+    }
+
+    /// As in the check, an event of the script is no witness. A fence lasts, so it may be there
+    /// from the first state on.
+    fn path_to(&self, name: &str) -> Result<Vec<usize>, String> {
+        if !self.witnesses.contains(&name) {
+            return Err(format!("The scope {} has no witness called {name}.", self.name));
+        }
+        let (_, first) = self.beginning();
+        if name.ends_with("is fenced") && first.shows(name) {
+            return Ok(Vec::new());
+        }
+        let (mut visited, mut queue) = (BTreeSet::new(), VecDeque::from([(first, Vec::new())]));
+        while let Some((state, path)) = queue.pop_front() {
+            if visited.len() > STATES_MAX {
+                return Err(format!("It does not happen in the first {STATES_MAX} states of this scope."));
+            }
+            for (index, choice) in self.choices(&state).into_iter().enumerate() {
+                let Ok(next) = choice.next else { continue };
+                let path = [path.as_slice(), &[index]].concat();
+                if next.shows(name) {
+                    return Ok(path);
+                }
+                if visited.insert((next.world.fingerprint(), next.left.clone())) {
+                    queue.push_back((next, path));
+                }
+            }
+        }
+        Err("It happens in no run of this scope.".into())
+    }
+}

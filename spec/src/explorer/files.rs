@@ -1,0 +1,49 @@
+//! Saves a counterexample with its page, and with a diagram that has the page's words.
+
+use crate::report::{Counterexample, StepKind, StoryStep, files, svg};
+use serde::Serialize;
+use serde_json::Value;
+use std::path::Path;
+
+/// Like [`files::write_with_replay`], with the page of `data` if there is any.
+pub(crate) fn write(
+    directory: &Path,
+    example: &Counterexample,
+    replay: Option<impl Serialize>,
+    data: Option<&Value>,
+) -> Result<Vec<String>, String> {
+    let mut written = files::write_with_replay(directory, example, replay)?;
+    let Some(data) = data else {
+        files::remove_page(directory, example);
+        return Ok(written);
+    };
+    if let Some(svg) = written.iter().find(|file| file.ends_with(".svg")) {
+        files::write(&directory.join(svg), &diagram(data))?;
+    }
+    written.insert(1, files::write_page(directory, example, &super::page_with(data))?);
+    Ok(written)
+}
+
+/// The sequence diagram of the page's `data`, with a lane for every node and an arrow for every
+/// two that meet. It shows the script if the violation lies there.
+fn diagram(data: &Value) -> String {
+    let lanes: Vec<String> = serde_json::from_value(data["about"]["nodes"].clone()).unwrap_or_default();
+    let lane = |node: &Value| node.as_u64().and_then(|node| lanes.get(node as usize)).cloned().unwrap_or_default();
+    let moments = data["moments"].as_array().into_iter().flatten();
+    let is_searched = |moment: &Value| moment["scripted"] != true;
+    let has_search = moments.clone().any(is_searched);
+    let mut rows = Vec::new();
+    for moment in moments.filter(|moment| !has_search || is_searched(moment)) {
+        let Ok(step) = serde_json::from_value::<StoryStep>(moment["step"].clone()) else { continue };
+        let arrow = |meet: &Value| {
+            let (src, dst, label) = (lane(&meet["src"]), lane(&meet["dst"]), meet["label"].as_str()?.to_owned());
+            let (actor, kind) = (dst.clone(), StepKind::Deliver { src, dst, label });
+            Some(StoryStep { actor, kind, broke: Vec::new(), ..step.clone() })
+        };
+        let arrows: Vec<StoryStep> = moment["meets"].as_array().into_iter().flatten().filter_map(arrow).collect();
+        rows.extend([step].into_iter().chain(arrows));
+    }
+    let legend = data["about"]["values"].as_array().into_iter().flatten();
+    let meaning = |value: &Value| Some(format!("{} = {}", value["letter"].as_str()?, value["meaning"].as_str()?));
+    svg::with_legend(&lanes, &rows, &legend.filter_map(meaning).collect::<Vec<_>>())
+}

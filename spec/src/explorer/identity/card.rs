@@ -1,0 +1,116 @@
+//! A host in words: one line, and the fields of its state.
+
+use crate::display::{self, listed};
+use paxos_model::identity::{Fence, Holder, Origin, Participation, Pin};
+use paxos_model::replica::Role;
+use paxos_model::replica::configuration::Role as Member;
+use paxos_rules::scopes::identity::{Seat, Seen, World};
+use serde_json::{Value, json};
+use stateright::actor::Id;
+
+/// Why a node is fenced, after "because".
+pub(super) fn why_fenced(fence: Fence) -> String {
+    match fence {
+        Fence::OtherStore { witness, .. } => format!("{} knows another store under its number", display::node(witness)),
+        Fence::SecondCluster { witness } => format!("{} belongs to the cluster that was first", display::node(witness)),
+        Fence::Copy { witness } => format!("it runs on a copy, and {} has met the original", display::node(witness)),
+        Fence::Removed => "it was removed from the cluster".into(),
+        other => format!("{other:?}"),
+    }
+}
+
+/// What a host is doing, in a word or two.
+fn role(seen: &Seen<'_>) -> &'static str {
+    let Some((state, participation)) = seen.running else { return "down" };
+    match (participation, &state.role) {
+        (Participation::Excluded, _) if seen.record.fence.is_some() => "fenced",
+        (Participation::Excluded, _) => "awaits admission",
+        (Participation::Listening, _) => "listens",
+        (_, Role::Following) => "follower",
+        (_, Role::Polling { .. } | Role::Preparing(_)) => "prepares",
+        (_, Role::Leading(_)) => "leads",
+    }
+}
+
+fn status(seen: &Seen<'_>) -> String {
+    match (role(seen), seen.record.fence) {
+        ("fenced", Some(fence)) => format!("fenced, because {}", why_fenced(fence)),
+        ("listens", _) => "listens for peers before it votes".into(),
+        (role, _) => role.into(),
+    }
+}
+
+fn store(seen: &Seen<'_>) -> String {
+    let kind = match seen {
+        Seen { is_old_copy: true, .. } => "an old copy of ",
+        Seen { is_successor: true, .. } => "the new ",
+        _ => "",
+    };
+    format!("{kind}store {}", seen.store)
+}
+
+/// The members as the host knows them: by its log, or else by its file.
+pub(super) fn members(seen: &Seen<'_>, seat: &Seat) -> Vec<(Id, Member)> {
+    match seen.running.and_then(|(state, _)| state.executor.settings.as_ref()) {
+        Some(settings) => settings.latest().members.iter().map(|(node, role)| (*node, *role)).collect(),
+        None => (0..seat.file).map(|node| (node.into(), Member::Voter)).collect(),
+    }
+}
+
+fn pin((node, pin): (&Id, &Pin)) -> String {
+    let holder = match pin.holder {
+        Holder::Met(store) => format!("has store {store}"),
+        Holder::Registered(store, _) => format!("has store {store} (in the log)"),
+        Holder::Admitted(store) | Holder::Forced(store, _) => format!("has store {store} (a replacement)"),
+        Holder::Expected | Holder::Any => "is declared lost".into(),
+        other => format!("{other:?}"),
+    };
+    format!("{} {holder}", display::node(*node))
+}
+
+/// The fields of a host. A step lists those that it changes.
+pub(super) fn fields(world: &World, host: usize, seat: &Seat) -> Vec<(String, String)> {
+    let Some(seen) = world.seen(host) else { return vec![("status".into(), "no disk".into())] };
+    let durable = seen.running.map_or(seen.durable, |(state, _)| &state.durable);
+    let origin = match seen.record.origin {
+        Origin::Implicit => "an empty directory",
+        Origin::Explicit => "`node init`",
+        Origin::Awaiting => "an empty directory, and must not found",
+        _ => "a join, or an earlier release",
+    };
+    let member = |(node, role): (Id, Member)| {
+        format!("{}{}", display::node(node), if role == Member::Learner { " (learner)" } else { "" })
+    };
+    let fields = [
+        ("status", Some(status(&seen))),
+        ("store", Some(store(&seen))),
+        ("began with", Some(origin.into())),
+        ("release", seen.is_release.then(|| "an earlier one".into())),
+        ("cluster ID", seen.record.cluster.map(|id| format!("{id:x}"))),
+        ("peers", Some(listed(&seen.record.pins, pin))),
+        ("members", seen.running.map(|_| listed(members(&seen, seat), member))),
+        ("promised", (durable.promised.round > 0).then(|| durable.promised.to_string())),
+        ("decided slots", Some(durable.decided.to_string())),
+    ];
+    fields.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
+}
+
+/// A node of the page.
+pub(super) fn of(world: &World, host: usize, seat: &Seat) -> Value {
+    let (node, fields) = (seat.node, fields(world, host, seat));
+    let Some(seen) = world.seen(host) else {
+        return json!({"role": "down", "summary": format!("node {node}, with no disk yet"), "fields": fields});
+    };
+    let member = match members(&seen, seat).into_iter().find(|(other, _)| usize::from(*other) == node) {
+        Some((_, Member::Voter)) => "voter",
+        Some((_, Member::Learner)) => "learner",
+        None => "none",
+    };
+    json!({
+        "role": role(&seen),
+        // A host that is down has not read its log.
+        "member": seen.running.map(|_| member),
+        "summary": format!("node {node} on {}: {}", store(&seen), status(&seen)),
+        "fields": fields,
+    })
+}

@@ -1,0 +1,25 @@
+//! The scopes of identity in the Explorer.
+//!
+//! A step is a whole [`Action`], in which several hosts may shake hands and exchange messages.
+//! `card.rs` describes a host, and `step.rs` describes an action.
+
+mod card;
+mod step;
+
+use super::coarse::{Described, Taken};
+use paxos_rules::scopes::identity::{Action, IdentityScope, Seat, World};
+use serde_json::Value;
+
+impl Described for World {
+    fn headline(action: &Action) -> (usize, String) {
+        step::headline(action)
+    }
+
+    fn step(&self, scope: &IdentityScope, taken: &Taken<World>) -> Value {
+        step::of(scope, taken, self)
+    }
+
+    fn card(&self, host: usize, seat: &Seat) -> Value {
+        card::of(self, host, seat)
+    }
+}

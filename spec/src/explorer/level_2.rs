@@ -1,0 +1,73 @@
+//! The scopes of the store of feature level 2 in the Explorer.
+
+use super::coarse::{Described, Taken, who};
+use super::stepwise;
+use crate::display::listed;
+use crate::report::{StepKind, StoryStep};
+use paxos_model::mvcc::KeyRange;
+use paxos_model::replica::Role;
+use paxos_rules::scopes::identity::Event;
+use paxos_rules::scopes::level_2::{Action, Level2Scope, Seat, World};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+fn role(world: &World, host: usize) -> &'static str {
+    match world.state(host).role {
+        Role::Following => "follower",
+        Role::Polling { .. } | Role::Preparing(_) => "prepares",
+        Role::Leading(_) => "leads",
+    }
+}
+
+/// The fields of a host. A step lists those that it changes.
+fn fields(world: &World, host: usize) -> Vec<(String, String)> {
+    let (executor, all) = (&world.state(host).executor, KeyRange::all());
+    let store = &executor.machine;
+    let fields = [
+        ("status", role(world, host).into()),
+        ("applied slots", executor.applied.to_string()),
+        ("feature level", executor.level().to_string()),
+        ("revision", store.revision().to_string()),
+        ("keys", listed(store.records(&all), |record| format!("{:?} = {:?}", record.key, record.value))),
+        ("leases", listed(store.leases(), |(id, lease)| format!("{id} (renewal {})", lease.serial))),
+    ];
+    fields.map(|(name, value)| (name.to_owned(), value)).to_vec()
+}
+
+impl Described for World {
+    fn headline(action: &Action) -> (usize, String) {
+        (action.host(), action.to_string())
+    }
+
+    fn step(&self, scope: &Level2Scope, taken: &Taken<World>) -> Value {
+        let (host, label) = World::headline(&taken.action);
+        let changes = (0..scope.seats.len()).flat_map(|host| {
+            let changed = stepwise::changes(&fields(&taken.before, host), &fields(self, host));
+            changed.into_iter().map(move |change| format!("host {host}, {change}"))
+        });
+        let step = StoryStep {
+            number: taken.number,
+            actor: who(host),
+            what: label.clone(),
+            kind: StepKind::Timeout { node: who(host), label: label.clone() },
+            changes: changes.chain(taken.findings.answers.iter().cloned()).collect(),
+            sends: Vec::new(),
+            broke: taken.findings.violated.iter().map(|(property, why)| format!("{property}: {why}")).collect(),
+        };
+        let pair = |event: &Event| match *event {
+            Event::Message([from, to]) => Some((from.min(to), from.max(to))),
+            _ => None,
+        };
+        let pairs: BTreeSet<_> = taken.findings.events.iter().filter_map(pair).collect();
+        let meets: Vec<_> =
+            pairs.iter().map(|(src, dst)| json!({"src": src, "dst": dst, "label": "messages"})).collect();
+        let mut say = label + ".";
+        say[..1].make_ascii_uppercase();
+        json!({"step": step, "meets": meets, "say": say})
+    }
+
+    fn card(&self, host: usize, _: &Seat) -> Value {
+        let (role, revision) = (role(self, host), self.state(host).executor.machine.revision());
+        json!({"role": role, "summary": format!("node {host} at revision {revision}"), "fields": fields(self, host)})
+    }
+}

@@ -1,0 +1,146 @@
+//! The parts of the page's data that a scope's script and a path through its states have in common.
+
+use super::vocabulary::Vocabulary;
+use crate::display;
+use crate::properties::audit::AuditOf;
+use crate::properties::participants::{MsgOf, ParticipantStateOf, Stored};
+use crate::properties::record::RecordOf;
+use crate::properties::specified::Specified;
+use crate::report::{Counterexample, StepKind, StoryStep};
+use crate::scopes::{ScopeOf, display as states};
+use paxos_model::replica::ballot::{Ballot, Slot};
+use paxos_model::replica::configuration::Role as Membership;
+use paxos_model::replica::message::Entry;
+use paxos_model::replica::{Role, State as Replica, Timer};
+use paxos_model::trace::Input;
+use serde_json::{Value, json};
+use stateright::actor::Id;
+use std::path::Path;
+
+/// A replica or a client: its state in memory, what it has stored, and its timers.
+pub(super) type Party<'a, M> = (&'a ParticipantStateOf<M>, &'a Option<Stored<AuditOf<M>>>, Vec<&'a Timer>);
+
+/// The role of a replica in words, with its ballot.
+fn role<C: paxos_model::machine::Value>(role: &Role<C>) -> (&'static str, Option<Ballot>) {
+    match role {
+        Role::Following => ("follower", None),
+        Role::Polling { ballot, .. } => ("asks for pre-votes", Some(*ballot)),
+        Role::Preparing(proposer) => ("prepares", Some(proposer.ballot)),
+        Role::Leading(leader) => ("leads", Some(leader.ballot)),
+    }
+}
+
+/// The log, the promise and the role of a replica.
+pub(crate) fn replica<S: display::Words>(state: &Replica<S>) -> Value {
+    let durable = &state.durable;
+    let cell = |(slot, entry): (&Slot, &Entry<S::Command>)| {
+        let is_decided = *slot < durable.decided;
+        json!({
+            "slot": slot,
+            "value": display::entry::<S>(entry),
+            "ballot": durable.accepted.get(slot).map(Ballot::to_string),
+            "decided": is_decided,
+        })
+    };
+    let (role, ballot) = role(&state.role);
+    json!({
+        "role": role,
+        "ballot": ballot.map(|ballot| ballot.to_string()),
+        "promised": (durable.promised.round > 0).then(|| durable.promised.to_string()),
+        "decided": durable.decided,
+        "applied": state.executor.applied,
+        // The slots before this one are truncated.
+        "first": durable.first(),
+        "log": durable.log.iter().map(cell).collect::<Vec<_>>(),
+    })
+}
+
+/// The nodes of one state, and the values that are chosen in it.
+pub(super) fn state<M: Specified>(
+    scope: &ScopeOf<M>,
+    words: &Vocabulary<M>,
+    parties: &[Party<'_, M>],
+    record: &RecordOf<M>,
+) -> Value {
+    let node = |(number, (state, stored, timers)): (usize, &Party<'_, M>)| {
+        let mut node = state.replica().map_or_else(|| json!({"role": "client"}), replica);
+        for (index, (slot, entry)) in state.replica().iter().flat_map(|state| &state.durable.log).enumerate() {
+            let cell = &mut node["log"][index];
+            cell["detail"] = std::mem::replace(&mut cell["value"], words.entry(entry).into());
+            cell["chosen"] = record.chosen.get(slot).is_some_and(|values| values.contains(entry)).into();
+        }
+        node["member"] = state.replica().map(|_| member(scope, parties, number)).into();
+        let fields = states::local(state, stored, timers.iter().copied()).into_iter();
+        node["fields"] =
+            fields.map(|(name, text)| Value::Array(vec![name.into(), words.shorten(&text).into()])).collect();
+        node
+    };
+    let chosen = record.chosen.iter().map(|(slot, values)| {
+        json!({"slot": slot, "values": values.iter().map(|value| words.entry(value)).collect::<Vec<_>>()})
+    });
+    let mut moment = json!({"chosen": chosen.collect::<Vec<_>>()});
+    moment["nodes"] = parties.iter().enumerate().map(node).collect();
+    moment
+}
+
+/// What `node` is in the next slot of the replica that is furthest. The node itself may not know.
+fn member<M: Specified>(scope: &ScopeOf<M>, parties: &[Party<'_, M>], node: usize) -> &'static str {
+    let executors = parties.iter().filter_map(|(state, ..)| Some(&state.replica()?.executor));
+    let furthest = executors.max_by_key(|executor| executor.applied);
+    let ruling = furthest.and_then(|executor| Some(executor.settings.as_ref()?.configurations.at(executor.applied)));
+    let role = match ruling {
+        Some(ruling) => ruling.members.get(&Id::from(node)).copied(),
+        None if scope.joining.contains(&node) => None,
+        None if scope.learners.contains(&node) => Some(Membership::Learner),
+        None => Some(Membership::Voter),
+    };
+    match role {
+        Some(Membership::Voter) => "voter",
+        Some(Membership::Learner) => "learner",
+        None => "none",
+    }
+}
+
+/// Adds the step that leads to `moment`, in the page's words. `exact` is the step of `node` as
+/// reports tell it, and `sends` are the messages that it lists.
+pub(super) fn add_step<'a, M: Specified>(
+    moment: &mut Value,
+    words: &Vocabulary<M>,
+    exact: &StoryStep,
+    (node, input): (usize, &Input<MsgOf<M>, Timer>),
+    sends: impl Iterator<Item = (Id, &'a MsgOf<M>)>,
+) {
+    let mut step = exact.clone();
+    if let (StepKind::Deliver { src, dst, label }, Input::Deliver { msg, .. }) = (&mut step.kind, input) {
+        *label = words.message(node.into(), msg);
+        step.what = format!("{dst} receives {label} from {src}");
+    }
+    for ((_, label), (dst, message)) in step.sends.iter_mut().zip(sends) {
+        *label = words.message(dst, message);
+    }
+    step.changes = exact.changes.iter().map(|change| words.shorten(change)).collect();
+    step.broke = exact.broke.iter().map(|why| words.explain(why)).collect();
+    moment["step"] = json!(step);
+    moment["detail"] = exact.what.as_str().into();
+}
+
+/// The name and the bounds of a scope, the names of its `nodes`, and the legend of its values.
+pub(super) fn about<M: Specified>(scope: &ScopeOf<M>, words: &Vocabulary<M>, nodes: Vec<String>) -> Value {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap_or(Path::new(""));
+    let sources = crate::record::fingerprint(root).map(|all| all.digest[..12].to_owned());
+    json!({
+        "scope": scope.name,
+        "description": scope.description,
+        "bounds": scope.bounds(),
+        "beginning": scope.prefix.iter().map(|play| play.tell()).collect::<Vec<_>>(),
+        "sources": sources.unwrap_or_default(),
+        "replicas": scope.replicas,
+        "nodes": nodes,
+        "values": words.legend(),
+    })
+}
+
+/// The property that a counterexample breaks, and why.
+pub(super) fn violation<M: Specified>(words: &Vocabulary<M>, example: &Counterexample) -> Value {
+    json!({"property": example.property, "why": words.explain(&example.explanation)})
+}

@@ -1,0 +1,20 @@
+// The page in one piece, so that a copy of it works as a file.
+concat!(
+    include_str!("head.html"),
+    "<style>\n",
+    include_str!("theme.css"),
+    include_str!("walk.css"),
+    include_str!("timeline.css"),
+    "</style>\n",
+    include_str!("walk.html"),
+    "<script>\n'use strict';\nconst given = /*DATA*/null;\n",
+    include_str!("elements.js"),
+    include_str!("words.js"),
+    include_str!("path.js"),
+    include_str!("cluster.js"),
+    include_str!("sequence.js"),
+    include_str!("panels.js"),
+    include_str!("timeline.js"),
+    include_str!("walk.js"),
+    "</script>\n",
+)

@@ -1,0 +1,13 @@
+//! What the Explorer's page can walk through.
+
+use serde_json::Value;
+
+/// The states of a model, as the page asks for them.
+pub trait Source: Send + Sync {
+    /// The page's data for the path `steps`: the links of its steps, separated by `/`.
+    fn along(&self, steps: &str) -> Value;
+
+    /// A shortest path to the witness `name`, as [`Self::along`] takes it. The error is one
+    /// sentence for the reader.
+    fn witness(&self, name: &str) -> Result<String, String>;
+}

@@ -1,0 +1,161 @@
+//! The page's data for a model that the engine does not run: the Go original, and the scopes with
+//! coarse steps. Such a model says what can happen in a state, and this file follows links there.
+
+use super::source::Source;
+use crate::properties::effect::digest;
+use crate::report::Counterexample;
+use serde_json::{Value, json};
+use std::net::{SocketAddr, TcpListener};
+use std::path::Path;
+
+/// How the address of a counterexample begins. The links of its steps follow.
+const ADDRESS: &str = "#/steps/0";
+
+/// Something that can happen in a state.
+pub(crate) struct Choice<S> {
+    /// The node that takes the step.
+    pub(super) node: usize,
+    /// The sender, if the step delivers a message.
+    pub(super) src: Option<usize>,
+    pub(super) label: String,
+    /// The step in full, if the label leaves something out.
+    pub(super) detail: Option<String>,
+    /// The state after the step, or why the step is not taken.
+    pub(super) next: Result<S, &'static str>,
+}
+
+/// A step that is not taken, because the scope does not allow it.
+pub(super) const BEYOND_THE_BOUNDS: &str = "beyond the bounds";
+/// A step that is not taken, because nothing would happen.
+pub(super) const NO_EFFECT: &str = "no effect";
+
+/// A model whose paths all end, within the bounds of its scope.
+pub(crate) trait Stepwise: Send + Sync {
+    /// A state, with the step that has led to it.
+    type State;
+
+    /// The page's `about`.
+    fn about(&self) -> Value;
+
+    /// The states of the scope's script, and the first state of the search, which follows them.
+    fn beginning(&self) -> (Vec<Self::State>, Self::State);
+
+    /// What can happen in `state`, always in the same order.
+    fn choices(&self, state: &Self::State) -> Vec<Choice<Self::State>>;
+
+    /// The page's moment, without its link and its actions.
+    fn moment(&self, state: &Self::State) -> Value;
+
+    /// A shortest path to the witness `name`, as the index of each choice.
+    fn path_to(&self, name: &str) -> Result<Vec<usize>, String>;
+}
+
+impl<S> Choice<S> {
+    /// A checksum, by which a link recognises the step if its index has changed.
+    fn check(&self) -> String {
+        format!("{:04x}", digest(&(self.node, self.src, &self.label)) as u16)
+    }
+
+    fn link(&self, index: usize) -> String {
+        format!("{index}.{}", self.check())
+    }
+
+    fn action(&self, index: usize) -> Value {
+        let (link, idle) = (self.link(index), self.next.as_ref().err());
+        let mut action =
+            json!({"link": link, "label": self.label, "detail": self.detail, "does": idle.is_none(), "idle": idle});
+        match self.src {
+            Some(src) => (action["src"], action["dst"]) = (src.into(), self.node.into()),
+            None => action["node"] = self.node.into(),
+        }
+        action
+    }
+}
+
+/// The index of the choice that `link` names.
+fn named<S>(choices: &[Choice<S>], link: &str) -> Option<usize> {
+    let (index, check) = link.split_once('.').map_or((link, None), |(index, check)| (index, Some(check)));
+    let is_wanted = |choice: &Choice<S>| check.is_none_or(|check| choice.check() == check);
+    let in_place = index.parse().ok().filter(|index: &usize| choices.get(*index).is_some_and(is_wanted));
+    in_place.or_else(|| check.and_then(|_| choices.iter().position(is_wanted)))
+}
+
+/// The links of `path`, as far as it can be taken.
+fn links<M: Stepwise>(model: &M, path: &[usize]) -> String {
+    let mut state = model.beginning().1;
+    let link = |index: &usize| {
+        let choice = model.choices(&state).into_iter().nth(*index)?;
+        let link = choice.link(*index);
+        state = choice.next.ok()?;
+        Some(link)
+    };
+    path.iter().map_while(link).collect::<Vec<_>>().join("/")
+}
+
+/// The address of the end of `path`, for [`Counterexample::explore`].
+pub(super) fn address(model: &impl Stepwise, path: &[usize]) -> String {
+    format!("{ADDRESS}/{}", links(model, path)).trim_end_matches('/').to_owned()
+}
+
+/// Writes the files of a counterexample, with a page if its address leads somewhere.
+pub(crate) fn write(source: &dyn Source, directory: &Path, example: &Counterexample) -> Result<Vec<String>, String> {
+    let data = example.explore.strip_prefix(ADDRESS).map(|steps| source.along(steps));
+    let data = data.filter(|data| data["lost"].is_null()).map(|mut data| {
+        data["broken"] = json!({"property": example.property, "why": example.explanation});
+        data
+    });
+    super::files::write(directory, example, None::<()>, data.as_ref())
+}
+
+/// Serves the page until the process ends. Stateright has no page for these models.
+pub(crate) fn serve(source: &dyn Source, address: SocketAddr) -> Result<(), String> {
+    let listener = TcpListener::bind(address).map_err(|error| error.to_string())?;
+    super::server::serve_source(listener, source, None)
+}
+
+/// A [`Stepwise`] model as a [`Source`].
+pub(crate) struct Steps<M>(pub(crate) M);
+
+impl<M: Stepwise> Source for Steps<M> {
+    fn along(&self, steps: &str) -> Value {
+        let Steps(model) = self;
+        let (script, mut state) = model.beginning();
+        let mut moments: Vec<Value> = script.iter().map(|state| model.moment(state)).collect();
+        let mut steps = steps.split('/').filter(|step| !step.is_empty());
+        let mut link = None;
+        let lost = loop {
+            let (mut moment, mut choices) = (model.moment(&state), model.choices(&state));
+            moment["actions"] = choices.iter().enumerate().map(|(index, choice)| choice.action(index)).collect();
+            if let Some(link) = link.take() {
+                moment["link"] = Value::String(link);
+            }
+            moments.push(moment);
+            let Some(step) = steps.next() else { break None };
+            let taken =
+                named(&choices, step).map(|index| (choices[index].link(index), choices.swap_remove(index).next));
+            let Some((taken, Ok(next))) = taken else {
+                let number = moments.len() - script.len();
+                break Some(format!(
+                    "step {number} of this link is not possible any more: the sources or the scope have changed"
+                ));
+            };
+            (link, state) = (Some(taken), next);
+        };
+        if !script.is_empty() {
+            moments[..=script.len()].iter_mut().for_each(|moment| moment["scripted"] = true.into());
+        }
+        let mut about = model.about();
+        about["scripted"] = script.len().into();
+        json!({"about": about, "moments": moments, "lost": lost})
+    }
+
+    fn witness(&self, name: &str) -> Result<String, String> {
+        Ok(links(&self.0, &self.0.path_to(name)?))
+    }
+}
+
+/// The fields that differ, each as `name: before → after`.
+pub(super) fn changes(before: &[(String, String)], after: &[(String, String)]) -> Vec<String> {
+    let changed = crate::engine::changes(before, after).into_iter();
+    changed.map(|(name, before, after)| format!("{name}: {before} → {after}")).collect()
+}

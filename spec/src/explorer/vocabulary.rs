@@ -1,0 +1,335 @@
+//! The short words of the Explorer's page: values are A and B, and a change of members is
+//! "add node 3".
+//!
+//! Reports, files and the checksums of links have the exact words of [`crate::display`].
+
+use crate::display::{self, Words};
+use crate::properties::audit::{AuditOf, EntryOf, Tagged};
+use crate::properties::participants::{ClientOf, ItemOf, MsgOf, ParticipantStateOf, WantOf, item_of};
+use crate::properties::specified::Specified;
+use crate::scopes::ScopeOf;
+use paxos_model::machine::StateMachine;
+use paxos_model::replica::Role as Stage;
+use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::configuration::Role;
+use paxos_model::replica::message::{Act, Done, Entry, Message, Operation, OperationId, Outcome, Request, Vote};
+use serde_json::{Value, json};
+use stateright::actor::Id;
+use std::collections::BTreeMap;
+
+type Command<M> = Tagged<<M as StateMachine>::Command>;
+type Members = BTreeMap<Id, Role>;
+
+/// A command that has a letter.
+#[derive(Clone)]
+struct Lettered<M: Specified> {
+    command: Command<M>,
+    /// The id, if the scope fixes it. A client's command has one letter under any id that it gets.
+    id: Option<OperationId>,
+}
+
+/// Names the entries and messages of one scope.
+///
+/// The letters follow from the scope alone, so they are the same on every path.
+#[derive(Clone)]
+pub(crate) struct Vocabulary<M: Specified> {
+    values: Vec<Lettered<M>>,
+    scripts: BTreeMap<usize, Vec<ItemOf<M>>>,
+    /// The members that a change may be based on, by the slot at which their settings took effect.
+    members: BTreeMap<Slot, Members>,
+    /// The operations that were noted, by their exact words.
+    noted: BTreeMap<String, (Act<Command<M>>, OperationId)>,
+}
+
+/// The name of the value at `index`: A to Z, then A2 to Z2, and so on.
+fn letter(index: usize) -> String {
+    let letter = char::from(b'A' + (index % 26) as u8);
+    if index < 26 { letter.into() } else { format!("{letter}{}", index / 26 + 1) }
+}
+
+/// The acts that a message carries, each with its id if it has one.
+fn acts<M: Specified>(message: &MsgOf<M>) -> Vec<(&Act<Command<M>>, Option<OperationId>)> {
+    let operations: Vec<_> = match message {
+        Message::Request { request: Request::Write { session, act }, .. } => {
+            return vec![(act, session.map(|(id, _)| id))];
+        }
+        Message::Forward { operations, .. } => operations.iter().collect(),
+        Message::Accept { entry, .. } => entry.operations().iter().collect(),
+        Message::Promise { votes, .. } => votes.iter().flat_map(|vote| vote.entry.operations()).collect(),
+        Message::Decided { entries, .. } => entries.iter().flat_map(Entry::operations).collect(),
+        _ => Vec::new(),
+    };
+    operations.into_iter().filter_map(in_session::<M>).collect()
+}
+
+fn in_session<M: Specified>(operation: &Operation<Command<M>>) -> Option<(&Act<Command<M>>, Option<OperationId>)> {
+    match operation {
+        Operation::InSession { id, act, .. } => Some((act, Some(*id))),
+        Operation::Open { .. } => None,
+    }
+}
+
+/// How the members `after` differ from those `before`: `add node 3, remove node 0`.
+fn difference(before: &Members, after: &Members) -> Vec<String> {
+    let changed = after.iter().filter_map(|(node, role)| {
+        let verb = match (before.get(node), role) {
+            (None, _) => "add",
+            (Some(Role::Learner), Role::Voter) => "promote",
+            (Some(Role::Voter), Role::Learner) => "demote",
+            (Some(_), _) => return None,
+        };
+        Some((verb, node))
+    });
+    let removed = before.keys().filter(|node| !after.contains_key(node)).map(|node| ("remove", node));
+    changed.chain(removed).map(|(verb, node)| format!("{verb} {}", display::node(*node))).collect()
+}
+
+/// `text` with the keys of `words` replaced. The longest key wins, and no word is cut.
+fn replaced(text: &str, words: &[(&str, String)]) -> String {
+    let is_whole = |at: usize, exact: &str| {
+        !text[..at].ends_with(char::is_alphanumeric) && !text[at + exact.len()..].starts_with(char::is_alphanumeric)
+    };
+    let mut found = Vec::new();
+    for (exact, short) in words {
+        let places = text.match_indices(exact).filter(|(at, _)| is_whole(*at, exact));
+        found.extend(places.map(|(at, _)| (at, at + exact.len(), short)));
+    }
+    found.sort_by_key(|(from, to, _)| (*from, std::cmp::Reverse(*to)));
+    let (mut result, mut done) = (String::new(), 0);
+    for (from, to, short) in found {
+        if from >= done {
+            result.extend([&text[done..from], short]);
+            done = to;
+        }
+    }
+    result + &text[done..]
+}
+
+impl<M: Specified> Vocabulary<M> {
+    /// Gives a letter to each command of `scope`, in the order of its clients.
+    pub(crate) fn new(scope: &ScopeOf<M>) -> Self {
+        let (mut all, mut scripts) = (Vec::new(), BTreeMap::new());
+        for (number, client) in (scope.replicas..).zip(&scope.clients) {
+            match client {
+                ClientOf::Script(items) => {
+                    scripts.insert(number, items.clone());
+                    all.extend(items.iter().filter_map(|item| match &item.want {
+                        WantOf::Command(command) | WantOf::Named(_, command) => Some((command, None)),
+                        _ => None,
+                    }));
+                }
+                ClientOf::Source(messages) => {
+                    let acts = messages.iter().flat_map(|(_, message)| acts::<M>(message));
+                    all.extend(acts.filter_map(|(act, id)| match act {
+                        Act::Apply(command) => Some((command, id)),
+                        _ => None,
+                    }));
+                }
+            }
+        }
+        let mut values = Vec::<Lettered<M>>::new();
+        for (command, id) in all {
+            if !values.iter().any(|known| known.command == *command && known.id == id) {
+                values.push(Lettered { command: command.clone(), id });
+            }
+        }
+        Vocabulary { values, scripts, members: BTreeMap::new(), noted: BTreeMap::new() }
+    }
+
+    /// The page's `about.values`: each letter with its command.
+    pub(super) fn legend(&self) -> Value {
+        let value = |(index, value): (usize, &Lettered<M>)| {
+            let command = M::command(&value.command.command);
+            let twin = self.values[..index].iter().position(|other| other.command.command == value.command.command);
+            let note = twin.map(|twin| format!(" (like {}, but another request)", letter(twin)));
+            json!({"letter": letter(index), "meaning": command + &note.unwrap_or_default()})
+        };
+        self.values.iter().enumerate().map(value).collect()
+    }
+
+    /// Notes the members and the operations that a state has, so that they can be named.
+    pub(super) fn note_state(&mut self, state: &ParticipantStateOf<M>) {
+        let Some(state) = state.replica() else { return };
+        if let Some(settings) = &state.executor.settings {
+            let members = || settings.latest().members.iter().map(|(node, role)| (*node, *role)).collect();
+            self.members.entry(settings.since).or_insert_with(members);
+        }
+        let mut operations: Vec<_> = state.durable.log.values().flat_map(Entry::operations).collect();
+        match &state.role {
+            Stage::Leading(leader) => {
+                operations.extend(&leader.queue);
+                operations.extend(leader.proposals.values().flat_map(|proposal| proposal.entry.operations()));
+            }
+            Stage::Preparing(proposer) => {
+                operations.extend(proposer.votes.values().flat_map(|(_, entry)| entry.operations()));
+            }
+            Stage::Following | Stage::Polling { .. } => {}
+        }
+        let waiting = state.gateway.writes.values().map(|write| (&write.act, write.id.map(|(id, _)| id)));
+        operations.into_iter().filter_map(in_session::<M>).chain(waiting).for_each(|(act, id)| self.note(act, id));
+    }
+
+    /// Notes the operations that a message carries.
+    pub(super) fn note_message(&mut self, message: &MsgOf<M>) {
+        acts::<M>(message).into_iter().for_each(|(act, id)| self.note(act, id));
+    }
+
+    fn note(&mut self, act: &Act<Command<M>>, id: Option<OperationId>) {
+        let Some(id) = id else { return };
+        let exact = format!("{} as {id:?}", display::act::<AuditOf<M>>(act));
+        self.noted.entry(exact).or_insert_with(|| (act.clone(), id));
+    }
+
+    /// A text of [`crate::display`], with the short words for the operations that were noted.
+    ///
+    /// The rules write their reasons as text, so this goes by the exact words of each operation.
+    pub(super) fn shorten(&self, text: &str) -> String {
+        if text.contains(" as ") { replaced(text, &self.short_words(text)) } else { text.into() }
+    }
+
+    /// The reason for a violation. A command without an id gets its letter and keeps its words,
+    /// since the reader compares them with the answers.
+    pub(super) fn explain(&self, text: &str) -> String {
+        let commands: Vec<String> = self.values.iter().map(|value| M::command(&value.command.command)).collect();
+        let is_unique = |command: &String| commands.iter().filter(|other| *other == command).count() == 1;
+        let unique = commands.iter().enumerate().filter(|(_, command)| is_unique(command));
+        let mut words = self.short_words(text);
+        words.extend(unique.map(|(index, command)| (command.as_str(), format!("{} ({command})", letter(index)))));
+        replaced(text, &words)
+    }
+
+    fn short_words(&self, text: &str) -> Vec<(&str, String)> {
+        let present = self.noted.iter().filter(|(exact, _)| text.contains(*exact));
+        present.map(|(exact, (act, id))| (exact.as_str(), self.act(act, Some(*id)))).collect()
+    }
+
+    /// An entry of the log: `A`, `A+B` for a batch, `no-op`, `add node 3`.
+    pub(crate) fn entry(&self, entry: &EntryOf<M>) -> String {
+        match entry {
+            Entry::Noop => "no-op".into(),
+            Entry::Batch(operations) => self.batch(operations),
+        }
+    }
+
+    fn batch(&self, operations: &[Operation<Command<M>>]) -> String {
+        let operation = |operation: &Operation<Command<M>>| match operation {
+            Operation::Open { node, .. } => format!("session of {}", display::node(*node)),
+            Operation::InSession { id, act, .. } => self.act(act, Some(*id)),
+        };
+        let all: Vec<String> = operations.iter().map(operation).collect();
+        if all.is_empty() { display::NOTHING.into() } else { all.join("+") }
+    }
+
+    fn act(&self, act: &Act<Command<M>>, id: Option<OperationId>) -> String {
+        match act {
+            Act::Apply(command) => self.command(command, id),
+            Act::OpenSession => "new session".into(),
+            Act::ExpireSession(_) => "end session".into(),
+            Act::ExpireUnused(_) => "end idle sessions".into(),
+            Act::RaiseLevel(settings) => format!("upgrade to level {}", settings.level),
+            Act::ChangeSettings(_) => display::act::<AuditOf<M>>(act),
+            Act::ChangeMembers { based_on, members } => self.change(*based_on, &members.iter().copied().collect()),
+            Act::Register { node, .. } => format!("register {}", display::node(*node)),
+        }
+    }
+
+    /// The letter of a command.
+    pub(crate) fn command(&self, command: &Command<M>, id: Option<OperationId>) -> String {
+        let place = |id| self.values.iter().position(|value| value.command == *command && value.id == id);
+        place(id).or_else(|| place(None)).map_or_else(|| AuditOf::<M>::command(command), letter)
+    }
+
+    /// A change of members. If no node has had the members that it is based on, all new members.
+    fn change(&self, based_on: Slot, members: &Members) -> String {
+        let changes = self.members.get(&based_on).map(|before| difference(before, members)).unwrap_or_default();
+        if !changes.is_empty() {
+            return changes.join(", ");
+        }
+        let with = |(role, name): (Role, &str)| {
+            let nodes = members.iter().filter(|(_, other)| **other == role);
+            let numbers: Vec<String> = nodes.map(|(node, _)| usize::from(*node).to_string()).collect();
+            let plural = if numbers.len() > 1 { "s" } else { "" };
+            (!numbers.is_empty()).then(|| format!("{name}{plural} {}", numbers.join(" ")))
+        };
+        display::listed([(Role::Voter, "voter"), (Role::Learner, "learner")].into_iter().filter_map(with), |it| it)
+    }
+
+    /// A message to `dst`: `accept(1.0, slot 0, A)`.
+    pub(crate) fn message(&self, dst: Id, message: &MsgOf<M>) -> String {
+        match message {
+            Message::Request { request: Request::Write { session, act }, .. } => {
+                format!("request({})", self.act(act, session.map(|(id, _)| id)))
+            }
+            Message::Request { request, .. } => format!("request({})", display::request::<AuditOf<M>>(request)),
+            Message::Reply { number, outcome } => {
+                let item = self.scripts.get(&usize::from(dst)).and_then(|items| items.get(item_of(*number)));
+                let asked = match item.map(|item| &item.want) {
+                    Some(WantOf::Command(command) | WantOf::Named(_, command)) => self.command(command, None) + " ",
+                    _ => String::new(),
+                };
+                match outcome {
+                    Outcome::Done(Done::Applied(reply)) if M::is_conflict(reply) => format!("reply({asked}conflicts)"),
+                    Outcome::Done(Done::Set { allowed: false, .. }) => "reply(not allowed)".into(),
+                    Outcome::Done(_) => format!("reply({asked}done)"),
+                    Outcome::Answer { answer, .. } => format!("reply({})", M::tell_answer(answer)),
+                    Outcome::Refused(_) => format!("reply({asked}refused)"),
+                    Outcome::Unknown(_) => format!("reply({asked}outcome unknown)"),
+                }
+            }
+            Message::Forward { operations, relayed } => {
+                format!("forward({}{})", self.batch(operations), if *relayed { ", relayed" } else { "" })
+            }
+            Message::ReadIndex { read, .. } => {
+                format!("read-index(read {} of {})", read.number, display::node(read.origin))
+            }
+            Message::ReadSlot { read, slot } => format!("read-slot(read {}, from slot {slot})", read.number),
+            Message::Promise { ballot, first, votes } => {
+                let vote =
+                    |vote: &Vote<_>| format!("slot {}: {} in {}", vote.slot, self.entry(&vote.entry), vote.ballot);
+                let votes = if votes.is_empty() { "no votes".into() } else { display::listed(votes, vote) };
+                let decided = if *first == 0 { String::new() } else { format!(", decided below {first}") };
+                format!("promise({ballot}{decided}, {votes})")
+            }
+            Message::Accept { ballot, slot, entry } => format!("accept({ballot}, slot {slot}, {})", self.entry(entry)),
+            Message::Decided { from, entries } if entries.is_empty() => format!("decided(below slot {from})"),
+            Message::Decided { from, entries } => {
+                format!("decided(from slot {from}: {})", display::listed(entries, |entry| self.entry(entry)))
+            }
+            Message::Fetch { arriving: Some(arrived), .. } => format!("fetch(more of snapshot {})", arrived.slot),
+            Message::Part { slot, after, last, .. } => {
+                let part = match (after, last) {
+                    (None, true) => "",
+                    (None, false) => ", first part",
+                    (Some(_), false) => ", next part",
+                    (Some(_), true) => ", last part",
+                };
+                format!("snapshot(of slot {slot}{part})")
+            }
+            Message::Compare { slot, agreed, .. } => {
+                format!("compare(snapshot {slot}{})", if agreed.is_some() { ", agreed" } else { "" })
+            }
+            Message::Compared { slot, .. } => format!("compared(snapshot {slot})"),
+            _ => display::message::<AuditOf<M>>(message),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{letter, replaced};
+
+    #[test]
+    fn letters_never_run_out() {
+        assert_eq!([0, 25, 26, 53].map(letter), ["A", "Z", "A2", "B3"]);
+    }
+
+    #[test]
+    fn only_whole_operations_are_replaced_and_the_longest_wins() {
+        let words = [("put k=v", "short".into()), ("put k=v as s1.0#1", "A".into())];
+        assert_eq!(
+            replaced("put k=v as s1.0#1 → put k=v, put k=v2, input k=v", &words),
+            "A → short, put k=v2, input k=v"
+        );
+        assert_eq!(replaced("put k=v as s1.0#12", &words[1..]), "put k=v as s1.0#12");
+    }
+}

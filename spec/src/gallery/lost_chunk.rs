@@ -1,0 +1,111 @@
+//! Puts a bug of release 0.2.0 back from outside: a leader that had lost a chunk of a snapshot
+//! never asked for it again. The mutant `leader-waits-for-lost-chunk` is the same bug as a patch.
+//!
+//! The fix is that a leader which gets a chunk out of turn asks for the one that it lacks. Keeping
+//! such chunks from the leader undoes that. The fix acts only after the leader's resend timer has
+//! fired, which on the story's path it never does. So these steps are those of both releases, and
+//! the filter is needed only in the schedules of the property `progress`. A reader who fires that
+//! timer sees the fixed replica.
+
+use super::search::Seen;
+use super::telling::linked;
+use crate::explorer::properties::meaning;
+use crate::explorer::source::Source;
+use crate::properties::audit::AuditOf;
+use crate::properties::participants::Msg;
+use crate::properties::progress::{self, Frozen, Links, Memo};
+use crate::scopes::{Scope, SystemOf};
+use paxos_model::kv::Kv;
+use paxos_model::replica::message::Message;
+use paxos_model::replica::{Role, State, Timer};
+use paxos_model::trace::Input;
+use serde_json::{Value, json};
+use stateright::Model;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The property that the bug violates.
+pub(super) const PROGRESS: &str = "progress";
+
+/// Whether a leader gets a chunk of the snapshot that it is receiving, but not the next one.
+fn is_out_of_turn(state: &State<AuditOf<Kv>>, input: &Input<Msg, Timer>) -> bool {
+    let (Input::Deliver { msg: Message::Part { slot, after, .. }, .. }, Some(arriving)) =
+        (input, &state.durable.arriving)
+    else {
+        return false;
+    };
+    matches!(state.role, Role::Leading(_)) && arriving.executor.applied == *slot && arriving.after != *after
+}
+
+/// The property `progress` of a scope, for the replicas with the bug.
+pub(super) struct Progress {
+    memo: Memo,
+    links: Vec<Links>,
+}
+
+impl Progress {
+    /// Takes the property from `scope`, which would check it for the fixed replicas.
+    pub(super) fn take(scope: &mut Scope) -> Arc<Progress> {
+        let memo = Memo::ignoring(scope.nodes(), is_out_of_turn);
+        Arc::new(Progress { memo, links: std::mem::take(&mut scope.progress) })
+    }
+
+    /// Why the cluster would never recover from this state; `None` if it would.
+    pub(super) fn violation(&self, seen: &Seen<'_>) -> Option<String> {
+        let frozen = seen.locals().filter_map(|local| {
+            Some((local.node.into(), Frozen::new(&self.memo, local.state.replica()?.clone(), local.timers.clone())))
+        });
+        let frozen: BTreeMap<_, _> = frozen.collect();
+        let mut schedules = self.links.iter().flat_map(|links| links.nodes().map(move |first| (links, first.into())));
+        // Only `check` remembers the schedules that succeed.
+        let (links, first) =
+            schedules.find(|(links, first)| progress::check(&self.memo, &frozen, links, *first).is_err())?;
+        progress::tell(&self.memo, &frozen, links, first)
+    }
+}
+
+/// A scope in which each state is also judged by [`Progress`].
+pub(super) struct Unfixed {
+    pub(super) model: Box<dyn Source>,
+    pub(super) system: SystemOf<Kv>,
+    pub(super) progress: Arc<Progress>,
+}
+
+fn add_rule(moment: &mut Value, rule: Value) {
+    if let Some(rules) = moment["rules"].as_array_mut() {
+        rules.push(rule);
+    }
+}
+
+impl Source for Unfixed {
+    fn along(&self, steps: &str) -> Value {
+        let mut data = self.model.along(steps);
+        data["about"]["properties"][PROGRESS] = json!(meaning(PROGRESS));
+        // As in every scope, the property is not judged in the states of the script.
+        for moment in data["moments"].as_array_mut().into_iter().flatten().filter(|moment| moment["link"].is_null()) {
+            add_rule(moment, json!({"name": PROGRESS, "broken": null, "asked": false}));
+        }
+        let mut state = self.system.start().clone();
+        let mut was_broken = false;
+        for moment in linked(&mut data) {
+            let mut actions = Vec::new();
+            self.system.actions(&state, &mut actions);
+            let index = moment["link"].as_str().and_then(|link| link.split('.').next()?.parse::<usize>().ok());
+            let Some(next) = index.and_then(|index| self.system.next_state(&state, *actions.get(index)?)) else {
+                break;
+            };
+            state = next;
+            let why = self.progress.violation(&self.system.view(&state));
+            if let (Some(broke), Some(_), false) = (moment["step"]["broke"].as_array_mut(), &why, was_broken) {
+                broke.push(PROGRESS.into());
+            }
+            was_broken = why.is_some();
+            add_rule(moment, json!({"name": PROGRESS, "broken": why, "asked": true}));
+        }
+        data
+    }
+
+    fn witness(&self, name: &str) -> Result<String, String> {
+        self.model.witness(name)
+    }
+}

@@ -1,0 +1,156 @@
+//! The gallery: stories for a reader who is new to Paxos, and an index of all scopes.
+//!
+//! No step of a story is stored. The checker finds the path when the story is opened, so a story
+//! shows what the replica does today, or fails its test.
+//!
+//! - `stories.rs` has the texts, the scopes and the goals, and `search.rs` finds the paths.
+//! - `narrator.rs` says why a step matters, on a story's path and off it.
+//! - `lost_chunk.rs` puts a fixed bug back, for the story about it.
+//! - `telling.rs` adds a story to the data of the Explorer's page.
+//! - `server.rs` answers the browser, and `files.rs` writes pages that need no server.
+
+mod files;
+mod lost_chunk;
+pub(crate) mod narrator;
+mod search;
+mod server;
+mod stories;
+mod telling;
+
+use crate::cli::{Catalogue, ScopeInfo};
+use crate::explorer::{embed, source::Source};
+use paxos_rules::scopes::standalone;
+use serde_json::{Value, json};
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use stories::{STORIES, Story};
+use telling::Telling;
+
+/// The index page.
+const INDEX: &str = include_str!("../explorer/page/gallery.html");
+/// How many scopes stay in memory. A scope remembers each step that was tried in it.
+const OPEN_MAX: usize = 4;
+
+/// The stories and the scopes of a catalogue. Each is built when it is first asked for.
+pub(crate) struct Gallery<'a> {
+    catalogue: &'a dyn Catalogue,
+    stories: Vec<(&'static Story, OnceLock<Result<Telling, String>>)>,
+    /// The scopes that were asked for last, the latest at the back.
+    open: Mutex<VecDeque<(String, Arc<dyn Source>)>>,
+}
+
+/// Where the pages are, as seen from each other.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Layout {
+    Served,
+    Files,
+}
+
+impl Layout {
+    /// The address of a story, from the index.
+    fn story(self, name: &str) -> String {
+        match self {
+            Layout::Served => format!("story/{name}/walk"),
+            Layout::Files => format!("{name}.html"),
+        }
+    }
+
+    /// Makes an address from the index one from a story or a scope. `None` is the index itself.
+    fn beside(self, address: Option<&str>) -> String {
+        match self {
+            Layout::Served => format!("../../{}", address.unwrap_or_default()),
+            Layout::Files => address.unwrap_or("index.html").into(),
+        }
+    }
+}
+
+impl<'a> Gallery<'a> {
+    /// The gallery of `catalogue`. The stories are about the key-value store, so the catalogue of
+    /// another machine gets only the index of its scopes.
+    pub(crate) fn of(catalogue: &'a dyn Catalogue) -> Self {
+        let stories = if catalogue.is_recorded() { STORIES } else { &[] };
+        let stories = stories.iter().map(|story| (story, OnceLock::new())).collect();
+        Gallery { catalogue, stories, open: Mutex::default() }
+    }
+
+    /// What the gallery has, in a few words.
+    pub(crate) fn contents(&self) -> String {
+        let scopes = format!("{} scopes", self.scopes().len());
+        if self.stories.is_empty() { scopes } else { format!("{} stories and {scopes}", self.stories.len()) }
+    }
+
+    fn scopes(&self) -> Vec<ScopeInfo> {
+        let exhibits = self.catalogue.exhibits().into_iter().map(|exhibit| ScopeInfo {
+            name: exhibit.scope,
+            description: exhibit.claim,
+            default: false,
+            small: false,
+        });
+        self.catalogue.scopes().into_iter().chain(exhibits).collect()
+    }
+
+    /// The story with this index. The error is one line.
+    fn story(&self, index: usize) -> Result<&Telling, String> {
+        let (story, told) = &self.stories[index];
+        let found = told.get_or_init(|| Telling::find(story)).as_ref();
+        found.map_err(|why| format!("the story `{}` does not happen in this model: {why}", story.name))
+    }
+
+    /// The data of a story's page, for the path `steps`.
+    fn story_along(&self, index: usize, steps: &str, layout: Layout) -> Result<Value, String> {
+        let mut data = self.story(index)?.along(steps);
+        let next = self.stories.get(index + 1).map(|(next, _)| next);
+        let link = |next: &&Story| json!({"title": next.title, "href": layout.beside(Some(&layout.story(next.name)))});
+        data["story"]["next"] = json!(next.map(link));
+        Ok(within(data, layout))
+    }
+
+    /// The scope `name`, which must be among [`Self::scopes`]. The error is one line.
+    fn scope(&self, name: &str) -> Result<Arc<dyn Source>, String> {
+        let open = || self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = open().iter().find(|(other, _)| other == name).map(|(_, source)| Arc::clone(source));
+        let source = match known {
+            Some(source) => source,
+            None => {
+                let built = self.catalogue.begin(name).and_then(|()| self.catalogue.source(name));
+                built.map_err(|why| format!("`{name}` cannot be explored: {why}"))?.into()
+            }
+        };
+        let mut open = open();
+        open.retain(|(other, _)| other != name);
+        open.push_back((name.into(), Arc::clone(&source)));
+        if open.len() > OPEN_MAX {
+            open.pop_front();
+        }
+        Ok(source)
+    }
+
+    /// The index page. Only a server can show a scope, so files list none.
+    fn index(&self, layout: Layout) -> String {
+        let stories = self.stories.iter().map(|(story, told)| {
+            let Story { name, title, summary, .. } = story;
+            // The index does not wait for a story's search, which gives its length.
+            let steps = told.get().and_then(|told| told.as_ref().ok()).map(Telling::length);
+            json!({"name": name, "title": title, "summary": summary, "steps": steps, "href": layout.story(name)})
+        });
+        let scopes = self.scopes().into_iter().filter(|_| layout == Layout::Served).map(|scope| {
+            // Asking any other scope would play its script.
+            let has_page = standalone::find(&scope.name).is_none() || self.catalogue.begin(&scope.name).is_ok();
+            let href = has_page.then(|| format!("scope/{}/walk", server::encode(&scope.name)));
+            json!({"name": scope.name, "description": scope.description, "href": href})
+        });
+        let (stories, scopes) = (Value::from_iter(stories), Value::from_iter(scopes));
+        embed(INDEX, &json!({"stories": stories, "scopes": scopes, "static": layout == Layout::Files}))
+    }
+}
+
+/// Makes `data` that of a page in the gallery. Stateright's server knows only one model, so it does
+/// not run there.
+fn within(mut data: Value, layout: Layout) -> Value {
+    data["about"]["gallery"] = layout.beside(None).into();
+    data["about"]["stateright"] = Value::Null;
+    data
+}
+
+#[cfg(test)]
+mod tests;

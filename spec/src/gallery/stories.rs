@@ -1,0 +1,474 @@
+//! The stories: for each its texts, its scope, and the goals that its path must reach in turn.
+//!
+//! The bounds of a scope are wider than its story needs, so that the reader can leave the path.
+
+use super::search::{Goal, Seen, until};
+use crate::properties::audit::{AuditOf, Tagged};
+use crate::properties::participants::{Client, Item, ParticipantState, Want};
+use crate::scopes::prefix::Play;
+use crate::scopes::witness::Witness;
+use crate::scopes::{Losses, Scope, Timers, catalogue};
+use paxos_model::kv::{Command, Kv, Put, Query};
+use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::client_requests::ReadStage;
+use paxos_model::replica::configuration::{Configuration, Role as MemberRole};
+use paxos_model::replica::message::{Act, Message, Operation, OperationId, SessionId};
+use paxos_model::replica::settings::Settings;
+use paxos_model::replica::{Options, Role, State, Timer};
+use stateright::actor::Id;
+use std::sync::Arc;
+
+/// A path through a model that makes one point.
+pub(super) struct Story {
+    /// Its name in addresses and files.
+    pub(super) name: &'static str,
+    pub(super) title: &'static str,
+    /// Its line in the index.
+    pub(super) summary: &'static str,
+    /// What to know and what to look for, before the first step.
+    pub(super) intro: &'static str,
+    /// The point, after the last step.
+    pub(super) moral: &'static str,
+    pub(super) plot: Plot,
+}
+
+/// Where the path of a story comes from.
+pub(super) enum Plot {
+    /// A scope of replicas, which is given the story's name and summary, and the goals in it.
+    Goals(fn(Scope) -> (Scope, Vec<Goal>)),
+    /// The shortest counterexample to `agreement` in this scope of the Go original.
+    Original(&'static str),
+    /// Like `Goals`, with the bug of `lost_chunk.rs`. The path goes on until `progress` is
+    /// violated, and the text is the sentence on that step. The sequels then show the standstill.
+    LostChunk(fn(Scope) -> (Scope, Vec<Goal>), &'static str, &'static [Sequel]),
+}
+
+/// A step that leads to no new goal: its node, how its label begins, and its sentence.
+pub(super) struct Sequel {
+    pub(super) node: usize,
+    pub(super) label: &'static str,
+    pub(super) say: &'static str,
+}
+
+/// Every story, in the order of reading.
+pub(super) const STORIES: &[Story] = &[
+    Story {
+        name: "chosen",
+        title: "A value is chosen",
+        summary: "One leader, no faults: the two phases of Paxos, from the first promise to the decision.",
+        intro: "Three nodes must agree on the value of each slot of a log, and any two of them are a majority. A \
+                ballot is written round.owner, so 1.0 is round 1 of node 0. Watch for the moment when A is chosen: \
+                it comes before any node knows it.",
+        moral: "A value is chosen once a majority has voted for it in one ballot; all that follows only spreads \
+                the news. Node 2 took no part, and might as well have been down. The promises cover all later slots \
+                too, so the next value needs only phase 2: that is Multi-Paxos.",
+        plot: Plot::Goals(chosen),
+    },
+    Story {
+        name: "duel",
+        title: "Two leaders duel",
+        summary: "Why the second leader must propose the first one's value, although it has one of its own.",
+        intro: "One client asks node 0 to write A, and another asks node 2 to write B. Both nodes will lead, they \
+                will never hear each other, and both want slot 0. Watch node 1, which is in both majorities.",
+        moral: "Node 2 saw just one vote for A, and could not see whether node 0 had voted too. It had: B in slot 0 \
+                would have been a second chosen value. Any two majorities share a node, so a chosen value always \
+                shows in the promises; and since a leader cannot tell a chosen value from one that merely has a vote, \
+                it adopts the vote with the highest ballot. That is rule P2c of Paxos Made Simple.",
+        plot: Plot::Goals(duel),
+    },
+    Story {
+        name: "too-late",
+        title: "The first leader is too late",
+        summary: "The same duel the other way round: why a leader that hears of no vote is free to choose.",
+        intro: "Again node 0 wants A and node 2 wants B, and again A gets a vote. But this time node 2 reaches \
+                node 1 before the proposal of A does. Is it safe for node 2 to ignore a vote that it never hears of?",
+        moral: "A promise says two things: how I have voted so far, and that I will never again vote in a lower \
+                ballot. The first half told node 2 that A was not chosen, and the second made sure that it never \
+                would be. So a vote is not a decision: node 0's vote for A was simply replaced.",
+        plot: Plot::Goals(too_late),
+    },
+    Story {
+        name: "crash",
+        title: "The leader crashes",
+        summary: "The only node that knows of a decision forgets it, and the value survives all the same.",
+        intro: "Node 0 leads. It will decide A and crash before anybody hears of that. A crash wipes out a node's \
+                memory, and leaves only what the node has saved on its disk.",
+        moral: "A node saves each promise and each vote before it tells anybody of it, and that is enough. Who led \
+                and what was decided may be forgotten, because the next leader finds a chosen value among the votes \
+                of any majority.",
+        plot: Plot::Goals(crash),
+    },
+    Story {
+        name: "read",
+        title: "A read must wait",
+        summary: "A client writes at one node and reads at another, which has not heard of the write.",
+        intro: "Node 0 leads, and slots 0 and 1 have opened the client's session. The client will write A and then \
+                read at node 2. Once a write is answered, every later read must see it, at whichever node: that is \
+                linearizability.",
+        moral: "Had node 2 answered at once, the client would have missed its own write. A read waits for two \
+                things: a majority confirms that the leader still leads, and the node catches up with that leader's \
+                log. It needs no slot of its own, and no clock.",
+        plot: Plot::Goals(read),
+    },
+    Story {
+        name: "snapshot",
+        title: "A snapshot replaces the log",
+        summary: "A node returns and asks for slots that the leader has already thrown away.",
+        intro: "A log cannot grow for ever, so here a node replaces it by a snapshot of its state after three slots. \
+                Node 2 was cut off while slots 0 and 1 opened the client's session, and it is about to miss slot 2 \
+                as well.",
+        moral: "Only decided slots go into a snapshot, so every node's snapshot of the same slots is the same, and \
+                can stand for them. Votes in undecided slots are never dropped, because a later leader may need \
+                them.",
+        plot: Plot::Goals(snapshot),
+    },
+    Story {
+        name: "members",
+        title: "The members change",
+        summary: "Node 3 takes the place of node 2 while the cluster runs, and no two majorities miss each other.",
+        intro: "Nodes 0, 1 and 2 vote, and node 3 is a learner, which only copies the log. An operator wants node 3 \
+                to vote in place of node 2. The danger: nodes 1 and 2 are a majority of the old voters, nodes 0 and \
+                3 of the new ones, and they share no node.",
+        moral: "The change is itself a value in the log, and takes effect a fixed number of slots later. So every \
+                slot has exactly one set of voters, on which all nodes agree, and within a slot any two majorities \
+                still share a node.",
+        plot: Plot::Goals(members),
+    },
+    Story {
+        name: "original",
+        title: "The Go original chooses two values",
+        summary: "The program that this store replaces bends one rule of Paxos, and the checker breaks it.",
+        intro: "This is a model of the Go program that this project began as. Its acceptors keep one ballot number \
+                where Paxos needs two: the ballot that they promised, and the one in which they voted. As in the \
+                duel, watch what the second proposer makes of the promises.",
+        moral: "The second proposer was told of the chosen value and proposed its own all the same, because a mere \
+                promise looked as recent as a vote. This is the disaster that the rule of the duel prevents. Only a \
+                few orders of messages lead there, which is why the checker tries them all.",
+        plot: Plot::Original("original-tie"),
+    },
+    Story {
+        name: "bug",
+        title: "A real bug that the check found",
+        summary: "In release 0.2.0, one lost message could stop a healthy majority for good.",
+        intro: "Random runs of the checker found this bug in release 0.2.0 of this store. It is put back here from \
+                outside, by a filter that keeps repeated snapshot chunks from a leader, as 0.2.0 ignored them. The \
+                property at stake is progress: from every state, a connected majority must get going again. Node 0 \
+                leads, and each node replaces its log by a snapshot after every slot.",
+        moral: "One message was lost, and two healthy nodes are stuck for good. Node 1 waits for the second chunk, \
+                and node 0 keeps sending the first. No election comes, because the two still hear each other. The fix \
+                is small: a leader that gets a chunk again asks again for the next one.",
+        plot: Plot::LostChunk(
+            lost_chunk,
+            "Node 1 saves the first chunk and asks for the next, but only once, so progress hangs on one message.",
+            &[
+                Sequel {
+                    node: 1,
+                    label: "accept(2.1",
+                    say: "That request never arrives and node 2 falls silent, so node 1's own vote for A stays alone: \
+                          node 0 has decided slot 2, and never votes there again.",
+                },
+                Sequel {
+                    node: 0,
+                    label: "resend timer",
+                    say: "Time passes at node 0, which has the second chunk but sends it only when asked.",
+                },
+                Sequel {
+                    node: 0,
+                    label: "heartbeat(2.1",
+                    say: "Node 0 sees that the leader is still behind and sends the first chunk again, which node 1 \
+                          ignores (it has no effect): the last two steps can repeat for ever, and nothing is decided.",
+                },
+            ],
+        ),
+    },
+];
+
+impl Story {
+    /// Three voters, each of which may begin two ballots, with a few slots and two restarts.
+    pub(super) fn base(&self) -> Scope {
+        let base = catalogue::find("one-slot-two-ballots").expect("it is in the catalogue");
+        Scope {
+            name: self.name,
+            description: self.summary,
+            options: Options { window: 2, pipeline: 2, fetch_max: 4, ..base.options.clone() },
+            elections: vec![2; 3],
+            restarts: Some(2),
+            restarting: vec![0, 1, 2],
+            slots: 6,
+            rounds: 3,
+            losses: Losses::None,
+            clients: Vec::new(),
+            prefix: Vec::new(),
+            progress: Vec::new(),
+            witnesses: vec![Witness::Chosen],
+            ..base
+        }
+    }
+}
+
+fn chosen(base: Scope) -> (Scope, Vec<Goal>) {
+    let goals = vec![
+        has_promised(1, 0),
+        leads(0),
+        has_voted(0, 0, 0),
+        has_voted(1, 0, 0),
+        has_decided(0, 1),
+        has_decided(1, 1),
+    ];
+    (Scope { clients: vec![hands_to(0, A)], ..base }, goals)
+}
+
+/// Nodes 0 and 2 each have a client. A session would fill the first slots, so the clients have
+/// none: their values are chosen like any others, but applying them changes nothing.
+fn rivals(base: Scope) -> Scope {
+    let client = |value, node| Client::Script(vec![at(node, Want::Named(id(value), put(value)))]);
+    Scope { clients: vec![client(A, 0), client(B, 2)], witnesses: vec![Witness::Chosen, Witness::Recovered], ..base }
+}
+
+fn duel(base: Scope) -> (Scope, Vec<Goal>) {
+    let goals = vec![
+        has_request(0),
+        has_request(2),
+        has_promised(1, 0),
+        leads(0),
+        has_voted(0, 0, 0),
+        has_voted(1, 0, 0),
+        has_promised(2, 2).saying(
+            "Node 2 has heard nothing of all this and wants slot 0 for B, so it begins the higher ballot 1.2 \
+             (phase 1a).",
+        ),
+        has_promised(1, 2),
+        leads(2),
+        has_voted(2, 0, 2),
+        has_voted(1, 0, 2).saying(
+            "Node 1 obeys the higher ballot and would have voted for B just as readily, so only node 2's restraint has \
+             kept slot 0 from getting two values.",
+        ),
+        has_proposed(2, 1).saying("B is not lost: no promise showed a vote in slot 1, so node 2 may propose B there."),
+        has_voted(2, 1, 2),
+        has_voted(1, 1, 2),
+    ];
+    (rivals(base), goals)
+}
+
+fn too_late(base: Scope) -> (Scope, Vec<Goal>) {
+    let goals = vec![
+        has_request(0),
+        has_request(2),
+        has_promised(1, 0),
+        leads(0),
+        has_voted(0, 0, 0),
+        has_promised(1, 2).saying(
+            "Node 1 promises ballot 1.2 and reports no vote, so it will refuse the proposal of A that is still on its \
+             way: A can no longer get a majority in ballot 1.0.",
+        ),
+        leads(2),
+        has_voted(2, 0, 2),
+        has_voted(1, 0, 2),
+        has_voted(0, 0, 2).saying(
+            "Node 0 meets the higher ballot, stops leading, and replaces its vote for A by one for B, which harms \
+             nobody because A was never chosen.",
+        ),
+    ];
+    (rivals(base), goals)
+}
+
+fn crash(base: Scope) -> (Scope, Vec<Goal>) {
+    let goals = vec![
+        has_voted(0, 0, 0),
+        has_voted(1, 0, 0),
+        has_decided(0, 1),
+        until(|seen| node(seen, 0).durable.decided == 0),
+        has_promised(0, 2),
+        leads(2),
+        has_voted(2, 0, 2),
+        has_voted(0, 0, 2),
+        has_decided(2, 1),
+    ];
+    let witnesses = vec![Witness::Chosen, Witness::Recovered];
+    (Scope { clients: vec![hands_to(0, A)], prefix: vec![Play::Fire(0, Timer::Election)], witnesses, ..base }, goals)
+}
+
+fn read(base: Scope) -> (Scope, Vec<Goal>) {
+    let reads = |seen: &Seen<'_>| node(seen, 2).gateway.reads.values().next().map(|read| read.stage);
+    let goals = vec![
+        has_voted(0, 2, 0),
+        has_voted(1, 2, 0),
+        has_decided(0, 3),
+        until(move |seen| matches!(reads(seen), Some(ReadStage::Asked(_)))),
+        until(|seen| matches!(&node(seen, 0).role, Role::Leading(leader) if !leader.rounds.is_empty())),
+        until(
+            |seen| matches!(&node(seen, 0).role, Role::Leading(leader) if leader.acknowledged.contains_key(&1.into())),
+        ),
+        until(move |seen| matches!(reads(seen), Some(ReadStage::From(..)))),
+        has_decided(2, 3),
+        until(|seen| matches!(&seen.local(3).state, ParticipantState::Client(client) if client.item == 3)).saying(
+            "Client 3 reads A, the value that it wrote at another node: without the wait, node 2 would have answered \
+             that the key has no value.",
+        ),
+    ];
+    let script = vec![at(0, Want::Session), at(0, Want::Command(put(A))), at(2, Want::Read(Query::Get("k".into())))];
+    let scope = Scope {
+        clients: vec![Client::Script(script)],
+        prefix: vec![Play::Fire(0, Timer::Election), Play::Admit(3)],
+        witnesses: vec![Witness::CommandDone, Witness::ReadAnswered],
+        ..base
+    };
+    (scope, goals)
+}
+
+fn snapshot(base: Scope) -> (Scope, Vec<Goal>) {
+    let goals = vec![
+        has_voted(0, 2, 0),
+        has_voted(1, 2, 0),
+        has_decided(0, 3),
+        until(|seen| node(seen, 2).durable.arriving.is_some()),
+        has_decided(2, 3),
+    ];
+    let scope = Scope {
+        // The snapshot then has two chunks.
+        options: Options { snapshot_every: 3, bytes_max: 220, ..base.options.clone() },
+        clients: vec![Client::Script(vec![at(0, Want::Session), at(0, Want::Command(put(A)))])],
+        prefix: vec![Play::FireWithout(0, Timer::Election, vec![2]), Play::AdmitWithout(3, vec![2])],
+        witnesses: vec![Witness::Truncated, Witness::Installed],
+        ..base
+    };
+    (scope, goals)
+}
+
+fn members(base: Scope) -> (Scope, Vec<Goal>) {
+    let options = Options { horizon: 1, window: 1, pipeline: 1, ..base.options.clone() };
+    let mut old = Configuration { sessions_max: 4, replies_max: 4, ..Configuration::of_voters(3) };
+    old.members.insert(3.into(), MemberRole::Learner);
+    let settings = Arc::new(Settings { horizon: 1, ..Settings::of_file(&old, &options) });
+    // The script opens the session in slot 1, and puts the members into the log in slot 2.
+    let change = Act::ChangeMembers { based_on: 3, members: [0, 1, 3].map(|n| (n.into(), MemberRole::Voter)).into() };
+    let id = OperationId { session: SessionId { slot: 1, position: 0 }, sequence: 2 };
+    let client = 4;
+    let scope = Scope {
+        replicas: 4,
+        learners: vec![3],
+        options,
+        elections: vec![2; 4],
+        restarting: vec![0, 1, 2, 3],
+        slots: 7,
+        timers: Timers { resend: false, ..base.timers },
+        clients: vec![
+            Client::Script(vec![at(0, Want::Session), at(0, Want::RaiseLevel(settings))]),
+            source(0, id, change),
+        ],
+        prefix: vec![
+            Play::Fire(0, Timer::Election),
+            Play::Admit(client),
+            Play::Admit(client),
+            Play::Fire(0, Timer::Resend),
+        ],
+        witnesses: vec![Witness::NamedRule, Witness::Left],
+        ..base
+    };
+    let counted = |voter: usize| {
+        until(move |seen| match &node(seen, 0).role {
+            Role::Preparing(proposer) => proposer.promised.contains(&voter.into()),
+            _ => false,
+        })
+    };
+    let promised =
+        |voter: usize| until(move |seen| node(seen, voter).durable.promised == node(seen, 0).durable.promised);
+    let goals = vec![
+        has_voted(0, 3, 0),
+        has_voted(2, 3, 0),
+        has_decided(0, 4),
+        promised(2),
+        counted(2).saying(
+            "Nodes 0 and 2 are a majority of the old voters, but that is not enough: the new voters 1 and 3 could \
+             choose a value behind their backs.",
+        ),
+        promised(3),
+        leads(0),
+        has_voted(0, 4, 0),
+        has_voted(2, 4, 0),
+        has_decided(0, 5),
+        has_voted(0, 5, 0),
+        has_decided(3, 5).saying(
+            "Node 3 has caught up, and only now may it vote: no node votes so far ahead that it could have missed a \
+             change of members.",
+        ),
+        has_voted(3, 5, 0).saying(
+            "Node 3 casts its first vote, and with node 0 it is a majority of the new voters: slot 5 is chosen \
+             without node 2.",
+        ),
+    ];
+    (scope, goals)
+}
+
+fn lost_chunk(base: Scope) -> (Scope, Vec<Goal>) {
+    let scope = catalogue::find(LOST_CHUNK).expect("it is in the catalogue");
+    let goals = vec![has_voted(0, 2, 0), has_voted(1, 2, 0), has_decided(0, 3), has_promised(2, 1), leads(1)];
+    let timers = Timers { resend: true, ..scope.timers };
+    (Scope { name: base.name, description: base.description, timers, ..scope }, goals)
+}
+
+/// The scope of the default check that refutes the bug of `lost_chunk.rs`.
+pub(super) const LOST_CHUNK: &str = "leader-behind-in-chunks";
+
+/// The tags of the two values.
+const A: u8 = 1;
+const B: u8 = 2;
+
+fn put(tag: u8) -> Tagged {
+    let put = Put { key: "k".into(), val: if tag == A { "A" } else { "B" }.into(), ver: None };
+    Tagged { tag, command: Command::Write { puts: vec![put], atomic: false } }
+}
+
+/// The id of an operation in a session that was never opened.
+fn id(tag: u8) -> OperationId {
+    OperationId { session: SessionId { slot: 1000, position: 0 }, sequence: tag.into() }
+}
+
+fn at(node: usize, want: Want) -> Item {
+    Item { want, nodes: vec![node.into()] }
+}
+
+/// Gives `node` the value `tag` to propose, whenever it leads.
+fn hands_to(node: usize, tag: u8) -> Client {
+    source(node, id(tag), Act::Apply(put(tag)))
+}
+
+fn source(node: usize, id: OperationId, act: Act<Tagged>) -> Client {
+    let operation = Operation::InSession { id, by_node: false, acknowledged_below: 1, act };
+    Client::Source(vec![(node.into(), Message::Forward { operations: [operation].into(), relayed: true })])
+}
+
+fn node<'a>(seen: &Seen<'a>, node: usize) -> &'a State<AuditOf<Kv>> {
+    seen.local(node).state.replica().expect("a goal asks about replicas")
+}
+
+fn has_request(who: usize) -> Goal {
+    until(move |seen| !node(seen, who).gateway.writes.is_empty())
+}
+
+/// `who` has promised a ballot of `owner`.
+fn has_promised(who: usize, owner: usize) -> Goal {
+    until(move |seen| {
+        let promised = node(seen, who).durable.promised;
+        promised.round > 0 && promised.node == Id::from(owner)
+    })
+}
+
+fn leads(who: usize) -> Goal {
+    until(move |seen| matches!(node(seen, who).role, Role::Leading(_)))
+}
+
+fn has_proposed(who: usize, slot: Slot) -> Goal {
+    until(move |seen| matches!(&node(seen, who).role, Role::Leading(leader) if leader.next > slot))
+}
+
+/// `who` has voted in `slot`, in a ballot of `owner`.
+fn has_voted(who: usize, slot: Slot, owner: usize) -> Goal {
+    until(move |seen| node(seen, who).durable.accepted.get(&slot).is_some_and(|ballot| ballot.node == Id::from(owner)))
+}
+
+/// `who` has decided the first `count` slots.
+fn has_decided(who: usize, count: Slot) -> Goal {
+    until(move |seen| node(seen, who).durable.decided >= count)
+}

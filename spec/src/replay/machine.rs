@@ -1,0 +1,35 @@
+//! The state machines whose traces can be replayed: that of the releases, and that of feature
+//! level 2. The format of a trace says which one its node ran.
+
+use super::shown::{Shown, Steps};
+use paxos_model::kv::Kv;
+use paxos_model::mvcc::Mvcc;
+use paxos_rules::recorded::Recorded;
+use std::collections::VecDeque;
+
+pub(super) trait Traced: Recorded + From<Kv> {
+    /// The store as the releases have it, or `None` from feature level 2 on.
+    fn released(&self) -> Option<&Kv>;
+
+    fn keep(shown: VecDeque<Shown<Self>>) -> Steps;
+}
+
+impl Traced for Kv {
+    fn released(&self) -> Option<&Kv> {
+        Some(self)
+    }
+
+    fn keep(shown: VecDeque<Shown<Kv>>) -> Steps {
+        Steps::Kv(shown)
+    }
+}
+
+impl Traced for Mvcc {
+    fn released(&self) -> Option<&Kv> {
+        Mvcc::released(self)
+    }
+
+    fn keep(shown: VecDeque<Shown<Mvcc>>) -> Steps {
+        Steps::Mvcc(shown)
+    }
+}

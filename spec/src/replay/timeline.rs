@@ -1,0 +1,323 @@
+//! The elections, outages and membership changes in the traces, and when each node does not run.
+//!
+//! A trace does not record that its node is killed. So an outage begins after the last step before
+//! a start, or after the last step of a trace that the others outlast.
+
+#[cfg(test)]
+mod tests;
+
+use super::machine::Traced;
+use super::shown::Shown;
+use paxos_model::replica::ballot::{Ballot, Slot};
+use paxos_model::replica::configuration::{Configuration, Role as Member};
+use paxos_model::replica::{Role, State};
+use paxos_model::trace::Input;
+use stateright::actor::Id;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::time::Duration;
+
+/// The number of latest events that are kept.
+const EVENTS_MAX: usize = 500;
+/// The number of latest events in the text.
+const LINES_MAX: usize = 20;
+
+/// A step, with its place in time.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Point {
+    /// Its number among the steps of all nodes, from 1.
+    pub(super) step: u64,
+    /// Microseconds since the first step. They never go back, whatever the clocks do.
+    pub(super) elapsed_us: u64,
+}
+
+/// Why a node takes no steps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Absence {
+    Down,
+    /// Its process lives, but does not run.
+    Stalled,
+    /// It may run, but its trace is missing.
+    Untraced,
+}
+
+impl Absence {
+    /// What the page shows in place of the node's role.
+    pub(super) fn role(self) -> &'static str {
+        match self {
+            Absence::Down => "down",
+            Absence::Stalled => "stalled",
+            Absence::Untraced => "not known",
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Election,
+    Outage,
+    Members,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Event {
+    pub(super) kind: Kind,
+    pub(super) node: Id,
+    pub(super) from: Point,
+    pub(super) to: Point,
+    /// For an election that was won, the last step of the node as that ballot's leader.
+    pub(super) leads_until: Option<Point>,
+    /// The time on the node's clock: of `to` for an election, and of `from` otherwise.
+    pub(super) time: String,
+    pub(super) text: String,
+}
+
+/// What is known of a node after its latest step.
+struct Latest {
+    point: Point,
+    us: u64,
+    /// The elapsed time at the first step of this incarnation, and that step's `us`.
+    origin: (u64, u64),
+    time: String,
+    votes: bool,
+    leads: bool,
+    election: Option<Election>,
+}
+
+/// The ballot in which a node campaigns or leads.
+#[derive(Clone, Copy)]
+struct Election {
+    ballot: Ballot,
+    /// Its first step.
+    step: u64,
+    /// Whether the node led when it began the ballot, as it does at a change of members.
+    goes_on: bool,
+}
+
+pub(super) struct Timeline {
+    /// The members until the log names any.
+    configuration: Configuration,
+    election_timeout: Range<Duration>,
+    /// The events, in the order of their first steps.
+    events: BTreeMap<(u64, u64), Event>,
+    dropped: usize,
+    /// For each node, the steps after which it is absent. Those that the page cannot show go.
+    absences: BTreeMap<Id, VecDeque<(Range<u64>, Absence)>>,
+    latest: BTreeMap<Id, Latest>,
+    /// The first slot of the latest members that any node knows.
+    members_from: Slot,
+    /// The clock of the first step, in microseconds since 1970.
+    first_clock_us: Option<u64>,
+    pub(super) now: Point,
+}
+
+impl Timeline {
+    pub(super) fn new(configuration: Configuration, election_timeout: Range<Duration>) -> Self {
+        Timeline {
+            configuration,
+            election_timeout,
+            events: BTreeMap::new(),
+            dropped: 0,
+            absences: BTreeMap::new(),
+            latest: BTreeMap::new(),
+            members_from: 0,
+            first_clock_us: None,
+            now: Point::default(),
+        }
+    }
+
+    /// Takes in the next step. `follows` is false if steps of its node are missing before it.
+    pub(super) fn note<M: Traced>(&mut self, shown: &Shown<M>, follows: bool) {
+        let (node, state, starts) = (shown.node, &shown.after.state, shown.input == Input::Start);
+        let mut before = self.latest.remove(&node);
+        let origin = self.advance(shown, before.as_ref().filter(|_| follows && !starts));
+        let (now, time) = (self.now, shown.time());
+        match &mut before {
+            Some(before) => self.note_return(shown, before, follows),
+            None if shown.is_first_start() => self.absent(node, 0..now.step, Absence::Down),
+            None => self.absent(node, 0..now.step, if follows { Absence::Down } else { Absence::Untraced }),
+        }
+        let election = self.note_role(shown, before.as_ref());
+        self.note_members(shown);
+        let votes = self.member(node, state) == Some(Member::Voter);
+        let leads = matches!(state.role, Role::Leading(_));
+        self.latest.insert(node, Latest { point: now, us: shown.us, origin, time, votes, leads, election });
+    }
+
+    /// Moves on to `shown`. Without a wall clock, an incarnation's own clock counts from the time
+    /// at which the replay has met it.
+    fn advance<M: Traced>(&mut self, shown: &Shown<M>, before: Option<&Latest>) -> (u64, u64) {
+        let clock = shown.began.map(|began| began.saturating_add(shown.us));
+        self.first_clock_us = self.first_clock_us.or(clock);
+        let by_clock = clock.zip(self.first_clock_us).map(|(clock, first)| clock.saturating_sub(first));
+        let origin = before.map_or((by_clock.unwrap_or(self.now.elapsed_us), shown.us), |before| before.origin);
+        let elapsed_us = origin.0.saturating_add(shown.us.saturating_sub(origin.1)).max(self.now.elapsed_us);
+        self.now = Point { step: self.now.step + 1, elapsed_us };
+        origin
+    }
+
+    /// Notes the outage that `shown` ends, if there is one.
+    fn note_return<M: Traced>(&mut self, shown: &Shown<M>, before: &mut Latest, follows: bool) {
+        let pause = Duration::from_micros(shown.us.saturating_sub(before.us));
+        let lasted = seconds(self.now.elapsed_us - before.point.elapsed_us);
+        let (absence, what) = if !follows {
+            (Absence::Untraced, format!("has no trace for {lasted}"))
+        } else if shown.input == Input::Start {
+            (Absence::Down, format!("is down for {lasted}, and starts again"))
+        } else if before.votes && pause > self.election_timeout.end.saturating_mul(2) {
+            // A voter that runs has a timer that fires sooner.
+            (Absence::Stalled, format!("takes no step for {:.3} s", pause.as_secs_f64()))
+        } else {
+            return;
+        };
+        self.outage(shown.node, before, self.now.step, absence, &what);
+        if absence != Absence::Stalled {
+            (before.election, before.leads) = (None, false);
+        }
+    }
+
+    fn outage(&mut self, node: Id, last: &Latest, end: u64, absence: Absence, what: &str) {
+        let text = format!("node {}{} {what}", usize::from(node), if last.leads { ", the leader," } else { "" });
+        let (from, to, time) = (last.point, self.now, last.time.clone());
+        self.add(Event { kind: Kind::Outage, node, from, to, leads_until: None, time, text });
+        self.absent(node, last.point.step + 1..end, absence);
+    }
+
+    fn absent(&mut self, node: Id, steps: Range<u64>, absence: Absence) {
+        let all = self.absences.entry(node).or_default();
+        let oldest = self.now.step.saturating_sub(super::SHOWN_ON_PAGE as u64);
+        while all.pop_front_if(|(steps, _)| steps.end < oldest).is_some() {}
+        all.push_back((steps, absence));
+    }
+
+    /// Notes a campaign or its success. Returns the election that the node is in after the step.
+    fn note_role<M: Traced>(&mut self, shown: &Shown<M>, before: Option<&Latest>) -> Option<Election> {
+        let (ballot, leads) = match &shown.after.state.role {
+            Role::Preparing(proposer) => (proposer.ballot, false),
+            Role::Leading(leader) => (leader.ballot, true),
+            Role::Following | Role::Polling { .. } => return None,
+        };
+        let (node, number, now) = (shown.node, usize::from(shown.node), self.now);
+        let known = before.and_then(|before| before.election).filter(|known| known.ballot == ballot);
+        let goes_on = before.is_some_and(|before| before.leads);
+        let election = known.unwrap_or(Election { ballot, step: now.step, goes_on });
+        let role_before = shown.before.as_ref().map(|before| &before.state.role);
+        let has_led = matches!(role_before, Some(Role::Leading(leader)) if leader.ballot == ballot);
+        if known.is_none() {
+            let text = if has_led {
+                format!("node {number} leads in ballot {ballot} where its trace begins")
+            } else {
+                format!("node {number} campaigns in ballot {ballot}, and is not elected")
+            };
+            let time = shown.time();
+            self.add(Event { kind: Kind::Election, node, from: now, to: now, leads_until: None, time, text });
+        }
+        if leads && let Some(event) = self.events.get_mut(&(election.step, election.step)) {
+            if !has_led {
+                let wins = if election.goes_on { "goes on leading" } else { "is elected" };
+                (event.to, event.text) = (now, format!("node {number} {wins} in ballot {ballot}"));
+                event.time = shown.time();
+            }
+            event.leads_until = Some(now);
+        }
+        Some(election)
+    }
+
+    /// Notes a change of members at the first node that applies it.
+    fn note_members<M: Traced>(&mut self, shown: &Shown<M>) {
+        let Some(settings) = &shown.after.state.executor.settings else { return };
+        let known = shown.before.as_ref().map(|before| before.state.executor.settings.as_ref());
+        let (from, after) = settings.configurations.latest();
+        let is_news = from > self.members_from
+            && known.is_some_and(|known| known.is_none_or(|known| known.configurations.latest().0 < from));
+        self.members_from = self.members_from.max(from);
+        if !is_news {
+            return;
+        }
+        let before = settings.configurations.at(0);
+        let removed = before.members.keys().filter(|node| !after.members.contains_key(*node));
+        let mut changes: Vec<(Id, &str)> = removed.map(|node| (*node, "is removed")).collect();
+        changes.extend(after.members.iter().filter_map(|(node, role)| match (before.members.get(node), role) {
+            (None, _) => Some((*node, "is added as a learner")),
+            (Some(Member::Learner), Member::Voter) => Some((*node, "becomes a voter")),
+            (Some(Member::Voter), Member::Learner) => Some((*node, "becomes a learner")),
+            _ => None,
+        }));
+        let Some(&(node, _)) = changes.first() else { return };
+        let words: Vec<String> =
+            changes.iter().map(|(node, what)| format!("node {} {what}", usize::from(*node))).collect();
+        let (text, time) = (format!("{}, from slot {from} on", words.join(" and ")), shown.time());
+        self.add(Event { kind: Kind::Members, node, from: self.now, to: self.now, leads_until: None, time, text });
+    }
+
+    fn add(&mut self, event: Event) {
+        // One step may begin an election, change the members, and be the last before an outage.
+        let second = match event.kind {
+            Kind::Election => event.from.step,
+            Kind::Members => 0,
+            Kind::Outage => u64::MAX,
+        };
+        self.events.insert((event.from.step, second), event);
+        if self.events.len() > EVENTS_MAX {
+            self.events.pop_first();
+            self.dropped += 1;
+        }
+    }
+
+    /// Notes that `node` takes no further step. Traces never end at the same instant, so that is
+    /// an outage only if the others go on for an election timeout, or elect a leader.
+    pub(super) fn end(&mut self, node: Id, absence: Absence) {
+        let Some(last) = self.latest.remove(&node) else { return };
+        let silence = Duration::from_micros(self.now.elapsed_us - last.point.elapsed_us);
+        let is_succeeded = |event: &Event| event.leads_until.is_some() && event.to.step > last.point.step;
+        if silence >= self.election_timeout.start || self.events.values().any(is_succeeded) {
+            let what = match absence {
+                Absence::Untraced => "could not write the rest of its trace",
+                _ => "is down from here on: its trace ends",
+            };
+            self.outage(node, &last, u64::MAX, absence, what);
+        }
+        self.latest.insert(node, last);
+    }
+
+    /// Why `node` is absent after the step with this number, if it is.
+    pub(super) fn absence(&self, node: Id, step: u64) -> Option<Absence> {
+        let all = self.absences.get(&node)?;
+        let (steps, absence) = all.get(all.partition_point(|(steps, _)| steps.end <= step))?;
+        steps.contains(&step).then_some(*absence)
+    }
+
+    /// The role of `node` in its first undecided slot, as far as it knows.
+    pub(super) fn member<M: Traced>(&self, node: Id, state: &State<M>) -> Option<Member> {
+        let named = state.executor.settings.as_ref().map(|settings| settings.configurations.at(state.durable.decided));
+        named.unwrap_or(&self.configuration).members.get(&node).copied()
+    }
+
+    /// The nodes that have taken a step.
+    pub(super) fn nodes(&self) -> impl Iterator<Item = Id> {
+        self.latest.keys().copied()
+    }
+
+    /// The latest events, in the order of the steps that date them.
+    pub(super) fn events(&self) -> impl Iterator<Item = &Event> {
+        let mut all: Vec<&Event> = self.events.values().collect();
+        all.sort_by_key(|event| if event.kind == Kind::Election { event.to.step } else { event.from.step });
+        all.into_iter()
+    }
+
+    /// The latest events as lines of text.
+    pub(super) fn lines(&self) -> Vec<String> {
+        let skipped = self.events.len().saturating_sub(LINES_MAX);
+        let mut lines = vec![match (self.events.len(), self.dropped + skipped) {
+            (0, _) => "No election, outage or membership change.".to_owned(),
+            (_, 0) => "Elections, outages and membership changes:".to_owned(),
+            (_, earlier) => format!("Elections, outages and membership changes, after {earlier} earlier ones:"),
+        }];
+        lines.extend(self.events().skip(skipped).map(|event| format!("  {:>12}  {}", event.time, event.text)));
+        lines
+    }
+}
+
+fn seconds(us: u64) -> String {
+    format!("{:.3} s", us as f64 / 1e6)
+}

@@ -1,0 +1,190 @@
+//! Replays the traces of three replicas that the tests drive step by step.
+
+use crate::replay::windows::Windows;
+use crate::replay::{Replayed, replay, replay_for_page};
+use crate::report::svg::sequence_diagram;
+use paxos_model::kv::Kv;
+use paxos_model::replica::configuration::Configuration;
+use paxos_model::replica::durable::Durable;
+use paxos_model::replica::message::MessageOf;
+use paxos_model::replica::{Options, Replica, State, Timer};
+use paxos_model::trace::Input;
+use paxos_model::trace::line::{At, Begin, FORMAT, Line, Outputs, Taken};
+use paxos_rules::recorded::Recorded;
+use serde_json::{Value, json};
+use stateright::actor::Command;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+#[derive(Default)]
+struct Node {
+    /// `None` while the node is down.
+    state: Option<State<Kv>>,
+    stored: Option<Arc<Durable<Kv>>>,
+    /// The lines of each incarnation.
+    files: Vec<String>,
+    steps: u64,
+    sent: u64,
+}
+
+#[derive(Default)]
+struct Cluster {
+    nodes: [Node; 3],
+    us: u64,
+}
+
+fn options() -> Options {
+    Options { pre_vote: false, ..Options::default() }
+}
+
+impl Cluster {
+    fn start(&mut self, number: usize) {
+        let node = &mut self.nodes[number];
+        let life = node.files.len() as u64;
+        let mut begin = json!(Line::Begin(Box::new(Begin::<Kv> {
+            format: FORMAT,
+            protocol: String::new(),
+            cluster: "test".into(),
+            node: number.into(),
+            life,
+            file: 0,
+            after: life.checked_sub(1).map(|life| (life, 0)),
+            configuration: Configuration::of_voters(3),
+            options: options(),
+            at: At::Start(node.stored.clone()),
+        })));
+        // The clock of node 1 is behind, so it seems to receive messages before they are sent.
+        begin["begin"]["began"] = json!(if number == 1 { 0 } else { 5000 });
+        node.files.push(format!("{begin}\n"));
+        (node.steps, node.sent) = (0, 0);
+        self.give(number, Input::Start);
+    }
+
+    /// Gives a node an input, and delivers all that follows to the nodes that run.
+    fn give(&mut self, number: usize, input: Input<MessageOf<Kv>, Timer>) {
+        let replica = Replica::new(Configuration::of_voters(3), options());
+        let mut inputs = VecDeque::from([(number, input)]);
+        while let Some((number, input)) = inputs.pop_front() {
+            let node = &mut self.nodes[number];
+            if node.state.is_none() && input != Input::Start {
+                continue;
+            }
+            self.us += 10;
+            let step = Kv::step(&replica, number.into(), node.state.as_ref(), &node.stored, &input);
+            let (n, us, out) = (node.steps, self.us, Outputs::of(&step.outputs, node.stored.as_deref()));
+            node.state = step.state.or(node.state.take());
+            node.steps += 1;
+            node.sent += out.sends.len() as u64;
+            let lines = [
+                Line::<Kv>::Step(Taken { n, us, input, out }),
+                Line::Committed { step: n, us },
+                Line::Released { messages: node.sent, us },
+            ];
+            node.files.last_mut().unwrap().extend(lines.iter().map(|line| format!("{}\n", json!(line))));
+            for output in step.outputs {
+                match output {
+                    Command::Save(stored) => node.stored = Some(stored),
+                    Command::Send(dst, msg) => {
+                        inputs.push_back((dst.into(), Input::Deliver { src: number.into(), msg }))
+                    }
+                    _ => {}
+                }
+            }
+        }
+    }
+
+    fn elect(&mut self, number: usize, ticks: usize) {
+        self.give(number, Input::Timeout(Timer::Election));
+        for _ in 0..ticks {
+            self.us += 50_000;
+            self.give(number, Input::Timeout(Timer::Resend));
+        }
+    }
+
+    fn replayed(&self, for_page: bool) -> Replayed {
+        let directory = tempfile::tempdir().unwrap();
+        for (number, node) in self.nodes.iter().enumerate() {
+            for (life, text) in node.files.iter().enumerate() {
+                std::fs::write(directory.path().join(format!("{number}-{life}.ndjson")), text).unwrap();
+            }
+        }
+        let replay = if for_page { replay_for_page } else { replay };
+        let replayed = replay(&[directory.path().into()], &mut |_| {}).unwrap();
+        assert_eq!(replayed.broken, []);
+        replayed
+    }
+}
+
+/// Node 0 leads and is killed. Node 1 then leads for `ticks` resend intervals.
+fn after_a_kill(ticks: usize) -> Cluster {
+    let mut cluster = Cluster::default();
+    (0..3).for_each(|number| cluster.start(number));
+    cluster.elect(0, 2);
+    cluster.nodes[0].state = None;
+    cluster.us += 400_000;
+    cluster.elect(1, ticks);
+    cluster
+}
+
+/// The roles of the nodes in each moment of the page's data.
+fn roles(data: &Value) -> Vec<Vec<&str>> {
+    let mut latest = BTreeMap::new();
+    let moments = data["moments"].as_array().unwrap().iter().map(|moment| {
+        let nodes = moment["nodes"].as_array().unwrap().iter().enumerate();
+        latest.extend(nodes.filter_map(|(index, node)| Some((index, node["role"].as_str()?))));
+        latest.values().copied().collect()
+    });
+    moments.collect()
+}
+
+#[test]
+fn a_killed_leader_is_down_until_it_starts_again() {
+    let mut cluster = after_a_kill(10);
+    cluster.us += 100_000;
+    cluster.start(0);
+    let replayed = cluster.replayed(true);
+    let data = Windows::new(&replayed).answer("");
+    let mut of_first: Vec<&str> = roles(&data).iter().map(|roles| roles[0]).collect();
+    of_first.dedup();
+    assert_eq!(of_first, ["down", "follower", "prepares", "leads", "down", "follower"]);
+    assert!(roles(&data).iter().all(|roles| roles[1] != "leads" || roles[0] != "leads"));
+    let text = replayed.timeline_text();
+    let places = ["node 0 is elected", "node 0, the leader, is down for 1.00", "node 1 is elected"]
+        .map(|words| text.find(words));
+    assert!(places[0].is_some() && places.is_sorted() && text.lines().count() == 4, "{text}");
+
+    let during = data["timeline"][1]["from"].as_u64().unwrap() + 5;
+    let window = Windows::new(&replayed).answer(&format!("around={during}&size=2"));
+    assert!(roles(&window).iter().all(|roles| roles[0] == "down"), "{window}");
+    assert_eq!(window["moments"][0]["nodes"][0]["member"], "voter");
+    assert!(replayed.rules.iter().all(|rule| data["about"]["properties"][rule.name].is_string()));
+}
+
+#[test]
+fn a_node_whose_trace_ends_early_is_down_also_where_none_of_its_steps_is_kept() {
+    let replayed = after_a_kill(100).replayed(false);
+    let data = Windows::new(&replayed).answer("");
+    assert!(roles(&data).iter().all(|roles| roles[..] == ["down", "leads", "follower"]));
+    assert_eq!(replayed.timeline_text().matches("its trace ends").count(), 1);
+    assert_eq!(data["timeline"][1]["from"], Value::Null);
+}
+
+#[test]
+fn a_first_start_is_no_crash() {
+    let mut cluster = Cluster::default();
+    [0, 1, 2, 0].into_iter().for_each(|number| cluster.start(number));
+    let steps = cluster.replayed(true).story(4);
+    assert!(steps.iter().all(|step| !step.what.contains("crash")));
+    let svg = sequence_diagram(&[], &steps);
+    assert_eq!((svg.matches(": first start").count(), svg.matches(": restart").count()), (3, 1));
+}
+
+#[test]
+fn the_text_has_only_the_latest_events() {
+    let mut cluster = after_a_kill(0);
+    for round in 0..30 {
+        cluster.elect(2 - round % 2, 0);
+    }
+    let text = cluster.replayed(false).timeline_text();
+    assert!(text.lines().count() == 21 && text.contains("after 13 earlier ones"), "{text}");
+}

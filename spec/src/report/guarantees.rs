@@ -1,0 +1,180 @@
+//! The guarantees that the verdict names, and the properties that belong to each.
+
+/// A claim about the replica, in words for a reader who knows Paxos but not this project.
+pub(crate) struct Guarantee {
+    /// What it is about, in a word or two.
+    pub(crate) topic: &'static str,
+    /// The claim. It says no more than `property` does.
+    pub(crate) sentence: &'static str,
+    /// The property that states the claim. A scope counts for the guarantee only if it exercises
+    /// this one: most supporting properties apply to any step, and would inflate the count.
+    pub(crate) property: &'static str,
+    /// Further properties of the same topic.
+    pub(crate) supporting: &'static [&'static str],
+}
+
+impl Guarantee {
+    /// Whether `property` belongs to this guarantee.
+    pub(crate) fn has(&self, property: &str) -> bool {
+        self.property == property || self.supporting.contains(&property)
+    }
+}
+
+/// Every property belongs to exactly one of these.
+pub(crate) const GUARANTEES: &[Guarantee] = &[
+    Guarantee {
+        topic: "agreement",
+        sentence: "At most one value is chosen in each slot of the log.",
+        property: "agreement",
+        supporting: &["one-value-a-ballot", "decided-is-chosen", "validity"],
+    },
+    Guarantee {
+        topic: "promises",
+        sentence: "An acceptor keeps its promises and votes, and stores them first.",
+        property: "promises-kept",
+        supporting: &["same-answer-again"],
+    },
+    Guarantee {
+        topic: "same state",
+        sentence: "Replicas that have applied the same slots have the same state.",
+        property: "prefix",
+        supporting: &["differing-state-stops"],
+    },
+    Guarantee {
+        topic: "refinement",
+        sentence: "Each step follows the abstract protocol (TLA+, proved with Z3).",
+        property: "refines-spec",
+        supporting: &["inductive-invariant", "steps-as-specified"],
+    },
+    Guarantee {
+        topic: "linearizable",
+        sentence: "Reads and writes act as if done one at a time, in real-time order.",
+        property: "linearizable",
+        supporting: &["local-reads-never-go-back"],
+    },
+    Guarantee {
+        topic: "transactions",
+        sentence: "Transactions and ranges are strictly serializable.",
+        property: "strictly-serializable",
+        supporting: &[
+            "revisions-never-go-back",
+            "removed-permission-holds",
+            "watches-show-history",
+            "watch-progress-is-true",
+        ],
+    },
+    Guarantee {
+        topic: "leases",
+        sentence: "A lease never expires before its TTL after a renewal was sent.",
+        property: "lease-lasts-its-ttl",
+        supporting: &["lease-takes-its-keys", "lease-ends"],
+    },
+    Guarantee {
+        topic: "exactly once",
+        sentence: "No command is applied twice, however often it is sent.",
+        property: "exactly-once",
+        supporting: &["sessions", "refused-is-never-applied"],
+    },
+    Guarantee {
+        topic: "answers",
+        sentence: "A request gets exactly one answer, unless its node crashes.",
+        property: "one-answer",
+        supporting: &["answers-fit"],
+    },
+    Guarantee {
+        topic: "progress",
+        sentence: "Once faults end, a leader emerges and answers every request.",
+        property: "progress",
+        supporting: &["timers-set", "timers-as-long"],
+    },
+    Guarantee {
+        topic: "snapshots",
+        sentence: "A snapshot holds exactly the state that was applied at its slot.",
+        property: "snapshots",
+        supporting: &[],
+    },
+    Guarantee {
+        topic: "membership",
+        sentence: "While members change, each slot uses those that the log defines.",
+        property: "members",
+        supporting: &["successors-have-all", "settings-as-specified", "roles-as-specified"],
+    },
+    Guarantee {
+        topic: "upgrades",
+        sentence: "A cluster turns on new features only if all members support them.",
+        property: "level-is-supported",
+        supporting: &[
+            "founded-if-new",
+            "founded-as-marked",
+            "raise-waits-for-all",
+            "raise-keeps-members",
+            "commands-wait-for-level",
+            "outdated-write-is-void",
+        ],
+    },
+    Guarantee {
+        topic: "lost disks",
+        sentence: "Answered writes survive while disks are lost, copied or replaced.",
+        property: "no-answered-write-lost",
+        supporting: &[
+            "lost-voter-stays-out",
+            "one-cluster-serves",
+            "healthy-is-not-fenced",
+            "removed-is-nobody",
+            "every-member-votes",
+            "identity-as-specified",
+        ],
+    },
+    Guarantee {
+        topic: "recovery",
+        sentence: "A cluster that is rebuilt from one node has that node's state.",
+        property: "recovery",
+        supporting: &[],
+    },
+    Guarantee {
+        topic: "state machine",
+        sentence: "The key-value store does what a naive one does.",
+        property: "machine-as-specified",
+        supporting: &["store-as-specified", "same-as-released"],
+    },
+    Guarantee {
+        topic: "state machine",
+        sentence: "The machine is deterministic, and the same after a snapshot.",
+        property: "machine-laws",
+        supporting: &[],
+    },
+    Guarantee {
+        topic: "limits",
+        sentence: "Queues, batches, sessions and messages stay within their limits.",
+        property: "bounded",
+        supporting: &["sent-once"],
+    },
+    Guarantee {
+        topic: "no panic",
+        sentence: "No message, timeout or restart makes a replica panic.",
+        property: "no-panic",
+        // These two say that the search itself ran as it was meant to.
+        supporting: &["beginning", "dead-stays-dead"],
+    },
+];
+
+#[cfg(test)]
+mod tests {
+    use super::GUARANTEES;
+    use crate::cli::Catalogue;
+    use crate::scopes::run::Scopes;
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn every_property_belongs_to_exactly_one_guarantee() {
+        let mut checked = BTreeSet::from(["machine-laws".to_owned()]);
+        checked.extend(Scopes.scopes().iter().flat_map(|scope| Scopes.properties(&scope.name, true)));
+        let mut named: Vec<&str> = GUARANTEES
+            .iter()
+            .flat_map(|guarantee| guarantee.supporting.iter().chain([&guarantee.property]))
+            .copied()
+            .collect();
+        named.sort_unstable();
+        assert_eq!(named, checked.iter().collect::<Vec<_>>());
+    }
+}

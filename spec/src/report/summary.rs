@@ -1,0 +1,333 @@
+//! The verdict at the end of a run: what it showed, what it did not check, and what to try next.
+//!
+//! The last line says how the run ended. A guarantee is stated only if a scope that was searched to
+//! its end has exercised it, and never after a failure. The text of a run that has passed has at
+//! most 40 lines of 100 columns.
+
+use super::guarantees::{GUARANTEES, Guarantee};
+use super::table::{GREEN, PLAIN, RED, duration, odds, thousands};
+use super::{OWN, RunReport, ScopeReport, Verdict, ranges};
+use std::collections::BTreeSet;
+
+const COLUMNS: usize = 100;
+/// The most lines that one paragraph takes. Only lists of names are ever longer.
+const PARAGRAPH_LINES: usize = 3;
+/// The most scopes or coverage points that get a line each for one kind of failure.
+const LISTED_MAX: usize = 10;
+
+/// What the verdict needs to know beside the report.
+#[derive(Default)]
+pub(crate) struct Context<'a> {
+    /// The only property that was searched for, if the run was limited to one.
+    pub(crate) property: Option<&'a str>,
+    /// How many default scopes were not asked for.
+    pub(crate) default_left_out: usize,
+    /// How many larger scopes were not asked for.
+    pub(crate) larger_left_out: usize,
+    /// How many scopes were asked for, but did not run.
+    pub(crate) skipped: usize,
+    /// Whether the state machine is a user's own, whose program has a name that we don't know.
+    pub(crate) is_other_machine: bool,
+    /// The scope to suggest for the Explorer; `None` for the gallery.
+    pub(crate) explore: Option<&'a str>,
+    /// How to make the scopes smaller that did not end: for each its name and the hints.
+    pub(crate) hints: Vec<(&'a str, Vec<String>)>,
+    /// Whether the scopes shared a time, so that most of them are expected not to end.
+    pub(crate) is_hurried: bool,
+    /// Whether the last line has a colour.
+    pub(crate) coloured: bool,
+}
+
+/// The verdict on `run`, without a final line break.
+pub(crate) fn summary(run: &RunReport, context: &Context<'_>) -> String {
+    let mut text = Text::default();
+    let ended: Vec<&ScopeReport> = run.scopes.iter().filter(|scope| scope.exhausted).collect();
+    if run.exit_status != 1 && !ended.is_empty() {
+        shown(&mut text, run, &ended, context);
+        not_checked(&mut text, &ended, context);
+    }
+    if run.exit_status == 0 {
+        next(&mut text, run, context);
+    } else {
+        faults(&mut text, run, context);
+    }
+    let (colour, last) = last_line(run, context);
+    let last = wrapped("", &last, 1).concat();
+    text.gap();
+    text.0.push(if context.coloured && !colour.is_empty() { format!("{colour}{last}{PLAIN}") } else { last });
+    text.0.join("\n")
+}
+
+/// Those of `scopes` in which `property` was exercised, and holds.
+fn exercising<'a>(scopes: &[&'a ScopeReport], property: &str, context: &Context<'_>) -> Vec<&'a ScopeReport> {
+    // Some scopes report on all their properties even if violations of only one were looked for.
+    let was_sought = context.property.is_none_or(|sought| sought == property);
+    let holds = |scope: &&ScopeReport| having(scope, Verdict::Holds).any(|name| name == property);
+    scopes.iter().copied().filter(|scope| was_sought && holds(scope)).collect()
+}
+
+fn having(scope: &ScopeReport, verdict: Verdict) -> impl Iterator<Item = &str> {
+    scope.properties.iter().filter(move |property| property.verdict == verdict).map(|property| property.name.as_str())
+}
+
+fn states(scopes: &[&ScopeReport]) -> u64 {
+    scopes.iter().map(|scope| scope.unique_states).sum()
+}
+
+/// The guarantees that the `ended` scopes have exercised, and their bounds.
+fn shown(text: &mut Text, run: &RunReport, ended: &[&ScopeReport], context: &Context<'_>) {
+    let visited = match ended {
+        [scope] => format!("scope `{}`. {}", scope.name, scope.description),
+        _ if ended.len() < run.scopes.len() => format!("only {} of {} scopes.", ended.len(), run.scopes.len()),
+        _ => format!("{} scopes: small, bounded models that run the code that nodes run.", ended.len()),
+    };
+    text.say("", &format!("Visited every state of {visited}"));
+    let rows = GUARANTEES.iter().map(|guarantee| (guarantee, exercising(ended, guarantee.property, context)));
+    let rows: Vec<(&Guarantee, _)> = rows.filter(|(_, scopes)| !scopes.is_empty()).collect();
+    text.gap();
+    if !rows.is_empty() {
+        text.row("What holds", "", "scopes", "states");
+        for (guarantee, scopes) in &rows {
+            text.row(guarantee.topic, guarantee.sentence, &scopes.len().to_string(), &thousands(states(scopes)));
+        }
+        text.say("", "(scopes: those in which some step exercised the guarantee; states: all states of those scopes)");
+        text.gap();
+    }
+    let held: BTreeSet<&str> = ended.iter().flat_map(|scope| having(scope, Verdict::Holds)).collect();
+    let has_no_row = |name: &&str| !rows.iter().any(|(guarantee, _)| guarantee.has(name));
+    let others = held.into_iter().filter(has_no_row).filter(|name| !exercising(ended, name, context).is_empty());
+    let others = quoted(others);
+    if !others.is_empty() {
+        text.say(if rows.is_empty() { "Holds: " } else { "Also holds: " }, &others);
+    }
+    match (ended, ranges::ranges(ended)) {
+        ([scope], _) => text.say("Bounds: ", &scope.bounds),
+        (_, Some(ranges)) => text.say("Bounds: ", &ranges),
+        (_, None) => text.say("Bounds: ", "each scope has its own kind; --table shows them"),
+    }
+    if run.exit_status == 0 {
+        let reached = run.marks.as_ref().map(|marks| format!("all {} coverage points reached; ", marks.total));
+        let odds = format!("odds that a hash collision hid a state: {}", odds(run.totals.collision_odds));
+        text.say("Search: ", &(reached.unwrap_or_default() + &odds));
+        if let Some(record) = &run.record {
+            text.say_within("Record: ", record, 1);
+        }
+    }
+}
+
+fn not_checked(text: &mut Text, ended: &[&ScopeReport], context: &Context<'_>) {
+    text.gap();
+    text.say("", "Not checked");
+    if let Some(property) = context.property {
+        text.say("- ", &format!("Any property other than `{property}`."));
+    } else {
+        let is_shown = |topic: &&str| {
+            let mut of_topic = GUARANTEES.iter().filter(|guarantee| guarantee.topic == *topic);
+            of_topic.any(|guarantee| !exercising(ended, guarantee.property, context).is_empty())
+        };
+        let mut missing: Vec<&str> = GUARANTEES.iter().map(|one| one.topic).filter(|topic| !is_shown(topic)).collect();
+        missing.dedup();
+        if !missing.is_empty() {
+            text.say("- ", &format!("Guarantees that these scopes do not exercise: {}.", missing.join(", ")));
+        }
+    }
+    let left_out = match (context.default_left_out, context.larger_left_out) {
+        (0, 0) => "Anything beyond these bounds.".into(),
+        (0, larger) => format!("Anything beyond these bounds. --full adds {}.", counted(larger as u64, "larger scope")),
+        (default, larger) => {
+            format!("Anything beyond these bounds. --list shows {}.", counted((default + larger) as u64, "other scope"))
+        }
+    };
+    text.say("- ", &left_out);
+    let count = |is_so: fn(&ScopeReport) -> bool| ended.iter().filter(|scope| is_so(scope)).count();
+    let (scripted, losing) = (count(ranges::is_scripted), count(ranges::loses_messages));
+    // The bounds of a single scope say this themselves.
+    if ended.len() > 1 && scripted + losing > 0 {
+        let narrowed = [
+            (scripted > 0).then(|| format!("a script sets the start of {}", counted(scripted as u64, "scope"))),
+            (losing > 0).then(|| {
+                format!(
+                    "some messages never arrive in {}",
+                    match scripted {
+                        0 => counted(losing as u64, "scope"),
+                        _ => losing.to_string(),
+                    }
+                )
+            }),
+        ];
+        text.say(
+            "- ",
+            &format!("Some runs within them: {}.", narrowed.into_iter().flatten().collect::<Vec<_>>().join("; ")),
+        );
+    }
+    text.say("- ", "The code around the replica: codecs, disks, sockets, TLS and HTTP are tested, not model checked.");
+    text.say("- ", "Assumed: no node lies, synced data survives a crash, no message is altered. See spec/README.md.");
+}
+
+fn next(text: &mut Text, run: &RunReport, context: &Context<'_>) {
+    let check = |arguments: &str| match context.is_other_machine {
+        true => format!("this program with `{arguments}`"),
+        false => format!("cargo run --bin check -- {arguments}"),
+    };
+    let explore = match context.explore {
+        _ if run.scopes.iter().any(|scope| scope.name == OWN) => "the same command with --explore".into(),
+        Some(scope) => check(&format!("explore {scope}")),
+        None => check("explore"),
+    };
+    text.gap();
+    text.say("Next: watch it in a browser:       ", &explore);
+    if !context.is_other_machine {
+        text.say("      break a rule, see it caught: ", "edit model/src/replica/acceptor.rs, then run `cargo first`");
+    }
+    text.say("      see each scope's numbers:    ", "the same command with --table");
+}
+
+/// Why the run has not passed, except for violations: their counterexamples are printed already.
+fn faults(text: &mut Text, run: &RunReport, context: &Context<'_>) {
+    text.gap();
+    let unfinished = run.scopes.iter().filter(|scope| !scope.exhausted && !is_violated(scope) && !context.is_hurried);
+    text.list(unfinished.map(|scope| {
+        let (why, seen) = (scope.why_incomplete.as_deref().unwrap_or("not exhausted"), scope.unique_states);
+        format!("Scope `{}` stopped after {}: {why}", scope.name, counted(seen, "state"))
+    }));
+    for (scope, hints) in context.hints.iter().filter(|(_, hints)| !hints.is_empty()).take(LISTED_MAX) {
+        text.say("", &format!("`{scope}` has too many states. It has fewer with"));
+        hints.iter().for_each(|hint| text.say("  ", hint));
+    }
+    text.list(
+        run.scopes.iter().filter(|scope| lacks_witness(scope)).map(|scope| {
+            format!("Scope `{}` never reaches {}", scope.name, quoted(having(scope, Verdict::NotWitnessed)))
+        }),
+    );
+    // A scope that ends early would have reached more coverage points.
+    if let Some(marks) = run.marks.as_ref().filter(|_| run.scopes.iter().all(|scope| scope.exhausted)) {
+        text.list(
+            marks.unreached.iter().map(|mark| format!("Coverage point not reached: {}: {}", mark.name, mark.meaning)),
+        );
+    }
+    if context.skipped > 0 && !context.is_hurried {
+        text.say("", &format!("Scopes that did not run, because of --first: {}", context.skipped));
+    }
+    // After a violation the counts differ anyway.
+    if let Some(record) = run.record.as_ref().filter(|_| !run.scopes.iter().any(is_violated)) {
+        text.say("Record: ", record);
+    }
+}
+
+fn is_violated(scope: &ScopeReport) -> bool {
+    having(scope, Verdict::Violated).next().is_some()
+}
+
+fn lacks_witness(scope: &ScopeReport) -> bool {
+    scope.exhausted && having(scope, Verdict::NotWitnessed).next().is_some()
+}
+
+/// How the run ended, and the colour for it.
+fn last_line(run: &RunReport, context: &Context<'_>) -> (&'static str, String) {
+    let all: Vec<&ScopeReport> = run.scopes.iter().collect();
+    let asked = counted((all.len() + context.skipped) as u64, "scope");
+    let count = |is_so: fn(&ScopeReport) -> bool| all.iter().filter(|scope| is_so(scope)).count();
+    let extent = |scopes: &[&ScopeReport]| {
+        let (states, scopes) = (counted(states(scopes), "state"), counted(scopes.len() as u64, "scope"));
+        format!("{states} of {scopes} ({})", duration(run.totals.seconds))
+    };
+    match (run.exit_status, context.property) {
+        (0, Some(property)) => match &exercising(&all, property, context)[..] {
+            [] => ("", format!("NOTHING SHOWN: no step exercised `{property}`.")),
+            scopes => (GREEN, format!("PASSED: `{property}` holds in {}.", extent(scopes))),
+        },
+        (0, None) => (GREEN, format!("PASSED: no property is violated in {}.", extent(&all))),
+        (1, _) => {
+            let violated: BTreeSet<&str> = all.iter().flat_map(|scope| having(scope, Verdict::Violated)).collect();
+            let place = format!("in {} of {}", count(is_violated), counted(all.len() as u64, "scope"));
+            let unreached = run.marks.as_ref().map_or(0, |marks| marks.unreached.len());
+            let why = match violated.len() {
+                1 => format!("{} is violated {place}", quoted(violated)),
+                2.. => format!("{} properties are violated {place}", violated.len()),
+                0 if count(lacks_witness) > 0 => {
+                    format!("{} of {asked} never reached a situation that it must reach", count(lacks_witness))
+                }
+                0 if unreached > 0 => format!("no scope reached {}", counted(unreached as u64, "coverage point")),
+                0 => "no property is violated, but the record is not that of this run".into(),
+            };
+            (RED, format!("FAILED: {why}."))
+        }
+        _ => {
+            let unfinished = count(|scope| !scope.exhausted) + context.skipped;
+            (
+                RED,
+                format!(
+                    "INCOMPLETE: {unfinished} of {asked} did not end. No violation was found, but there may be one."
+                ),
+            )
+        }
+    }
+}
+
+fn counted(count: u64, what: &str) -> String {
+    format!("{} {what}{}", thousands(count), if count == 1 { "" } else { "s" })
+}
+
+fn quoted<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
+    names.into_iter().map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ")
+}
+
+/// Lines of at most [`COLUMNS`] columns.
+#[derive(Default)]
+struct Text(Vec<String>);
+
+impl Text {
+    fn say(&mut self, label: &str, words: &str) {
+        self.say_within(label, words, PARAGRAPH_LINES);
+    }
+
+    fn say_within(&mut self, label: &str, words: &str, lines: usize) {
+        self.0.extend(wrapped(label, words, lines));
+    }
+
+    fn row(&mut self, topic: &str, sentence: &str, scopes: &str, states: &str) {
+        // The heading of the scopes is wider than their numbers, and no sentence is beside it.
+        let left = format!("{topic:<13} {sentence}");
+        let right = format!("{scopes} {states:>13}");
+        self.0.push(format!("{left} {right:>width$}", width = (COLUMNS - 1).saturating_sub(left.len())));
+    }
+
+    fn list(&mut self, mut items: impl Iterator<Item = String>) {
+        items.by_ref().take(LISTED_MAX).for_each(|item| self.say("", &item));
+        match items.count() {
+            0 => {}
+            more => self.say("", &format!("... and {more} more; --table shows all")),
+        }
+    }
+
+    /// Ends a group of lines.
+    fn gap(&mut self) {
+        if self.0.last().is_some_and(|line| !line.is_empty()) {
+            self.0.push(String::new());
+        }
+    }
+}
+
+/// `words` behind `label`, in at most `lines_max` lines. What does not fit is replaced by `...`.
+fn wrapped(label: &str, words: &str, lines_max: usize) -> Vec<String> {
+    let width = COLUMNS - label.len();
+    let mut lines: Vec<String> = Vec::new();
+    for word in words.split_whitespace() {
+        let is_full = lines.len() == lines_max;
+        match lines.last_mut() {
+            Some(line) if is_full || line.chars().count() + word.chars().count() < width => {
+                *line += &format!(" {word}")
+            }
+            _ => lines.push(word.into()),
+        }
+    }
+    let fitted = |(index, line): (usize, String)| {
+        let is_long = line.chars().count() > width;
+        let line = if is_long { line.chars().take(width - 3).chain("...".chars()).collect() } else { line };
+        format!("{:<margin$}{line}", if index == 0 { label } else { "" }, margin = label.len())
+    };
+    lines.into_iter().enumerate().map(fitted).collect()
+}
+
+#[cfg(test)]
+mod tests;

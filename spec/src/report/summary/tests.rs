@@ -1,0 +1,119 @@
+use super::{Context, GUARANTEES, summary};
+use crate::cli::Catalogue;
+use crate::report::{MarksReport, PropertyReport, RunReport, ScopeReport, Totals, Verdict, samples};
+use crate::scopes::run::Scopes;
+
+fn scope(name: &str, unique_states: u64, properties: &[(&str, Verdict)]) -> ScopeReport {
+    let properties =
+        properties.iter().map(|(name, verdict)| PropertyReport { name: (*name).into(), verdict: *verdict });
+    ScopeReport { unique_states, properties: properties.collect(), ..samples::report(name) }
+}
+
+fn run(scopes: Vec<ScopeReport>, exit_status: u8) -> RunReport {
+    let totals = Totals::of(&scopes, 1.0);
+    RunReport { scopes, totals, marks: None, counterexamples: vec![], record: None, exit_status }
+}
+
+/// The numbers of scopes and states in the row of `topic`.
+fn counts<'a>(text: &'a str, topic: &str) -> Option<[&'a str; 2]> {
+    let mut words = text.lines().find(|line| line.starts_with(topic))?.split_whitespace().rev();
+    let states = words.next()?;
+    Some([words.next()?, states])
+}
+
+fn last(text: &str) -> &str {
+    text.lines().last().unwrap()
+}
+
+#[track_caller]
+fn assert_fits(text: &str, lines: usize) {
+    assert!(text.lines().count() <= lines, "{} lines:\n{text}", text.lines().count());
+    assert!(text.lines().all(|line| line.chars().count() <= 100), "{text}");
+}
+
+#[test]
+fn a_pass_of_all_scopes_fits_into_forty_lines_of_a_hundred_columns() {
+    let report = |name: &str| {
+        let properties = Scopes.properties(name, true);
+        let holding: Vec<_> = properties.iter().map(|name| (name.as_str(), Verdict::Holds)).collect();
+        ScopeReport { bounds: Scopes.bounds(name), ..scope(name, 9_999_999, &holding) }
+    };
+    let mut run = run(Scopes.scopes().iter().map(|scope| report(&scope.name)).collect(), 0);
+    run.marks = Some(MarksReport { total: 300, unreached: vec![] });
+    run.record = Some(format!("spec/record.json differs in {}", "the counts of a-scope, ".repeat(200)));
+    let text = summary(&run, &Context { larger_left_out: 100, ..Context::default() });
+    // `cargo run` prints two lines of its own.
+    assert_fits(&text, 38);
+    assert!(text.contains("Record: spec/record.json differs") && !text.contains("do not exercise"), "{text}");
+    assert!(text.lines().any(|line| line.starts_with("Bounds: ") && line.ends_with(" restarts")), "{text}");
+    assert!(last(&text).starts_with("PASSED: "), "{text}");
+    for scope in &run.scopes {
+        let context = Context { default_left_out: 100, explore: Some(&scope.name), ..Context::default() };
+        assert_fits(&summary(&self::run(vec![scope.clone()], 0), &context), 40);
+    }
+}
+
+#[test]
+fn every_sentence_leaves_room_for_its_numbers() {
+    for guarantee in GUARANTEES {
+        let scopes = vec![scope("one", 9_999_999, &[(guarantee.property, Verdict::Holds)]); 999];
+        let text = summary(&run(scopes, 0), &Context::default());
+        assert!(text.contains(guarantee.sentence), "{text}");
+        assert_fits(&text, 40);
+    }
+}
+
+#[test]
+fn only_scopes_that_exercise_a_guarantee_count_for_it() {
+    let scopes = vec![
+        scope("a", 1000, &[("agreement", Verdict::Holds), ("linearizable", Verdict::NotAsked)]),
+        scope("b", 200, &[("agreement", Verdict::Holds), ("timers-set", Verdict::Holds)]),
+        scope("c", 30, &[("agreement", Verdict::NotAsked), ("one-value-a-ballot", Verdict::Holds)]),
+    ];
+    let text = summary(&run(scopes, 0), &Context::default());
+    assert_eq!(counts(&text, "agreement"), Some(["2", "1,200"]));
+    assert_eq!((counts(&text, "linearizable"), counts(&text, "progress")), (None, None));
+    assert!(text.contains("Also holds: `timers-set`\n") && text.contains(" linearizable,"), "{text}");
+    assert_eq!(last(&text), "PASSED: no property is violated in 1,230 states of 3 scopes (1.00 s).");
+}
+
+#[test]
+fn a_search_for_one_property_claims_no_other() {
+    let properties = [("agreement", Verdict::Holds), ("no-panic", Verdict::Holds), ("prefix", Verdict::NotAsked)];
+    let run = run(vec![scope("a", 7, &properties)], 0);
+    let of = |property| summary(&run, &Context { property: Some(property), ..Context::default() });
+    let text = of("agreement");
+    assert_eq!((counts(&text, "agreement"), counts(&text, "no panic")), (Some(["1", "7"]), None));
+    assert_eq!(last(&text), "PASSED: `agreement` holds in 7 states of 1 scope (1.00 s).");
+    let text = of("prefix");
+    assert!(!text.to_lowercase().contains("holds"), "{text}");
+    assert_eq!(last(&text), "NOTHING SHOWN: no step exercised `prefix`.");
+}
+
+#[test]
+fn a_scope_that_did_not_end_counts_for_nothing() {
+    let stopped = ScopeReport { exhausted: false, ..scope("b", 50, &[("agreement", Verdict::Holds)]) };
+    let text = summary(&run(vec![stopped.clone()], 2), &Context::default());
+    assert!(!text.contains("holds") && text.starts_with("Scope `b` stopped after 50 states"), "{text}");
+    let text = summary(&run(vec![scope("a", 7, &[("agreement", Verdict::Holds)]), stopped], 2), &Context::default());
+    assert_eq!(counts(&text, "agreement"), Some(["1", "7"]));
+    assert!(last(&text).starts_with("INCOMPLETE: 1 of 2 scopes did not end."), "{text}");
+}
+
+#[test]
+fn a_failure_states_no_guarantee_and_names_its_cause() {
+    let good = scope("a", 7, &[("agreement", Verdict::Holds)]);
+    let text =
+        |bad: Verdict| summary(&run(vec![good.clone(), scope("b", 5, &[("prefix", bad)])], 1), &Context::default());
+    assert_eq!(text(Verdict::Violated), "FAILED: `prefix` is violated in 1 of 2 scopes.");
+    assert!(text(Verdict::NotWitnessed).starts_with("Scope `b` never reaches `prefix`\n\nFAILED: 1 of 2 scopes"));
+    assert!(text(Verdict::Holds).starts_with("FAILED: no property is violated, but the record"));
+}
+
+#[test]
+fn another_machine_is_not_sent_to_the_commands_of_the_store() {
+    let run = run(vec![scope("requests", 7, &[("machine-laws", Verdict::Holds)])], 0);
+    let text = summary(&run, &Context { is_other_machine: true, explore: Some("requests"), ..Context::default() });
+    assert!(text.contains("`explore requests`") && !text.contains("cargo") && !text.contains("key-value"), "{text}");
+    assert_eq!(text.matches("state machine").count(), 1, "{text}");
+}
