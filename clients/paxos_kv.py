@@ -4,7 +4,11 @@ A value is anything that JSON can hold. Text that another client wrote and that 
 as JSON is returned as a string. An absent key has the value None, and writing None deletes a key,
 as in the client of the Go original.
 
-Every call ends within its `timeout`, and raises one of these:
+From feature level 2 on there are also records with revisions, transactions, watches of a prefix,
+leases and locks. There, a value of type `bytes` is stored as it is.
+
+Every call that does not wait for a change or a lock ends within its `timeout`, and raises one of
+these:
 
 - `OutcomeUnknown`: the write was done once, or not at all;
 - `TimeoutError`: no node did it in time, and none will;
@@ -15,10 +19,14 @@ Needs Python 3.9 or later, and no other package.
 
 from __future__ import annotations
 
+import base64
+import collections
 import contextlib
+import dataclasses
 import http.client
 import ipaddress
 import json
+import math
 import os
 import random
 import socket
@@ -27,13 +35,21 @@ import threading
 import time
 import urllib.parse
 import urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any, ClassVar, cast
 
 _ANSWER_MAX = 1 << 30  # The longest answer that is read, in bytes.
 _SHOWN = 200  # Bytes of a foreign answer that a message shows.
 _POLL = 2.5  # How long one node has for a read that waits for a change, in seconds.
 _VERSION_MAX = (1 << 53) - 1  # A key with this version keeps it when it is deleted.
+_SILENCE = 6.0  # How long a watch waits for a line, in seconds. An idle node sends one every 2 s.
+_PAGE_BYTES = 4 << 20  # About how many bytes the pages of a listing have, after the first.
+# The longest path of a read. Nodes take 64 KiB, and proxies less.
+_PATH_BYTES_MAX = 4000
+# The longest key that a node takes.
+_KEY_BYTES_MAX = 128 << 10
+_RETRY = 0.1  # The pause of a thread in the background after a failure, in seconds.
+_DRIFT = 0.01  # The part of a TTL that is not relied on, since a node's clock may run faster.
 # The TLS alerts by which a server refuses a handshake, as OpenSSL's reasons end.
 _REFUSALS = (
     "ALERT_ACCESS_DENIED",
@@ -57,12 +73,107 @@ class ClusterRestored(Exception):
     """The cluster of a watcher was restored or rebuilt, so what the watcher saw may be void."""
 
 
+class Compacted(ValueError):
+    """The revision is compacted. List the keys again, and watch from there."""
+
+    def __init__(self, oldest: int) -> None:
+        super().__init__(oldest)
+        self.oldest = oldest  # The oldest revision that the store still has.
+
+    def __str__(self) -> str:
+        return f"the revision is compacted: the oldest one is {self.oldest}"
+
+
+class LeaseNotFound(ValueError):
+    """There is no such lease: it may have expired."""
+
+
+class LockLost(Exception):
+    """A lock may have been lost before its `with` block ended."""
+
+
+class _TooLarge(ValueError):
+    """A request or its answer is too large."""
+
+
+class _NotText(ValueError):
+    """A key or a value is not UTF-8, and was asked for as text."""
+
+
 class _NotSent(OSError):
     """No node got the whole request."""
 
 
 class _SessionEnded(Exception):
     """The session of a write has ended. The write was done before that, or never will be."""
+
+
+@dataclasses.dataclass(frozen=True)
+class Record:
+    """A key as one write left it."""
+
+    key: str  # Bytes that are not UTF-8 are surrogate escapes, as in the names of files.
+    raw: bytes  # The value as it is stored.
+    ver: int  # The version that `KVStoreDict.entry` returns. It outlives a deletion.
+    create_revision: int
+    mod_revision: int
+    version: int  # The number of writes since the key was created.
+    lease: int  # The lease with which the key is deleted, or 0.
+
+    @property
+    def value(self) -> Any:
+        """The value as the dictionary reads it, or its bytes if they are not text."""
+        try:
+            return KVStoreDict._value(self.raw.decode())
+        except UnicodeDecodeError:
+            return self.raw
+
+
+@dataclasses.dataclass(frozen=True)
+class Listing:
+    """Records that existed together. A watch from `revision + 1` shows every later change."""
+
+    revision: int
+    records: list[Record]
+
+
+@dataclasses.dataclass(frozen=True)
+class Event:
+    """A change of one key."""
+
+    deleted: bool  # If so, `record` has only the key, `ver` and `mod_revision`.
+    record: Record
+    previous: Record | None  # The record before, if the key existed and the watch asked for it.
+
+
+@dataclasses.dataclass(frozen=True)
+class Change:
+    """All events of one revision."""
+
+    revision: int
+    events: list[Event]
+
+
+@dataclasses.dataclass(frozen=True)
+class TxnResult:
+    """The result of a transaction. It is true if all conditions held."""
+
+    revision: int
+    succeeded: bool
+    responses: list[dict[str, Any]]  # As `POST /txn` answers, with a `Record` for each record.
+
+    def __bool__(self) -> bool:
+        return self.succeeded
+
+
+@dataclasses.dataclass(frozen=True)
+class Lease:
+    """A lease, as one node sees it. Times are in seconds."""
+
+    id: int
+    ttl: int
+    remaining: int
+    keys: list[str]
 
 
 class KVStoreDict:
@@ -156,7 +267,7 @@ class KVStoreDict:
                     self._first = index
                     if unknown:  # A refusal covers this attempt only.
                         raise OutcomeUnknown(f"{unknown}; another attempt was refused: {own}") from unknown
-                    raise ValueError(own)
+                    raise _refusal(answer)
                 if own and status == 504 and request.headers and _says_session_ended(answer):
                     raise _SessionEnded(why)
                 # Any other answer may have come after the request was done. Proxies send some in a
@@ -188,7 +299,11 @@ class KVStoreDict:
             raise ValueError("the value is nested too deeply") from None
 
     def _entry(self, key: str, until: float) -> tuple[Any, int]:
-        _, entry = self._request(_Request.of_key("GET", key), until)
+        try:
+            _, entry = self._request(_Request.of_key("GET", key), until)
+        except _NotText:
+            entry = self._read(_path("/kvstore/", key=key), "ver", until)
+            return _record(entry).value if entry["val"] else None, entry["ver"]
         return self._value(entry["val"]), entry["ver"]
 
     def entry(self, key: str) -> tuple[Any, int]:
@@ -251,7 +366,11 @@ class KVStoreDict:
 
     def keys(self) -> list[str]:
         """Returns the keys that have a value, in order."""
-        return cast("list[str]", self._request(_Request("GET", "/kvstore/", expects=_is_listing), self._until())[1])
+        try:
+            return cast("list[str]", self._request(_Request("GET", "/kvstore/", expects=_is_listing), self._until())[1])
+        except _NotText:
+            request = _Request("GET", _path("/kvstore/"), expects=_is_listing)
+            return [_key(key) for key in self._request(request, self._until())[1]]
 
     def __iter__(self) -> Iterator[str]:
         return iter(self.keys())
@@ -272,6 +391,180 @@ class KVStoreDict:
 
     def __repr__(self) -> str:
         return repr(dict(self.items()))
+
+    # All that follows needs feature level 2. Its requests carry keys and values in base64.
+
+    def _read(self, path: str, field: str, until: float | None = None) -> Any:
+        """Returns the answer to a `GET`. A node's answer has `field`."""
+        return self._request(_Request("GET", path, _has(field)), until or self._until())[1]
+
+    def _write_once(self, method: str, path: str, field: str, body: dict[str, Any] | None = None) -> Any:
+        """Does a write in a session of its own, so that it can be sent again."""
+        until = self._until()
+        opening = _Request("POST", "/session", expects=_is_session, again=True, writes=False)
+        name = self._request(opening, until)[1]["session"]
+        request = _Request(method, path, _has(field), body, again=True)
+        request.headers = {"paxos-session": name, "paxos-sequence": "1"}
+        try:
+            return self._request(request, until)[1]
+        except _SessionEnded as error:
+            raise OutcomeUnknown(str(error)) from error
+        finally:
+            # A session that is not ended here ends by itself.
+            with contextlib.suppress(OutcomeUnknown, TimeoutError, ValueError):
+                ending = _Request("DELETE", f"/session/{name}", expects=_is_session)
+                self._request(ending, min(until, time.monotonic() + 1.0))
+
+    def _range(self, keys: dict[str, str | bytes], limit: int = 0, revision: int = 0) -> Any:
+        """Returns the answer to a range. Keys that are too long for a path go in a transaction."""
+        path = f"{_path('/range', **keys)}&limit={limit}&revision={revision}"
+        if len(path) <= _PATH_BYTES_MAX:
+            return self._read(path, "records")
+        body = {"success": [{"get": {**_encoded(keys), "limit": limit, "revision": revision}}]}
+        request = _Request("POST", _path("/txn"), _has("responses"), body, again=True, writes=False)
+        return self._request(request, self._until())[1]["responses"][0]["get"]
+
+    def record(self, key: str | bytes) -> Record | None:
+        """Returns the record of a key, or None if the key is absent. Its value may be any bytes."""
+        records = self._range({"key": key})["records"]
+        return _record(records[0]) if records else None
+
+    def records(self, prefix: str | bytes = "", revision: int = 0) -> Listing:
+        """Returns the records of all keys with this prefix, in order, now or at `revision`.
+
+        They are read page by page, at one revision, and each page has the whole `timeout`. Raises
+        `Compacted` if that revision is compacted.
+        """
+        for _ in range(0 if revision else 2):
+            with contextlib.suppress(Compacted):
+                return self._pages(_bytes(prefix), 0)
+        return self._pages(_bytes(prefix), revision)
+
+    def _pages(self, prefix: bytes, revision: int) -> Listing:
+        keys: dict[str, str | bytes] = {"prefix": prefix}
+        limit = 1000
+        records: list[Record] = []
+        while True:
+            try:
+                answer = self._range(keys, limit, revision)
+            except _TooLarge:
+                if limit == 1:
+                    raise
+                limit = math.ceil(limit / 16)
+                continue
+            # The answer has the present revision, also for a read of an earlier one.
+            revision = revision if revision > 0 else answer["revision"]
+            page = [_record(fields) for fields in answer["records"]]
+            records += page
+            if not answer["more"] or not page:
+                return Listing(revision, records)
+            last = _bytes(page[-1].key)
+            keys = {"key": last + b"\0" if len(last) < _KEY_BYTES_MAX else _end_of(last), "end": _end_of(prefix)}
+            limit = math.ceil(_PAGE_BYTES * len(page) / sum(len(one.key) + len(one.raw) + 100 for one in page))
+
+    def write(self, key: str | bytes, value: Any, *, ttl: float | None = None, lease: int = 0) -> int:
+        """Writes a value, once, whatever the key has. `bytes` are stored as they are.
+
+        With `ttl` the key is deleted after so many seconds, and with `lease` when that lease ends.
+        Returns the ID of the key's lease, or 0. None and `b""` delete the key.
+        """
+        path = _path("/kvstore/", key=key)
+        path += ("" if ttl is None else f"&ttl={math.ceil(ttl)}") + (f"&lease={lease}" if lease else "")
+        return cast("int", self._write_once("PUT", path, "ver", _encoded({"val": value})).get("lease", 0))
+
+    def txn(
+        self,
+        compare: Sequence[dict[str, Any]] = (),
+        success: Sequence[dict[str, Any]] = (),
+        failure: Sequence[dict[str, Any]] = (),
+    ) -> TxnResult:
+        """Does `success` if all of `compare` hold, and otherwise `failure`: as a whole, and once.
+
+        The lists are those of `POST /txn`. Each "val" is a value as `write` takes it:
+
+            store.txn([{"key": "a", "op": "=", "version": 0}], [{"put": {"key": "a", "val": 1}}])
+        """
+        body, path = _encoded({"compare": compare, "success": success, "failure": failure}), _path("/txn")
+        if _is_read_only(body):
+            request = _Request("POST", path, _has("succeeded"), body, again=True, writes=False)
+            answer = self._request(request, self._until())[1]
+        else:
+            answer = self._write_once("POST", path, "succeeded", body)
+        return TxnResult(answer["revision"], answer["succeeded"], _decoded(answer["responses"]))
+
+    def watch_prefix(self, prefix: str | bytes, revision: int = 0, *, previous: bool = False) -> Changes:
+        """Yields every change of the keys with this prefix, from `revision` on.
+
+        With 0 it yields the changes after this call. With `previous`, each event also has the
+        record that it replaces. Raises `TimeoutError` if no node answers now.
+        """
+        return Changes(self, _path("/watch", prefix=prefix) + ("&previous=true" if previous else ""), revision)
+
+    def compact(self, revision: int) -> None:
+        """Makes the revisions below this one unreadable. The store also does that by itself."""
+        self._write_once("POST", "/compact", "revision", {"revision": revision})
+
+    def grant(self, ttl: float) -> int:
+        """Grants a lease, and returns its ID. The TTL is rounded up to whole seconds, at least 2."""
+        return cast("int", self._write_once("POST", "/leases", "lease", {"ttl": math.ceil(ttl)})["lease"])
+
+    def renew(self, lease: int) -> int:
+        """Begins the TTL of a lease again, and returns the TTL. Raises `LeaseNotFound`.
+
+        To renew twice does no harm, so this is sent like a read, and may have been done after a
+        `TimeoutError`.
+        """
+        return self._renew(lease, self._until())
+
+    def _renew(self, lease: int, until: float) -> int:
+        request = _Request("PUT", f"/leases/{lease}", _has("ttl"), again=True, writes=False)
+        return cast("int", self._request(request, until)[1]["ttl"])
+
+    def keep_alive(self, lease: int) -> KeptLease:
+        """Renews a lease now, and then in the background until the result is closed."""
+        return KeptLease(self, lease)
+
+    def revoke(self, lease: int) -> None:
+        """Ends a lease, and deletes its keys. Raises `LeaseNotFound`."""
+        self._write_once("DELETE", f"/leases/{lease}", "lease")
+
+    def lease(self, lease: int) -> Lease | None:
+        """Returns a lease with its keys, or None if it has ended."""
+        try:
+            answer = self._read(_path(f"/leases/{lease}") + "&keys=true", "ttl")
+        except LeaseNotFound:
+            return None
+        return Lease(lease, answer["ttl"], answer["remaining"], [_key(key) for key in answer["keys"]])
+
+    def leases(self) -> list[int]:
+        """Returns the IDs of all leases."""
+        return cast("list[int]", self._read("/leases", "leases")["leases"])
+
+    def lock(self, name: str, ttl: float = 10, wait: float | None = None) -> Lock:
+        """Waits for a lock. Contenders get it in the order of their arrival.
+
+        If the holder dies, the lock is free after `ttl` seconds. Raises `TimeoutError` if no node
+        answers at the start, or if the lock is not free within `wait` seconds.
+        """
+        if not name:
+            raise ValueError("the name of a lock cannot be empty")
+        until = math.inf if wait is None else time.monotonic() + wait
+        lock = Lock(self, name, ttl)
+        try:
+            while True:
+                try:
+                    if lock._wait(until):
+                        return lock
+                    if lock._is_gone:
+                        lock._abandon()
+                        lock = Lock(self, name, ttl)
+                except TimeoutError:
+                    time.sleep(_RETRY)
+                if time.monotonic() >= until:
+                    raise TimeoutError(f"the lock {name} was not free in time")
+        except BaseException:
+            lock._abandon()
+            raise
 
 
 class Session(KVStoreDict):
@@ -425,6 +718,288 @@ class _Watch:
         return None
 
 
+class Changes:
+    """Every change of some keys, in order and once each.
+
+    If its node fails or is silent for 6 s, the watch goes on at another one. It waits for as long
+    as no node answers. It raises `Compacted` if the next change is compacted, and `ClusterRestored`
+    if another cluster has taken the place of the first: list the keys again, and watch from there.
+    """
+
+    def __init__(self, store: KVStoreDict, path: str, revision: int) -> None:
+        self._store = store
+        self._path = path
+        self._next = max(revision, 0)  # All changes below it were received. Moves by whole lines.
+        self._received: collections.deque[Change] = collections.deque()
+        self._stream: _Response | None = None
+        self._cluster: str | None = None  # The ID of the cluster, once a node has told it.
+        self._pause = 0.02  # Before the next connection. It grows until a stream has worked.
+        self._is_closed = False
+        self._connect()
+
+    @property
+    def next_revision(self) -> int:
+        """The revision from which another watch would go on where this one is."""
+        return self._received[0].revision if self._received else self._next
+
+    def __iter__(self) -> Changes:
+        return self
+
+    def __next__(self) -> Change:
+        while not self._is_closed:
+            with contextlib.suppress(TimeoutError):
+                if change := self.poll():
+                    return change
+        raise StopIteration
+
+    def __enter__(self) -> Changes:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Ends the watch, and closes its connection."""
+        self._is_closed = True
+        self._disconnect()
+
+    def poll(self) -> Change | None:
+        """Waits some seconds at most for the next change.
+
+        Raises `TimeoutError` if no node answers. The next call tries again.
+        """
+        if self._is_closed:
+            raise ValueError("the watch is closed")
+        if self._received:
+            pass
+        elif self._stream is None:
+            time.sleep(self._pause)
+            self._pause = min(2 * self._pause, 1.0)
+            self._connect()
+        elif self._receive(line := _parse(self._stream.line())):
+            self._pause = 0.02
+        else:
+            # If an error ends the stream for good, the next node says so, too.
+            self._disconnect()
+            if _is_compacted(line):
+                raise _refusal(line)
+            self._store._first = (self._store._first + 1) % len(self._store.addresses)
+        return self._received.popleft() if self._received else None
+
+    def _disconnect(self) -> None:
+        stream, self._stream = self._stream, None
+        if stream is not None:
+            stream.close()
+
+    def _connect(self) -> None:
+        request = _Stream("GET", f"{self._path}&revision={self._next}", _begins_watch)
+        _, first = self._store._request(request, self._store._until())
+        self._stream = request.stream
+        if _is_compacted(first):
+            self._disconnect()
+            raise _refusal(first)
+        if self._cluster and request.cluster and self._cluster != request.cluster:
+            self._disconnect()
+            sign = f"its ID was {self._cluster}, and is {request.cluster}"
+            raise ClusterRestored(f"the cluster was restored or rebuilt: {sign}")
+        self._cluster = request.cluster or self._cluster
+        self._receive(first)
+
+    def _receive(self, line: Any) -> bool:
+        """Takes the events of a line, and moves the cursor. Returns False if it is no such line."""
+        if not _has("next")(line):
+            return False
+        for fields in line.get("events", ()):
+            previous = _record(fields["previous"]) if fields.get("previous") else None
+            event = Event(fields["type"] == "delete", _record(fields), previous)
+            if not self._received or self._received[-1].revision != event.record.mod_revision:
+                self._received.append(Change(event.record.mod_revision, []))
+            self._received[-1].events.append(event)
+        self._next = max(self._next, line["next"])
+        return True
+
+
+class KeptLease:
+    """A lease that a thread renews four times in each TTL. Once this is closed, the lease expires.
+
+    The store ends a lease no earlier than its TTL after a renewal was *sent*. So validity is
+    counted from then, not from the answer, which may have been under way for any time.
+    """
+
+    def __init__(self, store: KVStoreDict, lease: int) -> None:
+        self.id = lease
+        self.has_ended = False  # Whether it has ended, or the user may not renew it any more.
+        self._renewed = time.monotonic()  # When the last successful renewal was sent.
+        self.ttl = store.renew(lease)
+        self._closed = threading.Event()
+        threading.Thread(target=self._renew, args=(store,), daemon=True).start()
+
+    @property
+    def remaining(self) -> float:
+        """For how many seconds the lease cannot expire. At 0 it may have."""
+        return 0.0 if self.has_ended else max(0.0, self._renewed + self.ttl * (1 - _DRIFT) - time.monotonic())
+
+    def __enter__(self) -> KeptLease:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Stops renewing the lease."""
+        self._closed.set()
+
+    def _renew(self, store: KVStoreDict) -> None:
+        while not self._closed.wait(max(_RETRY, self._renewed + self.ttl / 4 - time.monotonic())):
+            sent = time.monotonic()
+            try:
+                store._renew(self.id, sent + min(store.timeout, self.ttl / 2))
+                self._renewed = sent
+            except TimeoutError:
+                pass
+            except ValueError:
+                self.has_ended = True
+                return
+
+
+class _Deletion(threading.Thread):
+    """Watches for the deletion of the key that was created at revision `created`."""
+
+    def __init__(self, store: KVStoreDict, key: str, created: int) -> None:
+        super().__init__(daemon=True)
+        self.happened = threading.Event()
+        self.is_wanted = True  # The thread ends within seconds once this is False.
+        self._store, self._key, self._created = store, key, created
+        self.start()
+
+    def run(self) -> None:
+        while self.is_wanted and not self._is_deleted():
+            time.sleep(_RETRY)
+        self.happened.set()
+
+    def _is_deleted(self) -> bool:
+        try:
+            found = self._store._read(_path("/range", key=self._key), "records")
+        except TimeoutError:
+            return False
+        except ValueError:
+            return True  # A user who may not see the key any more cannot rely on it.
+        if all(record["create_revision"] != self._created for record in found["records"]):
+            return True
+        path = _path("/watch", key=self._key)
+        failures = contextlib.suppress(TimeoutError, ValueError, ClusterRestored)
+        with failures, Changes(self._store, path, found["revision"] + 1) as changes:
+            while self.is_wanted:
+                if (change := changes.poll()) and any(event.deleted for event in change.events):
+                    return True
+        return False
+
+
+class Lock:
+    """A lock with a fencing token, by etcd's recipe. `KVStoreDict.lock` returns one that is held.
+
+    Each contender puts a key with a lease below `NAME/`. The key with the lowest `create_revision`
+    holds the lock, and that revision is its `token`. Every later holder has a greater one.
+
+    A holder can be paused until its lease has expired, and go on without knowing. So every write
+    that relies on the lock must check `guard` or `token`. Leaving a `with` block releases the lock,
+    and raises `LockLost` if it may have been lost before.
+    """
+
+    def __init__(self, store: KVStoreDict, name: str, ttl: float) -> None:
+        """Puts a new key at the end of the queue."""
+        self._store, self._name = store, name
+        self._deletion: _Deletion | None = None  # Of the own key, once it holds the lock.
+        self._is_gone = False  # Whether the key is known to be deleted.
+        try:
+            self.lease = store.grant(ttl)
+            self._kept = store.keep_alive(self.lease)
+            self.key = f"{name}/{self.lease:x}"
+            put = {"put": {"key": self.key, "val": b"", "lease": self.lease}}
+            try:
+                done = store.txn(success=[put, {"get": {"key": self.key}}])
+            except BaseException:
+                self._abandon()
+                raise
+        except (OutcomeUnknown, LeaseNotFound) as error:
+            # Whatever was done ends with the lease, which nobody renews.
+            raise TimeoutError(f"the lock {name} could not be requested: {error}") from error
+        self.token: int = done.responses[1]["get"]["records"][0].create_revision
+
+    @property
+    def guard(self) -> dict[str, Any]:
+        """The condition of a transaction that holds exactly while this lock is held."""
+        return {"key": self.key, "op": "=", "create_revision": self.token}
+
+    @property
+    def remaining(self) -> float:
+        """For how many seconds the lock cannot expire. At 0 it may be lost.
+
+        It is also 0 soon after somebody has deleted the key or revoked the lease.
+        """
+        return 0.0 if self._is_gone or (self._deletion and self._deletion.happened.is_set()) else self._kept.remaining
+
+    def __enter__(self) -> Lock:
+        return self
+
+    def __exit__(self, kind: object, *_: object) -> None:
+        if self._is_gone:  # It was released within the block.
+            return
+        was_held = self.remaining > 0
+        with contextlib.suppress(OutcomeUnknown, TimeoutError, ValueError):
+            was_held = self.release()
+        if not was_held and kind is None:
+            raise LockLost(f"the lock {self._name} may have been lost")
+
+    def release(self) -> bool:
+        """Releases the lock, and returns whether it was held until now.
+
+        After an exception the lock is free once its lease has expired.
+        """
+        self._stop()
+        was_held = self._store.txn([self.guard]).succeeded
+        if was_held:
+            with contextlib.suppress(LeaseNotFound):
+                self._store.revoke(self.lease)
+        else:
+            self._abandon()
+        return was_held
+
+    def _stop(self) -> None:
+        self._is_gone = True
+        self._kept.close()
+        if self._deletion:
+            self._deletion.is_wanted = False
+
+    def _abandon(self) -> None:
+        """Leaves the queue. If no node answers, the lease expires."""
+        self._stop()
+        with contextlib.suppress(OutcomeUnknown, TimeoutError, ValueError):
+            self._store.revoke(self.lease)
+
+    def _wait(self, until: float) -> bool:
+        """Returns True if the key holds the lock. Otherwise waits until that may have changed."""
+        last = {"sort": "create", "order": "descend", "limit": 1, "keys_only": True}
+        before = {"prefix": f"{self._name}/", "max_create_revision": self.token - 1, **last}
+        found = self._store.txn([self.guard], [{"get": before}])
+        if not found or self._kept.has_ended or self._is_gone:
+            self._is_gone = True
+        elif records := found.responses[0]["get"]["records"]:
+            # Only the key before this one is watched, so a release wakes one contender.
+            deletion = _Deletion(self._store, records[0].key, records[0].create_revision)
+            try:
+                while time.monotonic() < until and not self._kept.has_ended and not deletion.happened.wait(_RETRY):
+                    pass
+            finally:
+                deletion.is_wanted = False
+        elif self._kept.remaining > self._kept.ttl / 2:
+            self._deletion = _Deletion(self._store, self.key, self.token)
+            return True
+        else:
+            time.sleep(_RETRY)  # After a pause, the answer may be older than the lease.
+        return False
+
+
 class _Access:
     """The client's credentials, and the certificate authorities that it trusts."""
 
@@ -503,7 +1078,7 @@ class _Request:
         Each version of a key is written once.
         """
         asked = json.loads(self.body or b"{}")
-        return bool(entry["ver"] > asked["ver"] or entry["val"] == asked["val"])
+        return bool(entry["ver"] > asked["ver"] or entry.get("val") == asked["val"])
 
     def send(self, address: str, access: _Access, share: float) -> tuple[int, bytes]:
         """Sends the request to one node. Returns the status and the body of the answer."""
@@ -544,17 +1119,105 @@ class _Request:
             if (getattr(error, "reason", None) or "").endswith(_REFUSALS):
                 raise _NotSent(f"no TLS connection: {error}") from error
             raise
+        if response.status == 407 and request.has_proxy():
+            response.close()
+            raise _NotSent("the proxy asks for a password (status 407)")
+        access.responding.add(address)
+        self.cluster = response.headers.get("paxos-cluster-id")
+        return response.status, self._body(response)
+
+    def _body(self, response: _Response) -> bytes:
         with response:
-            if response.status == 407 and request.has_proxy():
-                raise _NotSent("the proxy asks for a password (status 407)")
-            access.responding.add(address)
-            self.cluster = response.headers.get("paxos-cluster-id")
             body = bytearray()
             while part := response.read(1 << 16):
                 body += part
                 if len(body) > _ANSWER_MAX:
                     raise OSError(f"the answer is longer than {_ANSWER_MAX} bytes")
-            return response.status, bytes(body)
+            return bytes(body)
+
+
+class _Stream(_Request):
+    """A request whose answer is a stream of lines. The first line stands for the body."""
+
+    stream: _Response | None = None  # What follows that line.
+
+    def _body(self, response: _Response) -> bytes:
+        if response.status != 200:
+            return super()._body(response)
+        first = response.line()
+        if self.expects(_parse(first)):
+            response.sock.until = None
+            response.sock.settimeout(_SILENCE)
+            self.stream = response
+        else:
+            response.close()
+        return first
+
+
+def _bytes(key: str | bytes) -> bytes:
+    return key.encode(errors="surrogateescape") if isinstance(key, str) else key
+
+
+def _end_of(prefix: bytes) -> bytes:
+    """Returns the first key above all with this prefix, or one zero byte if there is none."""
+    stem = prefix.rstrip(b"\xff")
+    return stem[:-1] + bytes([stem[-1] + 1]) if stem else b"\0"
+
+
+def _key(encoded: str) -> str:
+    return base64.b64decode(encoded).decode(errors="surrogateescape")
+
+
+def _path(route: str, **keys: str | bytes) -> str:
+    return f"{route}?{urllib.parse.urlencode({'encoding': 'base64', **_encoded(keys)})}"
+
+
+def _encoded(part: Any, name: str = "") -> Any:
+    """Returns a part of a request with its keys and values in base64. `name` is its field."""
+    if name == "val":
+        part = part if isinstance(part, (bytes, bytearray)) else KVStoreDict._text(part)
+    if name in ("key", "prefix", "end", "val"):
+        return base64.b64encode(_bytes(part)).decode()
+    if isinstance(part, dict):
+        return {field: _encoded(inner, field) for field, inner in part.items()}
+    return [_encoded(inner) for inner in part] if isinstance(part, (list, tuple)) else part
+
+
+def _decoded(part: Any) -> Any:
+    """Returns a part of an answer with a `Record` in the place of each record."""
+    if isinstance(part, dict):
+        return _record(part) if "key" in part else {field: _decoded(inner) for field, inner in part.items()}
+    return [_decoded(inner) for inner in part] if isinstance(part, list) else part
+
+
+def _record(fields: dict[str, Any]) -> Record:
+    numbers = (fields.get(name, 0) for name in ("ver", "create_revision", "mod_revision", "version", "lease"))
+    return Record(_key(fields["key"]), base64.b64decode(fields.get("val", "")), *numbers)
+
+
+def _is_read_only(txn: dict[str, Any]) -> bool:
+    operations = (*txn.get("success", ()), *txn.get("failure", ()))
+    return all("get" in one or ("txn" in one and _is_read_only(one["txn"])) for one in operations)
+
+
+def _refusal(answer: dict[str, Any]) -> ValueError:
+    """Returns the exception for an error by which a node says that a request is wrong."""
+    if _is_compacted(answer):
+        return Compacted(answer.get("oldest", 0))
+    kinds = {"lease_not_found": LeaseNotFound, "too_large": _TooLarge, "not_text": _NotText}
+    return kinds.get(answer.get("code", ""), ValueError)(answer["error"])
+
+
+def _has(field: str) -> Callable[[Any], bool]:
+    return lambda answer: isinstance(answer, dict) and field in answer
+
+
+def _is_compacted(answer: Any) -> bool:
+    return _own_error(answer) is not None and answer.get("code") == "compacted"
+
+
+def _begins_watch(answer: Any) -> bool:
+    return _has("next")(answer) or _is_compacted(answer)
 
 
 def _with(path: str, parameter: str) -> str:
@@ -586,7 +1249,8 @@ def _says_session_ended(answer: Any) -> bool:
 
 
 def _is_entry(answer: Any) -> bool:
-    types = {"key": str, "val": str, "ver": int}
+    # The answer to a write has a value that is not text in another field.
+    types = {"key": str, "val_base64" if _has("val_base64")(answer) else "val": str, "ver": int}
     return isinstance(answer, dict) and all(type(answer.get(name)) is kind for name, kind in types.items())
 
 
@@ -656,6 +1320,22 @@ class _TlsSocket(_Bounded, ssl.SSLSocket):
     pass
 
 
+class _Response(http.client.HTTPResponse):
+    """A response that knows its socket, so that a stream can outlast the deadline."""
+
+    def __init__(self, sock: Any, *arguments: Any, **named: Any) -> None:
+        super().__init__(sock, *arguments, **named)
+        self.sock: _Bounded = sock
+
+    def line(self) -> bytes:
+        """Returns the next line, or nothing if it does not arrive completely."""
+        try:
+            line = self.readline(_ANSWER_MAX)
+        except (OSError, ValueError, http.client.HTTPException):
+            return b""
+        return line if line.endswith(b"\n") else b""
+
+
 class _LookUp(threading.Thread):
     """Looks up a name. Nothing can interrupt that, so a thread does it, one for each name."""
 
@@ -699,6 +1379,8 @@ class _LookUp(threading.Thread):
 
 class _Connection(http.client.HTTPConnection):
     """A connection whose `timeout` bounds the look-up, the connecting and the whole exchange."""
+
+    response_class = _Response
 
     def connect(self) -> None:
         until = time.monotonic() + (self.timeout or 0.0)

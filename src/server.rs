@@ -8,15 +8,16 @@
 //! compiled again in each binary that awaits it.
 
 use crate::api::http;
-use crate::service::{About, Service, first_token, warn_if_open};
+use crate::service::{About, Node, Service, first_token};
 use futures_util::future::BoxFuture;
 use metrics_exporter_prometheus::PrometheusHandle;
-use paxos_runtime::Machine;
+use paxos_model::mvcc::Mvcc;
 use paxos_runtime::addresses::NodeSockets;
 pub use paxos_runtime::addresses::sockets::Sockets;
-use paxos_runtime::cluster::Member;
+use paxos_runtime::cluster::{Member, leases};
 use paxos_runtime::config::{Config, NodeConfig, TlsMode};
-use paxos_runtime::node::{Ended, Status};
+use paxos_runtime::machine::Hosted;
+use paxos_runtime::node::{Ended, NodeHandle, Status};
 use paxos_runtime::running::{NodeIdentity, Running};
 pub use paxos_runtime::running::{limit_store, open_store};
 use paxos_runtime::storage::Store;
@@ -45,15 +46,73 @@ pub struct Server {
     pub address: SocketAddr,
     /// `https` if connections of clients must be encrypted, or else `http`.
     scheme: &'static str,
-    running: Running<Machine>,
+    running: Box<dyn Runs>,
     /// Tells the HTTP interface to stop.
     stop: watch::Sender<bool>,
     http: Task<()>,
 }
 
+/// A running node of either machine.
+trait Runs: Send + Sync {
+    fn status(&self) -> watch::Receiver<Status>;
+    fn failed(&mut self) -> BoxFuture<'_, String>;
+    fn stop(&mut self) -> BoxFuture<'_, Ended>;
+}
+
+impl<M: Hosted> Runs for Running<M> {
+    fn status(&self) -> watch::Receiver<Status> {
+        self.node.status()
+    }
+
+    fn failed(&mut self) -> BoxFuture<'_, String> {
+        Box::pin(Running::failed(self))
+    }
+
+    fn stop(&mut self) -> BoxFuture<'_, Ended> {
+        Box::pin(Running::stop(self))
+    }
+}
+
+/// Node `index` of the file `config`.
+fn in_file(config: &Config, index: usize) -> NodeIdentity {
+    let member = |node: &NodeConfig| Member { rpc: node.rpc.clone(), store: node.store.clone() };
+    NodeIdentity { number: index as u64, file: config.nodes.iter().map(member).collect(), cluster_id: 0 }
+}
+
+fn joining((number, cluster_id): (u64, u64)) -> NodeIdentity {
+    NodeIdentity { number, file: Vec::new(), cluster_id }
+}
+
 impl Server {
     /// Starts node `index` of `config` with the state in `store`. If there is a `trace`, the node
     /// writes its steps there.
+    pub fn start_mvcc(
+        config: &Config,
+        index: usize,
+        store: Box<dyn Store<Mvcc>>,
+        pins: Pins,
+        sockets: NodeSockets,
+        metrics: PrometheusHandle,
+        trace: Option<Trace<Mvcc>>,
+    ) -> Result<Server, String> {
+        Server::run((config, index), in_file(config, index), (store, pins), sockets, metrics, trace)
+    }
+
+    /// Starts a node that joins a cluster. `joins` has its number, and the cluster's ID or 0 if
+    /// that is not known. `config` lists only this node.
+    pub fn join_mvcc(
+        config: &Config,
+        joins: (u64, u64),
+        store: Box<dyn Store<Mvcc>>,
+        pins: Pins,
+        sockets: NodeSockets,
+        metrics: PrometheusHandle,
+        trace: Option<Trace<Mvcc>>,
+    ) -> Result<Server, String> {
+        Server::run((config, 0), joining(joins), (store, pins), sockets, metrics, trace)
+    }
+
+    /// Like [`Server::start_mvcc`], for a node that supports feature level 1 at most.
     pub fn start<S: Store>(
         config: &Config,
         index: usize,
@@ -63,69 +122,74 @@ impl Server {
         metrics: PrometheusHandle,
         trace: Option<Trace>,
     ) -> Result<Server, String> {
-        let member = |node: &NodeConfig| Member { rpc: node.rpc.clone(), store: node.store.clone() };
-        let identity =
-            NodeIdentity { number: index as u64, file: config.nodes.iter().map(member).collect(), cluster_id: 0 };
-        Server::run((config, index), identity, (Box::new(store), pins), sockets.into(), metrics, trace)
+        Server::run((config, index), in_file(config, index), (Box::new(store), pins), sockets.into(), metrics, trace)
     }
 
-    /// Starts a node that joins a cluster as node `number`. `config` lists only this node.
-    /// `cluster_id` is the cluster's ID, or 0 if it is not known.
+    /// Like [`Server::join_mvcc`], for a node that supports feature level 1 at most.
     pub fn join<S: Store>(
         config: &Config,
-        (number, cluster_id): (u64, u64),
+        joins: (u64, u64),
         store: S,
         pins: Pins,
         sockets: impl Into<NodeSockets>,
         metrics: PrometheusHandle,
         trace: Option<Trace>,
     ) -> Result<Server, String> {
-        let identity = NodeIdentity { number, file: Vec::new(), cluster_id };
-        Server::run((config, 0), identity, (Box::new(store), pins), sockets.into(), metrics, trace)
+        Server::run((config, 0), joining(joins), (Box::new(store), pins), sockets.into(), metrics, trace)
     }
 
     /// Starts the node with this `identity`, whose options are those of `config.nodes[index]`.
-    fn run(
+    ///
+    /// Only generic functions call it for the released machine. So a program that doesn't use
+    /// those does not compile the runtime for it.
+    fn run<M: Hosted>(
         (config, index): (&Config, usize),
         identity: NodeIdentity,
-        (store, pins): (Box<dyn Store>, Pins),
+        (store, pins): (Box<dyn Store<M>>, Pins),
         sockets: NodeSockets,
         metrics: PrometheusHandle,
-        trace: Option<Trace>,
-    ) -> Result<Server, String> {
-        let store_id = store.identity().store;
-        let own = &config.nodes[index];
-        let (number, file) = (identity.number, identity.file.clone());
-        let is_on_loopback = sockets.are_on_loopback();
-        let NodeSockets { peers, datagrams, clients } = sockets;
-        let sockets = (peers, datagrams);
-        let mut running = Running::start((config, index), identity, (store, pins), sockets, trace)?;
-        let (node, pins) = (running.node.clone(), running.pins.clone());
-        let (nodes, settings, data) = ((file.len() as u64, number), running.settings.clone(), own.data.clone());
-        running.spawn(first_token::run(node.clone(), pins.versions.clone(), nodes, settings, data));
-        if !is_on_loopback {
-            running.spawn(warn_if_open(node.clone()));
-        }
-        if file.is_empty() {
-            running.spawn(warn_if_unknown(pins.clone(), number));
-        }
+        trace: Option<Trace<M>>,
+    ) -> Result<Server, String>
+    where
+        Node: From<NodeHandle<M>>,
+    {
         let about = About {
-            node: number,
+            node: identity.number,
             cluster: config.cluster.clone(),
-            store: store_id.to_string(),
-            members: file,
-            data: own.data.clone(),
+            store: store.identity().store.to_string(),
+            members: identity.file.clone(),
+            data: config.nodes[index].data.clone(),
             started: started(),
         };
-        let (stop, stopped) = watch::channel(false);
-        let mut service = Service::new(node, about, metrics, config.request_timeout_ms, stopped).of_running(&running);
+        let is_on_loopback = sockets.are_on_loopback();
+        let NodeSockets { peers, datagrams, clients } = sockets;
+        let address = clients.local_addr().map_err(|error| error.to_string())?;
+        let mut running = Running::start((config, index), identity, (store, pins), (peers, datagrams), trace)?;
+        if about.members.is_empty() {
+            running.spawn(warn_if_unknown(running.pins.clone(), about.node));
+        }
+        let (node, (stop, stopped)) = (Node::from(running.node.clone()), watch::channel(false));
+        let service = Service::of_node(node.clone(), about, metrics, config.request_timeout_ms, stopped);
+        let mut service = service.of_running(&running);
         service.takes_certificates =
             config.tls.as_ref().is_some_and(|tls| tls.clients != TlsMode::Off && tls.client_ca.is_some());
+        service.progress_interval = config.watch_progress();
+        if let Node::Mvcc(node) = node {
+            running.spawn(leases::run(
+                node,
+                service.lease_timers.clone(),
+                config.limits(),
+                (config.store_max_mib as u64) << 20,
+            ));
+        }
+        running.spawn(first_token::run(service.clone()));
+        if !is_on_loopback {
+            running.spawn(service.clone().warn_if_open());
+        }
         let is_encrypted = config.tls.as_ref().is_some_and(|tls| tls.clients == TlsMode::Required);
         let scheme = if is_encrypted { "https" } else { "http" };
-        let address = clients.local_addr().map_err(|error| error.to_string())?;
         let http = tokio::spawn(http::serve(service, clients, config.connections_max));
-        Ok(Server { address, scheme, running, stop, http })
+        Ok(Server { address, scheme, running: Box::new(running), stop, http })
     }
 
     /// Where clients reach it, as the beginning of a URL.
@@ -135,12 +199,12 @@ impl Server {
 
     /// What the node reports about itself.
     pub fn status(&self) -> watch::Receiver<Status> {
-        self.running.node.status()
+        self.running.status()
     }
 
     /// Waits until the node stops with a fatal error, and returns the reason.
     pub fn failed(&mut self) -> BoxFuture<'_, String> {
-        Box::pin(self.running.failed())
+        self.running.failed()
     }
 
     /// Stops the node as described at the top of this file.

@@ -59,6 +59,16 @@ pub const METRICS: &[Metric] = &[
     metric("paxos_log_slots", Kind::Gauge, "node", "slots that the log holds"),
     metric("paxos_sessions", Kind::Gauge, "node", "open sessions"),
     metric("paxos_tombstones", Kind::Gauge, "node", "deleted keys that are remembered with their versions"),
+    metric(
+        "paxos_revision",
+        Kind::Gauge,
+        "node",
+        "the revision of the store, as applied here; 0 below feature level 2",
+    ),
+    metric("paxos_compacted_revision", Kind::Gauge, "node", "the revisions below this one cannot be read or watched"),
+    metric("paxos_history_bytes", Kind::Gauge, "node", "bytes that only old revisions need; `history_mib` limits them"),
+    metric("paxos_leases", Kind::Gauge, "node", "leases of the cluster"),
+    metric("paxos_watches", Kind::Gauge, "node", "open watches at this node"),
     metric("paxos_requests_waiting", Kind::Gauge, "node", "requests of clients that are under way"),
     metric(
         "paxos_queue_length",

@@ -10,14 +10,15 @@ mod arguments;
 use clap::Parser;
 use paxos::storage::identity::Identity;
 use paxos::storage::{OpenError, disk};
-use paxos::{Command, Machine};
 use paxos_model::kv::{Put, StoreKey};
 use paxos_model::machine::StateMachine;
+use paxos_model::mvcc::{Bytes, Command, ItemKey, KeyRange, Maintenance, Mvcc, Request};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::{Act, Entry, Operation};
+use paxos_model::replica::message::{Act, Operation};
 use paxos_model::replica::snapshot::Arriving;
 use paxos_model::replica::snapshot_items::{SnapshotKey, SnapshotKeyOf};
+use std::fmt::Debug;
 use std::fs;
 use std::io::{self, BufWriter, ErrorKind, IsTerminal, Write};
 use std::path::{Path, PathBuf};
@@ -62,7 +63,7 @@ pub(crate) fn main() -> ExitCode {
 
 fn print_log(out: &mut impl Write, directory: &Path, in_words: bool) -> io::Result<()> {
     let (identity, stored) =
-        disk::peek(directory).map_err(|error| io::Error::other(why_unreadable(directory, &error)))?;
+        disk::peek_of(directory).map_err(|error| io::Error::other(why_unreadable(directory, &error)))?;
     print(out, &identity, stored.as_deref(), in_words)?;
     out.flush()
 }
@@ -97,12 +98,7 @@ fn why_unreadable(directory: &Path, error: &OpenError) -> String {
     }
 }
 
-fn print(
-    out: &mut impl Write,
-    identity: &Identity,
-    stored: Option<&Durable<Machine>>,
-    in_words: bool,
-) -> io::Result<()> {
+fn print(out: &mut impl Write, identity: &Identity, stored: Option<&Durable<Mvcc>>, in_words: bool) -> io::Result<()> {
     writeln!(out, "# node {} of cluster {:?}, store {}", identity.node, identity.cluster, identity.store)?;
     let Some(durable) = stored else { return writeln!(out, "# nothing was saved yet") };
     let incarnation = incarnation(durable.incarnation, in_words);
@@ -124,9 +120,9 @@ fn print(
             Some(ballot) => format!("voted in {ballot}"),
             None => "decided".to_owned(),
         };
-        match entry {
-            Entry::Noop => writeln!(out, "{slot}: {state}: no-op")?,
-            Entry::Batch(operations) => {
+        match entry.operations() {
+            [] => writeln!(out, "{slot}: {state}: no-op")?,
+            operations => {
                 let operations: Vec<String> = operations.iter().map(|one| describe(one, in_words)).collect();
                 writeln!(out, "{slot}: {state}: {}", operations.join("; "))?;
             }
@@ -136,16 +132,22 @@ fn print(
 }
 
 /// How many keys and sessions an applied state has.
-fn summary(state: &Executor<Machine>) -> String {
+fn summary(state: &Executor<Mvcc>) -> String {
     let (mut keys, mut deleted) = (0, 0);
-    for (key, item) in state.machine.items(None) {
+    let (store, sessions) = (&state.machine, state.sessions.len());
+    let Some(released) = store.released() else {
+        let (keys, deleted) = (store.records(&KeyRange::all()).count(), store.tombstones());
+        let (leases, revision) = (store.leases().len(), store.revision());
+        return format!("{keys} keys, {deleted} deleted, {sessions} sessions, {leases} leases, revision {revision}");
+    };
+    for (key, item) in released.items(None) {
         match key {
             StoreKey::Key(_) if item.val.is_empty() => deleted += 1,
             StoreKey::Key(_) => keys += 1,
             StoreKey::Floor => {}
         }
     }
-    format!("{keys} keys, {deleted} deleted, {} sessions", state.sessions.len())
+    format!("{keys} keys, {deleted} deleted, {sessions} sessions")
 }
 
 /// Scripts read the fixed format, in which an incarnation is a `life`.
@@ -175,6 +177,9 @@ fn words(act: &Act<Command>) -> String {
         }
         Act::Apply(Command::Collect { keep }) => format!("collect all but {keep} tombstones"),
         Act::Apply(Command::RaiseFloor { to }) => format!("raise the floor to {to}"),
+        Act::Apply(Command::Call(call)) => request(&call.request),
+        Act::Apply(Command::Maintain(maintenance)) => maintain(maintenance),
+        Act::Apply(other) => shortened(other),
         Act::RaiseLevel(settings) => format!("raise the feature level to {}", settings.level),
         Act::ChangeSettings(changes) => format!("set {changes:?}"),
         Act::ChangeMembers { members, .. } => format!("change the members to {members:?}"),
@@ -184,6 +189,48 @@ fn words(act: &Act<Command>) -> String {
     }
 }
 
+fn request(request: &Request) -> String {
+    match request {
+        Request::Write(write) if write.value.is_empty() => format!("delete {}", bytes(&write.key)),
+        Request::Write(write) => format!("put {}={}", bytes(&write.key), bytes(&write.value)),
+        Request::Txn(txn) => {
+            format!("a transaction of {} compares and {} operations", txn.compares.len(), txn.all_operations().count())
+        }
+        Request::Compact(revision) => format!("compact to revision {revision}"),
+        Request::Grant { id: 0, ttl } => format!("grant a lease for {ttl} s"),
+        Request::Grant { id, ttl } => format!("grant lease {id} for {ttl} s"),
+        Request::Renew(leases) => format!("renew the leases {}", shortened(leases)),
+        Request::Revoke(lease) => format!("revoke lease {lease}"),
+        Request::Users { .. } => "change the users".into(),
+        Request::SetHistory(bytes) => format!("keep {bytes} bytes of history"),
+        Request::Restore(_) => "restore a part of a backup".into(),
+        other => shortened(other),
+    }
+}
+
+fn maintain(maintenance: &Maintenance) -> String {
+    match maintenance {
+        Maintenance::Expire(expiries) => {
+            format!("expire the leases {}", shortened(&expiries.iter().map(|it| it.lease).collect::<Vec<_>>()))
+        }
+        Maintenance::Sweep => "free compacted history".into(),
+        Maintenance::Trim(revision) => format!("drop the history up to revision {revision}"),
+        Maintenance::Forget(_) => "forget old idempotency keys".into(),
+        Maintenance::FirstToken(token) => format!("make {} an administrator", quoted(&token.name)),
+        other => shortened(other),
+    }
+}
+
+fn shortened(value: &impl Debug) -> String {
+    let text = format!("{value:?}");
+    text.char_indices().nth(SHOWN_MAX).map_or_else(|| text.clone(), |(end, _)| format!("{}…", &text[..end]))
+}
+
+/// A key or a value that may be no text.
+fn bytes(bytes: &Bytes) -> String {
+    bytes.as_text().map_or_else(|| shortened(bytes), quoted)
+}
+
 fn write(put: &Put) -> String {
     let ver = put.ver.map(|ver| format!(" v{ver}")).unwrap_or_default();
     let key = quoted(&put.key);
@@ -191,10 +238,12 @@ fn write(put: &Put) -> String {
 }
 
 /// An item of a snapshot.
-fn item(key: &SnapshotKeyOf<Machine>) -> String {
+fn item(key: &SnapshotKeyOf<Mvcc>) -> String {
     match key {
-        SnapshotKey::Item(StoreKey::Floor) => "the floor".into(),
-        SnapshotKey::Item(StoreKey::Key(key)) => format!("key {}", quoted(key)),
+        SnapshotKey::Item(ItemKey::Floor) => "the floor".into(),
+        SnapshotKey::Item(ItemKey::Key(key)) => format!("key {}", quoted(key)),
+        SnapshotKey::Item(ItemKey::Record(position)) => format!("a record of revision {}", position.revision),
+        SnapshotKey::Item(other) => shortened(other),
         SnapshotKey::Session(id) => format!("session {id:?}"),
         SnapshotKey::Done(id) => format!("the reply to {id:?}"),
         SnapshotKey::Settings => "the settings".into(),

@@ -1,8 +1,9 @@
 //! The newest users that this node has seen, parsed, and when a quorum last confirmed them.
+//!
+//! A confirmation counts only below feature level 2.
 
-use super::error::Error;
+use paxos_model::mvcc::Users;
 use paxos_runtime::machine::PermissionsRecord;
-use paxos_runtime::machine::users::Users;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 use tokio::time::Instant;
@@ -30,23 +31,15 @@ impl Moment {
     }
 }
 
+#[derive(Default)]
 pub(super) struct AuthCache(Mutex<Known>);
 
+#[derive(Default)]
 struct Known {
     version: u64,
-    users: Result<Arc<Users>, Error>,
+    users: Arc<Users>,
     /// When the last linearizable read of the users began.
     confirmed: Option<Moment>,
-}
-
-pub(super) fn parse(text: &str) -> Result<Users, Error> {
-    Users::parse(text).map_err(|why| Error::Internal(format!("this node cannot read the users: {why}")))
-}
-
-impl Default for AuthCache {
-    fn default() -> AuthCache {
-        AuthCache(Mutex::new(Known { version: 0, users: Ok(Arc::default()), confirmed: None }))
-    }
 }
 
 impl AuthCache {
@@ -54,7 +47,7 @@ impl AuthCache {
     fn with(&self, (version, text): &PermissionsRecord) -> MutexGuard<'_, Known> {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if known.version < *version {
-            (known.version, known.users) = (*version, parse(text).map(Arc::new));
+            (known.version, known.users) = (*version, Arc::new(Users::parse(*version, text)));
         }
         known
     }
@@ -65,20 +58,25 @@ impl AuthCache {
         known.confirmed = known.confirmed.max(Some(began));
     }
 
-    /// The users of `record` or newer ones, and whether they were confirmed within [`VALID`].
-    pub(super) fn newest(&self, record: &PermissionsRecord) -> (Result<Arc<Users>, Error>, bool) {
-        let known = self.with(record);
-        (known.users.clone(), known.confirmed.is_some_and(|at| at.is_recent(Moment::now())))
+    /// Whether the users were confirmed within [`VALID`].
+    pub(super) fn is_confirmed(&self) -> bool {
+        let confirmed = self.0.lock().unwrap_or_else(PoisonError::into_inner).confirmed;
+        confirmed.is_some_and(|at| at.is_recent(Moment::now()))
+    }
+
+    /// The users of `record`, or newer ones.
+    pub(super) fn newest(&self, record: &PermissionsRecord) -> Arc<Users> {
+        self.with(record).users.clone()
     }
 
     /// The users of `record`, even if newer ones are known.
-    pub(super) fn exactly(&self, record: &PermissionsRecord) -> Result<Arc<Users>, Error> {
+    pub(super) fn exactly(&self, record: &PermissionsRecord) -> Arc<Users> {
         let known = self.with(record);
         if known.version == record.0 {
             return known.users.clone();
         }
         drop(known);
-        parse(&record.1).map(Arc::new)
+        Arc::new(Users::parse(record.0, &record.1))
     }
 }
 

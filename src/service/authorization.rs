@@ -1,50 +1,97 @@
 //! Authenticates and authorizes callers.
 //!
-//! An operation is authorized when it begins, by the newest users that this node knows. They must
-//! have been confirmed by a linearizable read within [`VALID`](super::auth_cache::VALID), and a
-//! change of the users waits that long before it is answered. So a change is in force at every node
-//! by the time it is acknowledged. Local reads and the state of a node must work without a quorum,
-//! so for them no confirmation is needed.
+//! The rules are those of [`paxos_model::mvcc`] at every feature level. An operation is *admitted*
+//! when it begins, by the newest users that this node knows. The node may apply more of the log
+//! while the operation waits. So whatever shows state, or changes the users, is authorized again
+//! against the very state that answers it. Changes of members, settings and sessions are authorized
+//! by a linearizable read before they are proposed: [`Service::authorize_by_quorum`].
 //!
-//! The node may apply more of the log while the operation waits. So whatever shows state, or
-//! changes the users, is authorized again against the very state that answers it.
+//! **From level 2 on**, the state machine authorizes each write when it applies it, and admission
+//! only keeps strangers out of the log. This node may lag, so it confirms its users by a
+//! linearizable read before it refuses anybody.
 //!
-//! Only writes of one key depend on a clock. Every other change is authorized by a linearizable
-//! read before it is proposed: [`Service::authorize_by_quorum`].
+//! **Below level 2**, a write of one key is authorized by its admission alone. The users must have
+//! been confirmed within [`VALID`](super::auth_cache::VALID), and a change of the users waits that
+//! long before it is answered. So a change is in force at every node by the time it is acknowledged.
+//!
+//! Local reads and the state of a node must work without a quorum, so they need no confirmation.
 
 use super::caller::Identity;
 use super::context::{Consistency, Context};
 use super::error::Error;
-use super::permission::Required;
 use super::state::Service;
+use paxos_model::mvcc::{self, Mvcc, Required, Users};
 use paxos_model::replica::executor::Executor;
-use paxos_runtime::Machine;
-use paxos_runtime::machine::users::Users;
-use paxos_runtime::machine::{Hosted, PermissionsRecord};
+use paxos_runtime::machine::PermissionsRecord;
 use std::sync::Arc;
-use tokio::time::timeout_at;
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+
+/// How long a request that needs no quorum waits for one before it is refused, since its user may
+/// be newer than this node's state.
+const CATCH_UP_TIME: Duration = Duration::from_millis(250);
 
 impl Service {
-    /// Who the caller is. `None` if there are no users, so that everybody may do everything.
+    /// What the state machine is told of the caller.
+    pub(crate) fn caller(&self, context: &Context<'_>) -> mvcc::Caller {
+        context.caller.shown()
+    }
+
+    /// Admits a caller who passes `check`, which may be called twice. Returns who it is, or `None`
+    /// if permissions are not enforced, so that everybody may do everything.
     ///
     /// An API needs this only to refuse a caller before it reports a mistake in the request.
-    pub(crate) async fn authenticate(
+    pub(crate) async fn admit<E: From<Error>>(
         &self,
         context: &Context<'_>,
         consistency: Consistency,
-    ) -> Result<Option<Arc<Identity>>, Error> {
+        check: impl Fn(&Identity) -> Result<(), E>,
+    ) -> Result<Option<Arc<Identity>>, E> {
         let Some(cache) = &self.auth else { return Ok(None) };
+        let judge = |record: &PermissionsRecord| -> Result<_, E> {
+            let identity = context.caller.identify(&cache.newest(record))?;
+            identity.as_deref().map_or(Ok(()), &check)?;
+            Ok(identity)
+        };
         let record = self.published_permissions(context).await?;
-        let (mut users, is_confirmed) = cache.newest(&record);
-        if consistency == Consistency::Linearizable && !is_confirmed {
-            // A removed node answers with the addresses of the members, which are not for anybody.
-            if self.is_removed() && !context.caller.has_credentials() {
-                context.caller.identify(&users?)?;
+        let is_local = consistency == Consistency::Local;
+        if self.has_revisions() {
+            let judged = judge(&record);
+            if judged.is_ok() || is_local && !context.caller.has_credentials() {
+                return judged;
             }
-            self.confirm(context.deadline, consistency).await?;
-            (users, _) = cache.newest(&record);
+        } else if is_local || cache.is_confirmed() {
+            return judge(&record);
         }
-        context.caller.identify(&users?)
+        // A removed node answers with the addresses of the members, which are not for anybody.
+        if self.is_removed() && !context.caller.has_credentials() {
+            context.caller.identify(&cache.newest(&record))?;
+        }
+        let deadline = if is_local { context.deadline.min(Instant::now() + CATCH_UP_TIME) } else { context.deadline };
+        // Boxed, so that the futures of plain reads and writes stay small.
+        match Box::pin(self.confirm(deadline, Consistency::Linearizable)).await {
+            Err(error) if !is_local => Err(error.into()),
+            _ => judge(&self.published_permissions(context).await?),
+        }
+    }
+
+    /// Admits a caller to a request that the state machine authorizes. Only that knows the keys of
+    /// a lease.
+    pub(super) async fn admit_to(
+        &self,
+        context: &Context<'_>,
+        consistency: Consistency,
+        required: impl Fn() -> Vec<Required>,
+    ) -> Result<(), Error> {
+        let check = |identity: &Identity| {
+            required().iter().try_for_each(|required| match required {
+                Required::Lease(_) => identity.check(&Required::WriteAny),
+                Required::ReadLease(_) => Ok(()),
+                _ => identity.check(required),
+            })?;
+            context.check_session(identity)
+        };
+        self.admit(context, consistency, check).await.map(drop)
     }
 
     /// The permissions of the state that this node has applied. A node that starts first applies
@@ -66,30 +113,30 @@ impl Service {
         required: &Required,
         consistency: Consistency,
     ) -> Result<Option<Arc<Identity>>, Error> {
-        let identity = self.authenticate(context, consistency).await?;
-        if let Some(identity) = &identity {
-            identity.check(required)?;
-            context.session.as_ref().map_or(Ok(()), |session| identity.check_session(Some(&session.name)))?;
-        }
-        Ok(identity)
+        let check = |identity: &Identity| identity.check(required).and_then(|()| context.check_session(identity));
+        self.admit(context, consistency, check).await
     }
 
-    /// Like [`Service::authorize`], by users that a quorum confirms now. So a node that was
-    /// suspended, with all of its clocks, lets in nobody who was removed meanwhile.
+    /// Like [`Service::authorize`], by users that a quorum confirms now, which are returned. So a
+    /// node that was suspended, with all of its clocks, lets in nobody who was removed meanwhile.
     pub(super) async fn authorize_by_quorum(
         &self,
         context: &Context<'_>,
         required: &Required,
-    ) -> Result<Option<Arc<Identity>>, Error> {
-        if self.auth.is_some() {
-            self.confirm(context.deadline, Consistency::Linearizable).await?;
+    ) -> Result<Arc<Users>, Error> {
+        let Some(cache) = &self.auth else { return Ok(Arc::default()) };
+        let state = self.confirmed_state(context, Consistency::Linearizable).await?;
+        let users = cache.newest(&state.machine.permissions());
+        if let Some(identity) = context.caller.identify(&users)? {
+            identity.check(required)?;
+            context.check_session(&identity)?;
         }
-        self.authorize(context, required, Consistency::Local).await
+        Ok(users)
     }
 
     /// The users in the state that has this `record`.
-    pub(super) fn users_of(&self, record: &PermissionsRecord) -> Result<Arc<Users>, Error> {
-        self.auth.as_ref().map_or_else(|| Ok(Arc::default()), |cache| cache.exactly(record))
+    pub(super) fn users_of(&self, record: &PermissionsRecord) -> Arc<Users> {
+        self.auth.as_ref().map_or_else(Arc::default, |cache| cache.exactly(record))
     }
 
     /// Refuses a caller who lacks the `required` permission in the state that has this `record`.
@@ -100,7 +147,7 @@ impl Service {
         record: &PermissionsRecord,
     ) -> Result<Option<Arc<Identity>>, Error> {
         let Some(cache) = &self.auth else { return Ok(None) };
-        let identity = context.caller.identify(&cache.exactly(record)?)?;
+        let identity = context.caller.identify(&cache.exactly(record))?;
         identity.as_ref().map_or(Ok(()), |identity| identity.check(required))?;
         Ok(identity)
     }
@@ -132,9 +179,8 @@ impl Service {
         context: &Context<'_>,
         required: &Required,
         consistency: Consistency,
-    ) -> Result<Executor<Machine>, Error> {
-        let confirmed = self.confirm(context.deadline, consistency).await?;
-        let state = self.applied_state(context.deadline, confirmed).await?;
+    ) -> Result<Executor<Mvcc>, Error> {
+        let state = self.confirmed_state(context, consistency).await?;
         self.authorize_against(context, required, &state.machine.permissions())?;
         Ok(state)
     }

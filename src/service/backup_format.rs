@@ -1,4 +1,5 @@
-//! The format of a backup: one JSON object a line.
+//! The formats of a backup: one JSON object a line. This is format 1, which has only the keys;
+//! [`format2`] builds on it.
 //!
 //! The first line is a header (see `Head`). One line for each key follows; a deleted key has the
 //! empty value. The last line has the number of entries and a checksum, which show whether the file
@@ -14,14 +15,17 @@
 //! lines, and white space at the ends of lines, so the reader ignores both.
 
 use crc32fast::Hasher;
-use paxos_model::kv::{Entry, FLOOR_MAX, StoreKey, VERSION_MAX};
-use paxos_model::machine::StateMachine;
+use paxos_model::kv::{Entry, FLOOR_MAX, VERSION_MAX};
+use paxos_model::mvcc::{KeyRange, Mvcc, Record};
 use paxos_model::replica::ballot::Slot;
 use paxos_runtime::{KEY_MAX, Machine, VALUE_MAX};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::io::{BufRead, Read};
 
-/// The format that this program writes and reads.
+pub mod format2;
+
+/// The format that [`Parts::new`] writes and [`Entries`] reads.
 pub const FORMAT: u64 = 1;
 /// The longest line, in bytes. In the longest key and value every byte may be escaped as six.
 const LINE_MAX: usize = 6 * (KEY_MAX + VALUE_MAX) + 256;
@@ -32,7 +36,7 @@ const PART_BYTES: usize = 64 << 10;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Head {
-    /// The format of the backup, which is [`FORMAT`].
+    /// The format of the backup, which is [`FORMAT`] or [`format2::FORMAT`].
     pub format: u64,
     /// The name of the cluster.
     pub cluster: String,
@@ -54,25 +58,53 @@ fn checksum(hasher: Hasher) -> String {
     format!("{:08x}", hasher.finalize())
 }
 
+/// The entry of a key in format 1, or why it has none.
+fn entry_of(record: &Record) -> Result<Entry, &'static str> {
+    let (key, val) = record.key.as_text().zip(record.value.as_text()).ok_or("is not text, or its value is not")?;
+    if key.len() > KEY_MAX || val.len() > VALUE_MAX {
+        return Err("is too long, or its value is");
+    }
+    if record.exists() && val.is_empty() {
+        return Err("has the empty value");
+    }
+    Ok(Entry { key: key.into(), val: val.into(), ver: record.ver })
+}
+
 /// Yields the lines of a backup in chunks of about `PART_BYTES`. Only the state machine and one
 /// chunk are in memory at a time.
 pub struct Parts {
-    machine: Machine,
-    /// None once it is written.
-    head: Option<Head>,
-    after: Option<StoreKey>,
+    store: Mvcc,
+    format: u64,
+    /// The lines before the keys, until they are written.
+    beginning: Vec<u8>,
+    /// The keys that are still to be written. `None` once the last line is.
+    rest: Option<KeyRange>,
     entries: u64,
     hasher: Hasher,
-    ended: bool,
 }
 
 impl Parts {
     /// A backup of `machine`, to which all slots below `slot` are applied.
     pub fn new(cluster: &str, slot: Slot, machine: Machine) -> Parts {
-        let head = Head { format: FORMAT, cluster: cluster.into(), slot, floor: machine.floor() };
-        // The head has the floor, so the entries begin after it.
-        let after = Some(StoreKey::Floor);
-        Parts { machine, head: Some(head), after, entries: 0, hasher: Hasher::new(), ended: false }
+        Parts::begin(FORMAT, cluster, slot, machine.into())
+    }
+
+    /// The same for a store of any feature level. The error names a key that format 1 cannot hold.
+    /// This takes time for each key.
+    pub(crate) fn of_format_1(cluster: &str, slot: Slot, store: Mvcc) -> Result<Parts, String> {
+        if store.released().is_none() {
+            for record in store.records(&KeyRange::all()) {
+                entry_of(&record).map_err(|why| format!("the key {:.80} {why}", format!("{:?}", record.key)))?;
+            }
+        }
+        Ok(Parts::begin(FORMAT, cluster, slot, store))
+    }
+
+    fn begin(format: u64, cluster: &str, slot: Slot, store: Mvcc) -> Parts {
+        let mut beginning = Vec::new();
+        push_line(&mut beginning, &Head { format, cluster: cluster.into(), slot, floor: store.floor() });
+        // This range lacks the empty key, which holds the users below feature level 2.
+        Parts { store, format, beginning, rest: Some(KeyRange::all()), entries: 0, hasher: Hasher::new() }
     }
 }
 
@@ -85,31 +117,26 @@ impl Iterator for Parts {
     type Item = Vec<u8>;
 
     fn next(&mut self) -> Option<Vec<u8>> {
-        if self.ended {
-            return None;
-        }
-        let mut part = Vec::with_capacity(PART_BYTES);
-        if let Some(head) = self.head.take() {
-            push_line(&mut part, &head);
-        }
-        self.ended = true;
-        let after = self.after.clone();
-        for (place, item) in self.machine.items(after.as_ref()) {
-            let key = match place {
-                // The users, who lie under the empty key, are those of this cluster alone.
-                StoreKey::Key(key) if !key.is_empty() => key,
-                StoreKey::Key(_) | StoreKey::Floor => continue,
-            };
+        let keys = self.rest.take()?;
+        let mut part = std::mem::take(&mut self.beginning);
+        part.reserve(PART_BYTES);
+        for record in self.store.records_with_deleted(&keys) {
             if part.len() >= PART_BYTES {
-                self.ended = false;
+                self.rest = Some(KeyRange { key: record.key, end: keys.end.clone() });
                 break;
             }
-            push_line(&mut part, &Entry { key: key.clone(), val: item.val, ver: item.ver });
+            if self.format == format2::FORMAT {
+                push_line(&mut part, &format2::Key(record));
+            } else if let Ok(entry) = entry_of(&record) {
+                push_line(&mut part, &entry);
+            } else {
+                // It is a deleted key, or the backup would not have begun.
+                continue;
+            }
             self.entries += 1;
-            self.after = Some(StoreKey::Key(key));
         }
         self.hasher.update(&part);
-        if self.ended {
+        if self.rest.is_none() {
             let checksum = checksum(self.hasher.clone());
             push_line(&mut part, &End { entries: self.entries, checksum });
         }
@@ -122,17 +149,16 @@ impl Iterator for Parts {
 pub struct Entries<R> {
     /// The first line of the backup.
     pub head: Head,
-    input: R,
-    hasher: Hasher,
-    read: u64,
-    ended: bool,
+    lines: Lines<R>,
 }
 
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum Line {
-    Entry(Entry),
-    End(End),
+/// Reads the lines between the first and the last one, and compares them with the last.
+struct Lines<R> {
+    input: R,
+    hasher: Hasher,
+    /// The number of keys so far.
+    entries: u64,
+    ended: bool,
 }
 
 /// Reads the next line that is not blank, without white space around it. Also returns whether it
@@ -149,15 +175,15 @@ fn read_line(input: &mut impl BufRead) -> Result<Option<(Vec<u8>, bool)>, String
     Ok(Some((line.trim_ascii().to_vec(), line.ends_with(b"\n"))))
 }
 
-impl<R: BufRead> Entries<R> {
-    /// Reads the first line of a backup.
-    pub fn new(mut input: R) -> Result<Self, String> {
+impl<R: BufRead> Lines<R> {
+    /// Reads the first line of a backup, whose format may be at most `newest`.
+    fn new(mut input: R, newest: u64) -> Result<(Head, Self), String> {
         let Some((first, true)) = read_line(&mut input)? else {
             return Err("is no backup: it has no first line".into());
         };
         let head: Head = serde_json::from_slice(&first).map_err(|error| format!("is no backup: {error}"))?;
-        if head.format != FORMAT {
-            return Err(format!("has the format {}, and this binary reads {FORMAT}", head.format));
+        if !(FORMAT..=newest).contains(&head.format) {
+            return Err(format!("has the format {}, and this binary reads none above {newest}", head.format));
         }
         if head.floor > FLOOR_MAX {
             return Err(format!("is damaged: it has the floor {}, and no store has one above {FLOOR_MAX}", head.floor));
@@ -165,37 +191,67 @@ impl<R: BufRead> Entries<R> {
         let mut hasher = Hasher::new();
         hasher.update(&first);
         hasher.update(b"\n");
-        Ok(Entries { head, input, hasher, read: 0, ended: false })
+        Ok((head, Lines { input, hasher, entries: 0, ended: false }))
     }
 
-    fn read(&mut self) -> Result<Option<Entry>, String> {
-        let after = self.read;
+    /// The next line. `None` follows the last line, and an error.
+    fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, String> {
+        self.next_by(|bytes| serde_json::from_slice(bytes))
+    }
+
+    fn next_by<T>(&mut self, parse: impl Fn(&[u8]) -> serde_json::Result<T>) -> Result<Option<T>, String> {
+        if std::mem::replace(&mut self.ended, true) {
+            return Ok(None);
+        }
+        let after = self.entries;
         let truncated = || format!("is truncated after {after} entries");
         let (bytes, has_line_break) = read_line(&mut self.input)?.ok_or_else(truncated)?;
-        match serde_json::from_slice(&bytes) {
-            Ok(Line::Entry(_)) | Err(_) if !has_line_break => Err(truncated()),
-            Ok(Line::Entry(entry)) => {
-                let fits = (1..=KEY_MAX).contains(&entry.key.len()) && entry.val.len() <= VALUE_MAX;
-                if !fits || !(1..=VERSION_MAX).contains(&entry.ver) {
-                    return Err(format!("is damaged: no store can hold the entry after the first {after}"));
-                }
+        match parse(&bytes).map_err(|error| (error, serde_json::from_slice::<End>(&bytes))) {
+            Err((_, Ok(end))) => self.check(&end).map(|()| None),
+            _ if !has_line_break => Err(truncated()),
+            Ok(line) => {
                 self.hasher.update(&bytes);
                 self.hasher.update(b"\n");
-                self.read += 1;
-                Ok(Some(entry))
+                self.ended = false;
+                Ok(Some(line))
             }
-            Ok(Line::End(end)) => {
-                let counted = End { entries: self.read, checksum: checksum(self.hasher.clone()) };
-                if end != counted {
-                    return Err(format!(
-                        "is damaged: it should have {} entries with the checksum {}, and has {} with {}",
-                        end.entries, end.checksum, counted.entries, counted.checksum
-                    ));
-                }
-                read_line(&mut self.input)?.map_or(Ok(None), |_| Err("is damaged: something follows its end".into()))
-            }
-            Err(error) => Err(format!("is damaged after {after} entries: {error}")),
+            Err((error, Err(_))) => Err(format!("is damaged after {after} entries: {error}")),
         }
+    }
+
+    fn check(&mut self, end: &End) -> Result<(), String> {
+        let counted = End { entries: self.entries, checksum: checksum(self.hasher.clone()) };
+        if *end != counted {
+            return Err(format!(
+                "is damaged: it should have {} entries with the checksum {}, and has {} with {}",
+                end.entries, end.checksum, counted.entries, counted.checksum
+            ));
+        }
+        read_line(&mut self.input)?.map_or(Ok(()), |_| Err("is damaged: something follows its end".into()))
+    }
+
+    /// Counts the key that was just read, if a store can hold it.
+    fn count(&mut self, is_valid: bool) -> Result<(), String> {
+        if !is_valid {
+            self.ended = true;
+            return Err(format!("is damaged: no store can hold the entry after the first {}", self.entries));
+        }
+        self.entries += 1;
+        Ok(())
+    }
+
+    /// The next line of format 1.
+    fn next_entry(&mut self) -> Result<Option<Entry>, String> {
+        let Some(entry) = self.next::<Entry>()? else { return Ok(None) };
+        let fits = (1..=KEY_MAX).contains(&entry.key.len()) && entry.val.len() <= VALUE_MAX;
+        self.count(fits && (1..=VERSION_MAX).contains(&entry.ver)).map(|()| Some(entry))
+    }
+}
+
+impl<R: BufRead> Entries<R> {
+    /// Reads the first line of a backup.
+    pub fn new(input: R) -> Result<Self, String> {
+        Lines::new(input, FORMAT).map(|(head, lines)| Entries { head, lines })
     }
 }
 
@@ -203,12 +259,7 @@ impl<R: BufRead> Iterator for Entries<R> {
     type Item = Result<Entry, String>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.ended {
-            return None;
-        }
-        let entry = self.read().transpose();
-        self.ended = !matches!(entry, Some(Ok(_)));
-        entry
+        self.lines.next_entry().transpose()
     }
 }
 
@@ -216,6 +267,7 @@ impl<R: BufRead> Iterator for Entries<R> {
 mod tests {
     use super::*;
     use paxos_model::kv::{Command, Put};
+    use paxos_model::machine::StateMachine;
 
     /// A state machine with a floor and many keys, of which one is large and one deleted.
     fn machine() -> Machine {

@@ -1,15 +1,16 @@
 //! Who sends a request: its credentials, and the user that they stand for.
 
 use super::error::{Error, Rejection, Unknown};
-use super::permission::Required;
 use super::session_name::SessionName;
+use paxos_model::mvcc::{self, Permission, Required, Users};
 use paxos_model::replica::message::SessionId;
-use paxos_runtime::machine::users::{NODES, Permission, Users, hash};
+use paxos_runtime::machine::users::{hash, mark, token_of_nodes};
 use paxos_runtime::tls::{ClientCertificate, Holder};
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 /// What a caller has shown.
+#[derive(Clone)]
 pub(crate) enum Credentials {
     None,
     Token(String),
@@ -17,8 +18,11 @@ pub(crate) enum Credentials {
 }
 
 /// The sender of one request.
+#[derive(Clone)]
 pub(crate) struct Caller {
     credentials: Credentials,
+    /// The hash of its token.
+    hash: OnceLock<Arc<str>>,
     /// Whose token it was at the first look. A request is authorized more than once, and nearly
     /// always against the same users.
     first: OnceLock<Arc<Identity>>,
@@ -26,24 +30,35 @@ pub(crate) struct Caller {
 
 /// A caller as one version of the users knows it.
 pub(crate) struct Identity {
-    /// The name of the user. That of a node has a slash, which no user's has.
-    name: String,
+    caller: mvcc::Caller,
+    name: Arc<str>,
     permissions: Vec<Permission>,
     users: Arc<Users>,
 }
 
-/// Counts a request that is refused for its credentials or permissions.
-fn denied(rejection: Rejection, why: impl Into<String>) -> Error {
-    metrics::counter!("paxos_http_denied_total").increment(1);
-    rejection.because(why)
-}
-
 impl Caller {
     pub(crate) fn new(credentials: Credentials) -> Caller {
-        Caller { credentials, first: OnceLock::new() }
+        Caller { credentials, hash: OnceLock::new(), first: OnceLock::new() }
     }
 
-    /// Who this is among `users`. `None` if there are no users, so that everybody may do
+    /// What the state machine is told of this caller. A certificate is looked at each time: it may
+    /// end or be revoked while its request waits.
+    pub(super) fn shown(&self) -> mvcc::Caller {
+        match &self.credentials {
+            Credentials::Token(_) if self.first.get().is_some_and(|first| first.caller == mvcc::Caller::Node) => {
+                mvcc::Caller::Node
+            }
+            Credentials::Token(token) => mvcc::Caller::Token(self.hash.get_or_init(|| hash(token).into()).clone()),
+            Credentials::Certificate(certificate) => match certificate.holder() {
+                Some(Holder::User(name)) => mvcc::Caller::Certificate(name.as_str().into()),
+                Some(Holder::Node(_)) => mvcc::Caller::Node,
+                None => mvcc::Caller::Anonymous,
+            },
+            Credentials::None => mvcc::Caller::Anonymous,
+        }
+    }
+
+    /// Who this is among `users`. `None` if permissions are not enforced, so that everybody may do
     /// everything.
     pub(super) fn identify(&self, users: &Arc<Users>) -> Result<Option<Arc<Identity>>, Error> {
         if !users.are_enforced() {
@@ -52,9 +67,26 @@ impl Caller {
         if let Some(first) = self.first.get().filter(|first| Arc::ptr_eq(&first.users, users)) {
             return Ok(Some(first.clone()));
         }
-        let (name, permissions) = self.look_up(users)?;
-        let identity = Arc::new(Identity { name, permissions, users: users.clone() });
-        // A certificate is looked at each time: it may end or be revoked while its request waits.
+        let mut caller = self.shown();
+        let (name, permissions) = match (users.identify(&caller), &caller) {
+            (Ok(found), _) => found,
+            // Hashes are compared, so that the time says nothing about the token. Users that cannot
+            // be read have no secret.
+            (Err(_), mvcc::Caller::Token(shown))
+                if !users.secret().is_empty() && **shown == hash(&token_of_nodes(users.secret())) =>
+            {
+                caller = mvcc::Caller::Node;
+                users.identify(&caller)?
+            }
+            (Err(_), mvcc::Caller::Token(_)) => return Err(Rejection::UnknownCaller.because("no user has this token")),
+            (Err(_), mvcc::Caller::Certificate(name)) => {
+                let why = format!("the certificate is that of {name:?}, who is no user here");
+                return Err(Rejection::UnknownCaller.because(why));
+            }
+            (Err(error), _) => return Err(error.into()),
+        };
+        let (name, permissions) = (name.into(), permissions.to_vec());
+        let identity = Arc::new(Identity { caller, name, permissions, users: users.clone() });
         if self.has_token() {
             let _ = self.first.set(identity.clone());
         }
@@ -68,46 +100,12 @@ impl Caller {
     pub(super) fn has_credentials(&self) -> bool {
         !matches!(self.credentials, Credentials::None)
     }
+}
 
-    /// The owner that this caller was when all `users` were removed.
-    pub(super) fn former_owner<'a>(&self, users: &'a Users) -> Option<&'a str> {
-        match &self.credentials {
-            Credentials::Token(token) => users.former_owner_of_token(token),
-            Credentials::Certificate(certificate) => match certificate.holder()? {
-                Holder::User(name) => users.former_owner_of_name(name),
-                Holder::Node(_) => None,
-            },
-            Credentials::None => None,
-        }
-    }
-
-    fn look_up(&self, users: &Users) -> Result<(String, Vec<Permission>), Error> {
-        let holder = match &self.credentials {
-            Credentials::Token(token) => {
-                if let Some((name, user)) = users.by_token(token) {
-                    return Ok((name.clone(), user.rights.clone()));
-                }
-                // Hashes are compared, so that the time says nothing about the token.
-                if users.token_of_nodes().is_some_and(|known| hash(&known) == hash(token)) {
-                    return Ok((NODES.to_owned(), vec![Permission::Health]));
-                }
-                return Err(denied(Rejection::UnknownCaller, "no user has this token"));
-            }
-            Credentials::Certificate(certificate) => certificate.holder(),
-            Credentials::None => None,
-        };
-        match holder {
-            Some(Holder::Node(name)) => Ok((format!("node/{name}"), vec![Permission::Health])),
-            Some(Holder::User(name)) => match users.users.get(name) {
-                Some(user) => Ok((name.clone(), user.rights.clone())),
-                None => {
-                    let why = format!("the certificate is that of {name:?}, who is no user here");
-                    Err(denied(Rejection::UnknownCaller, why))
-                }
-            },
-            None => Err(denied(Rejection::NoCredentials, "this needs a token or a certificate")),
-        }
-    }
+/// The mark in the name of a session that `caller` has opened, if it is one of `users`.
+pub(super) fn mark_of(users: &Users, caller: &mvcc::Caller, session: SessionId) -> Option<String> {
+    let owner = &users.user_of(caller)?.owner;
+    Some(mark(users.secret(), owner, &format!("{}.{}", session.slot, session.position)))
 }
 
 /// Shows no token.
@@ -118,35 +116,29 @@ impl fmt::Debug for Caller {
 }
 
 impl Identity {
-    /// Refuses what this user may not do.
+    /// Refuses what this user may not do. What a lease requires is granted to administrators only:
+    /// see [`Required::is_granted_by`].
     pub(crate) fn check(&self, required: &Required) -> Result<(), Error> {
         if required.is_granted_by(&self.permissions) {
             return Ok(());
         }
-        Err(denied(Rejection::Denied, format!("{} has no right to {required}", self.name)))
+        Err(mvcc::Error::Denied(self.name.clone(), required.clone()).into())
     }
 
     /// Refuses a session that this user has not opened. `None` stands for a name that none has.
     pub(crate) fn check_session(&self, session: Option<&SessionName>) -> Result<(), Error> {
-        if session.is_some_and(|session| session.mark.as_ref() == Some(&self.mark(session.id))) {
+        let is_own = |session: &SessionName| {
+            session.mark.is_some() && session.mark == mark_of(&self.users, &self.caller, session.id)
+        };
+        if session.is_some_and(is_own) {
             return Ok(());
         }
         // The caller may have opened it before there were users. Then it opens another one.
         Err(Unknown::SessionLost.because("the session is not open, or not that of this user"))
     }
 
-    /// Whose sessions and idempotency keys this user has: see [`Users::owner`].
-    pub(super) fn owner(&self) -> String {
-        self.users.owner(&self.name)
-    }
-
     /// Whether both come from one version of the users.
     pub(super) fn is_of_same_users(&self, other: &Identity) -> bool {
         Arc::ptr_eq(&self.users, &other.users)
-    }
-
-    /// The mark in the name of a session that this user has opened.
-    pub(super) fn mark(&self, session: SessionId) -> String {
-        self.users.mark(&self.owner(), &format!("{}.{}", session.slot, session.position))
     }
 }

@@ -2,12 +2,13 @@
 
 use super::context::{Consistency, Context};
 use super::error::{Error, Rejection, Unavailable, Unknown};
-use super::permission::Required;
+use super::ranges::HISTORY_MIB;
 use super::state::Service;
+use paxos_model::mvcc::{Mvcc, Required};
 use paxos_model::replica::message::{Act, Done};
 use paxos_model::replica::settings::{LEVEL, Settings};
-use paxos_runtime::cluster::level;
-use paxos_runtime::node::{Status, cluster_settings};
+use paxos_runtime::cluster::level::{self, Next};
+use paxos_runtime::node::{Common, Status, cluster_settings};
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,6 +24,8 @@ pub(crate) struct ClusterSettings {
     pub(crate) level: u32,
     /// Those in the log; at feature level 0, those of the file.
     pub(crate) in_force: Arc<Settings>,
+    /// The setting that the store keeps itself, from feature level 2 on.
+    pub(crate) history_mib: Option<u64>,
     /// Those in the node's configuration file.
     pub(crate) file: Arc<Settings>,
 }
@@ -35,12 +38,19 @@ impl Service {
     pub(crate) async fn settings(&self, context: &Context<'_>) -> Result<ClusterSettings, Error> {
         self.authorize(context, &Required::Health, Consistency::Local).await?;
         let state = self.authorized_state(context, &Required::Health, Consistency::Linearizable).await?;
-        Ok(self.beside_file(state.settings))
+        Ok(self.beside_file(state.settings, &state.machine))
     }
 
-    fn beside_file(&self, in_log: Option<Arc<Settings>>) -> ClusterSettings {
+    fn beside_file(&self, in_log: Option<Arc<Settings>>, store: &Mvcc) -> ClusterSettings {
+        let history_mib = store.released().is_none().then(|| store.history_bytes_max() >> 20);
         let (level, file) = (in_log.as_ref().map_or(0, |settings| settings.level), self.file.clone());
-        ClusterSettings { node: self.about.node, level, in_force: in_log.unwrap_or_else(|| file.clone()), file }
+        ClusterSettings {
+            node: self.about.node,
+            level,
+            in_force: in_log.unwrap_or_else(|| file.clone()),
+            history_mib,
+            file,
+        }
     }
 
     /// Changes settings for all nodes, at the same slot. `wanted` has their names and values.
@@ -51,11 +61,28 @@ impl Service {
     ) -> Result<ClusterSettings, Error> {
         self.authorize(context, &Required::Admin, Consistency::Linearizable).await?;
         let state = self.authorized_state(context, &Required::Admin, Consistency::Linearizable).await?;
+        if let Some(mib) = wanted.get(HISTORY_MIB) {
+            // It is another kind of entry in the log, and a request is done whole or not at all.
+            if wanted.len() > 1 {
+                return Err(Error::invalid(format!("{HISTORY_MIB} must be set in a request of its own")));
+            }
+            self.set_history(context, *mib).await?;
+            return Ok(ClusterSettings { history_mib: Some(*mib), ..self.beside_file(state.settings, &state.machine) });
+        }
         let present = state.settings.ok_or_else(|| level_too_low("settings can be changed"))?;
         let snapshot_every_max = self.versions.snapshot_every_max(self.members.all().into_keys());
-        let changes = cluster_settings::parse(wanted, &present, snapshot_every_max).map_err(Error::invalid)?;
+        let changes = cluster_settings::parse(wanted, &present, snapshot_every_max).map_err(|why| {
+            // Such an error ends with a list of the other settings.
+            let known = cluster_settings::fields(&present);
+            let lists = wanted.is_empty() || wanted.keys().any(|name| !known.contains_key(name));
+            Error::invalid(if lists && self.has_revisions() {
+                format!("{why}; the store has {HISTORY_MIB}")
+            } else {
+                why
+            })
+        })?;
         match self.act(context.deadline, context.operation(), Act::ChangeSettings(changes)).await? {
-            Done::Set { allowed: true, settings } => Ok(self.beside_file(settings)),
+            Done::Set { allowed: true, settings } => Ok(self.beside_file(settings, &state.machine)),
             Done::Set { allowed: false, .. } => {
                 Err(Error::invalid("another change came first, and now this one is not allowed"))
             }
@@ -63,25 +90,38 @@ impl Service {
         }
     }
 
-    /// Raises the feature level, if every node supports the next one. Returns the level.
+    /// Raises the feature level, one at a time, as far as every member supports. Returns the level.
     pub(crate) async fn upgrade(&self, context: &Context<'_>) -> Result<u32, Error> {
         self.authorize_by_quorum(context, &Required::Admin).await?;
-        let level = self.node.status().borrow().level;
-        if level >= LEVEL {
-            return Ok(level);
+        let mut log = self.node.common().borrow().clone();
+        let mut has_raised = false;
+        loop {
+            let level = log.settings.as_ref().map_or(0, |settings| settings.level);
+            let settings = match level::next(&log, &self.versions, &self.file, self.about.node) {
+                Next::Reached => return Ok(level),
+                Next::Behind(_) if has_raised => return Ok(level),
+                Next::Behind(behind) => {
+                    let nodes = behind.iter().map(|node| format!("node {node}")).collect::<Vec<_>>().join(" and ");
+                    return Err(Unavailable::NotUpgraded.because(format!(
+                        "{nodes} must first run a version that supports feature level {}, and be connected; nothing was changed",
+                        level + 1
+                    )));
+                }
+                Next::Ready(settings) => settings,
+            };
+            // If a node has become a member meanwhile, the raise is refused and that node is asked, too.
+            let settings = self.raise_level(context, settings).await?;
+            has_raised |= settings.level > level;
+            let is_complete = settings.complete_at() <= self.node.status().borrow().applied;
+            log = Common { settings: Some(settings), is_complete };
         }
-        let behind = level::behind(&self.versions, self.about.members.len() as u64, self.about.node);
-        if !behind.is_empty() {
-            let nodes = behind.iter().map(|node| format!("node {node}")).collect::<Vec<_>>().join(" and ");
-            return Err(Unavailable::NotUpgraded.because(format!(
-                "{nodes} must first run version {} or later, and be connected; nothing was changed",
-                env!("CARGO_PKG_VERSION")
-            )));
-        }
-        let settings = level::first_settings(&self.file, &self.versions);
+    }
+
+    /// Returns the settings after the attempt.
+    async fn raise_level(&self, context: &Context<'_>, settings: Arc<Settings>) -> Result<Arc<Settings>, Error> {
         match self.act_in_temporary_session(context.deadline, Act::RaiseLevel(settings)).await {
             // Whoever asked at the same time may have raised it first.
-            Ok(Done::Set { settings: Some(settings), .. }) => Ok(settings.level),
+            Ok(Done::Set { settings: Some(settings), .. }) => Ok(settings),
             Ok(other) => Err(Error::unexpected(&other)),
             Err(Error::Unknown(Unknown::NoAnswer, _)) => Err(Error::write_unknown(
                 "not every node has said in time that it supports the next level: one may hang. `kv upgrade status` shows which",

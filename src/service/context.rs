@@ -1,6 +1,7 @@
 //! What every operation is told beside its arguments.
 
-use super::caller::Caller;
+use super::caller::{Caller, Identity};
+use super::error::Error;
 use super::session_name::SessionName;
 use paxos_model::replica::message::OperationId;
 use tokio::time::Instant;
@@ -33,6 +34,11 @@ pub(crate) struct InSession {
 }
 
 impl Context<'_> {
+    /// Refuses a session that the caller, who has this `identity`, has not opened.
+    pub(super) fn check_session(&self, identity: &Identity) -> Result<(), Error> {
+        self.session.as_ref().map_or(Ok(()), |session| identity.check_session(Some(&session.name)))
+    }
+
     /// The operation's ID in its session, and the number below which the caller has all answers.
     pub(super) fn operation(&self) -> Option<(OperationId, u64)> {
         let InSession { name, sequence } = self.session.as_ref()?;

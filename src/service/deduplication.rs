@@ -1,5 +1,6 @@
 //! Remembers the writes that have an `Idempotency-Key`, so that a retry at any node is not applied
-//! a second time.
+//! a second time. This is the way below feature level 2. The raise freezes the tables, and they
+//! are read until their sessions expire.
 //!
 //! A *deduplication table* is an ordinary client session that all nodes share. Its operations are
 //! called *rows*: row N is the operation with sequence number N, and holds one write and the hash
@@ -32,10 +33,11 @@
 //! A table's rows are written sequentially, so idempotency keys are sharded by hash over several
 //! tables.
 
-use paxos_model::kv::{Put, Reply, Written};
+use paxos_model::kv::{Put, Written};
+use paxos_model::mvcc::{Command, Mvcc, Reply};
 use paxos_model::replica::executor::{Executor, Session};
 use paxos_model::replica::message::{Done, OperationId, SessionId};
-use paxos_runtime::{Command, KEY_MAX, Machine};
+use paxos_runtime::KEY_MAX;
 use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -193,7 +195,7 @@ pub(super) fn first_marker(table: usize) -> Command {
 }
 
 /// The ticket of `session`, if it is table `number`. Its latest result tells.
-fn ticket(session: &Session<Machine>, number: usize) -> Option<SessionId> {
+fn ticket(session: &Session<Mvcc>, number: usize) -> Option<SessionId> {
     let is_label = |done: &_| match done {
         Done::Applied(Reply::Written(results)) => match results.as_slice() {
             [Written::Conflict(entry)] => *entry.key == *label(number),
@@ -210,7 +212,7 @@ fn ticket(session: &Session<Machine>, number: usize) -> Option<SessionId> {
 
 impl Table {
     /// Table `number`, if the applied state has it.
-    pub(super) fn find(executor: &Executor<Machine>, number: usize) -> Option<Table> {
+    pub(super) fn find(executor: &Executor<Mvcc>, number: usize) -> Option<Table> {
         let clients = executor.sessions.iter().filter(|(_, session)| session.owner.is_none());
         let mut open: Vec<_> = clients.filter_map(|(id, session)| Some((ticket(session, number)?, *id))).collect();
         open.sort_unstable();
@@ -224,7 +226,7 @@ impl Table {
     /// Reads the rows written since the last call, and returns whether the table is still valid.
     /// It becomes invalid for all nodes if its session ends, or if a client guesses the session's
     /// name and uses it.
-    pub(super) fn read(&mut self, executor: &Executor<Machine>) -> bool {
+    pub(super) fn read(&mut self, executor: &Executor<Mvcc>) -> bool {
         let Some(session) = executor.sessions.get(&self.session) else { return false };
         for (number, done) in session.done.range(self.next..) {
             let row = match done {

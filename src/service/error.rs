@@ -1,6 +1,6 @@
 //! Why an operation has no result. Each API translates these errors into its own codes.
 
-use paxos_model::kv::Entry;
+use paxos_model::mvcc;
 use paxos_model::replica::message::{Refusal, Uncertainty};
 use std::fmt::{self, Debug, Display};
 
@@ -9,8 +9,15 @@ use std::fmt::{self, Debug, Display};
 pub(crate) enum Error {
     /// The caller's fault. Nothing was done, and the same request would fail again.
     Rejected(Rejection, String),
-    /// The condition of a write does not hold for this entry. Nothing was done.
-    ConditionFailed(Entry),
+    /// The store of feature level 2 refuses the request, for a reason that no [`Rejection`] names.
+    /// Nothing was done.
+    Store(mvcc::Error),
+    /// The condition of a write does not hold for the key, which has this version if it has a
+    /// value. Nothing was done.
+    ConditionFailed(Option<u64>),
+    /// A released command or query came after the raise to feature level 2. Nothing was done, and
+    /// the service submits the operation again in the form of that level.
+    Outdated,
     /// Nothing was done, and nothing will be. Another attempt may succeed.
     Unavailable(Unavailable, String),
     /// The operation was done once or not at all.
@@ -127,9 +134,35 @@ impl Error {
         Unavailable::NoAnswer.because(format!("{why}; nothing was changed"))
     }
 
+    /// The applied state went back: when the store is full, the replica restarts from its stored
+    /// state. Clients may already have seen a newer one.
+    pub(super) fn restarted() -> Error {
+        Unavailable::NoAnswer.because("the replica has restarted, since its store is full; ask another")
+    }
+
+    /// The error for `record`, which fails a condition.
+    pub(crate) fn condition_failed(record: &mvcc::Record) -> Error {
+        Error::ConditionFailed((!record.value.is_empty()).then_some(record.ver))
+    }
+
+    /// This error, if an earlier submission of the operation may have been done.
+    pub(super) fn or_unknown(self) -> Error {
+        match self {
+            Error::Unavailable(..) => Error::write_unknown("the node could not find out in time what was done"),
+            other => other,
+        }
+    }
+
     /// Nobody knows whether a write was carried out.
     pub(crate) fn write_unknown(why: &str) -> Error {
         Unknown::NoAnswer.because(why)
+    }
+
+    /// A session has kept the reply to another kind of request under the caller's sequence number.
+    pub(super) fn number_reused() -> Error {
+        let why =
+            "this sequence number of the session belongs to another kind of request; this one was not carried out";
+        Rejection::IdempotencyKeyReused.because(why)
     }
 
     /// The node answered a request with something that does not belong to it. The text names only
@@ -137,6 +170,22 @@ impl Error {
     pub(super) fn unexpected(answer: &(impl Debug + ?Sized)) -> Error {
         let kind: String = format!("{answer:?}").chars().take_while(char::is_ascii_alphabetic).collect();
         Error::Internal(format!("the state machine answers {kind}, which belongs to another kind of request"))
+    }
+}
+
+impl From<mvcc::Error> for Error {
+    fn from(error: mvcc::Error) -> Error {
+        let rejection = match error {
+            mvcc::Error::LevelTooLow => Rejection::LevelTooLow,
+            mvcc::Error::NoCredentials => Rejection::NoCredentials,
+            mvcc::Error::UnknownCaller => Rejection::UnknownCaller,
+            mvcc::Error::Denied(..) => Rejection::Denied,
+            mvcc::Error::NoUsers => Rejection::NoUsers,
+            mvcc::Error::NoSuchUser => Rejection::NoSuchUser,
+            mvcc::Error::IdempotencyKeyReused => Rejection::IdempotencyKeyReused,
+            _ => return Error::Store(error),
+        };
+        rejection.because(error.to_string())
     }
 }
 
@@ -177,12 +226,12 @@ impl Display for Error {
             Error::Rejected(_, why) | Error::Unavailable(_, why) | Error::Unknown(_, why) | Error::Internal(why) => {
                 f.write_str(why)
             }
-            Error::ConditionFailed(entry) if entry.val.is_empty() => {
-                f.write_str("the condition does not hold: the key has no value")
+            Error::Store(error) => Display::fmt(error, f),
+            Error::ConditionFailed(None) => f.write_str("the condition does not hold: the key has no value"),
+            Error::ConditionFailed(Some(ver)) => {
+                write!(f, "the condition does not hold: the key has the version \"{ver}\"")
             }
-            Error::ConditionFailed(entry) => {
-                write!(f, "the condition does not hold: the key has the version \"{}\"", entry.ver)
-            }
+            Error::Outdated => f.write_str("the feature level has just been raised; the request was not carried out"),
         }
     }
 }

@@ -6,17 +6,16 @@
 //!
 //! Access control is enforced from then on. Nodes of the first release would not enforce it. To
 //! exclude them, the node first raises the cluster's feature level, the protocol version that all
-//! members must support.
+//! members must support. A *prepared* token leaves access control as it is, and needs level 2.
 
-use super::users::set_first_token;
-use paxos_model::replica::message::Act;
-use paxos_model::replica::settings::Settings;
+use super::error::Error;
+use super::state::Service;
+use super::submit::OWN_TIMEOUT;
+use paxos_model::mvcc::{FirstToken, Maintenance, Reply};
+use paxos_model::replica::message::{Act, Done};
 use paxos_runtime::cluster::level::{behind, first_settings};
-use paxos_runtime::cluster::maintenance::submit_apart;
-use paxos_runtime::machine::users::{check_name, hash, new_token};
-use paxos_runtime::node::NodeHandle;
+use paxos_runtime::machine::users::{check_name, hash, new_token, random_text};
 use paxos_runtime::telemetry::log_throttle;
-use paxos_runtime::transport::PeerVersions;
 use paxos_runtime::transport::pins::fence_in;
 use paxos_runtime::util::private_files::NewFile;
 use paxos_runtime::util::strict_json::Object;
@@ -24,11 +23,10 @@ use serde::{Deserialize, Serialize};
 use std::fmt::Display;
 use std::fs;
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::Path;
 use std::time::Duration;
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 /// The name of the file in a node's data directory.
 pub const FILE: &str = paxos_runtime::storage::NEW_TOKEN_FILE;
@@ -43,18 +41,31 @@ struct NewToken {
     hash: String,
     /// Tells this token from earlier ones, so that each is brought into the log once.
     number: String,
+    /// Whether the enforcement of permissions stays as it is. The releases refuse this field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    prepare: bool,
 }
 
 /// Creates and returns a token for `user`. It becomes valid once the node with this data directory
 /// has committed it to the log.
 pub fn make(data: &Path, user: &str) -> Result<String, String> {
+    leave(data, user, false)
+}
+
+/// Like [`make`], but permissions do not come to be enforced. So the administrator can make the
+/// other users, and hand out their tokens, first.
+pub fn prepare(data: &Path, user: &str) -> Result<String, String> {
+    leave(data, user, true)
+}
+
+fn leave(data: &Path, user: &str, prepare: bool) -> Result<String, String> {
     check_name(user)?;
     if let Some(why) = fence_in(data)? {
         return Err(format!("{}: no token is made at this node, because it is fenced: {why}", data.display()));
     }
     let token = new_token();
     let number = format!("{:032x}", rand::random::<u128>());
-    let content = NewToken { user: user.to_owned(), hash: hash(&token), number };
+    let content = NewToken { user: user.to_owned(), hash: hash(&token), number, prepare };
     let write = || -> io::Result<()> {
         let mut file = NewFile::in_data_directory(&data.join(FILE))?;
         file.write_all(&serde_json::to_vec(&content)?)?;
@@ -70,37 +81,34 @@ fn read(file: &Path) -> io::Result<NewToken> {
 }
 
 /// Watches the data directory for a token hash that `node token` has left, and commits it to the
-/// log. Runs until the task is aborted. `members` is the number of nodes in the configuration file,
-/// or 0 if the node joins a cluster.
-pub(crate) async fn run(
-    node: NodeHandle,
-    versions: Arc<PeerVersions>,
-    (members, this_node): (u64, u64),
-    settings: Arc<Settings>,
-    data: PathBuf,
-) {
-    let file = data.join(FILE);
+/// log. Runs until the task is aborted.
+pub(crate) async fn run(service: Service) {
+    // A node that joins a cluster has no members in its file.
+    let (members, this_node) = (service.about.members.len() as u64, service.about.node);
+    let (versions, file) = (&service.versions, service.about.data.join(FILE));
     loop {
         // The disk may hang.
         let of_disk = file.clone();
         let found = spawn_blocking(move || found(&of_disk)).await.unwrap_or_default();
         if let Some(new) = found {
             let waits = |why: &dyn Display| log_throttle::warn("the new token does not count yet", "new token", why);
-            let level = node.status().borrow().level;
+            let level = service.status.borrow().level;
             // A node that joins a cluster learns the level from the others.
-            let behind = if level == 0 && members > 0 { behind(&versions, members, this_node) } else { Vec::new() };
+            let behind = if level == 0 && members > 0 { behind(versions, members, this_node) } else { Vec::new() };
             if !behind.is_empty() {
                 waits(&format_args!("nodes {behind:?} must run this version first, and be connected"));
             } else if level == 0 && members > 0 {
-                submit_apart(&node, Act::RaiseLevel(first_settings(&settings, &versions))).await;
-            } else if !set_first_token(&node, &new.number, this_node, &new.user, &new.hash).await {
-                waits(&"the log did not take it; the node tries again");
+                let raise = Act::RaiseLevel(first_settings(&service.file, versions));
+                let _ = service.act_in_temporary_session(Instant::now() + OWN_TIMEOUT, raise).await;
+            } else if let Err(error) = service.add_first_token(new.of_node(this_node)).await {
+                waits(&format_args!("the log did not take it, and the node tries again: {error}"));
             } else {
                 let of_disk = file.clone();
                 // `node token` may have left another token meanwhile.
                 let remove =
                     move || if read(&of_disk)?.number == new.number { fs::remove_file(of_disk) } else { Ok(()) };
                 match spawn_blocking(remove).await {
+                    Ok(Ok(())) if new.prepare => tracing::info!(user = new.user, "the new token is in effect"),
                     Ok(Ok(())) => {
                         tracing::info!(user = new.user, "the new token is in effect; clients must authenticate")
                     }
@@ -110,6 +118,28 @@ pub(crate) async fn run(
             }
         }
         sleep(PAUSE).await;
+    }
+}
+
+impl NewToken {
+    fn of_node(&self, node: u64) -> FirstToken {
+        let [number, name, hash] = [&self.number, &self.user, &self.hash].map(|text| text.as_str().into());
+        FirstToken { node, number, name, hash, secret: random_text().into(), enforce: !self.prepare }
+    }
+}
+
+impl Service {
+    /// Makes the user of `token` an administrator, unless the token has counted before.
+    pub(super) async fn add_first_token(&self, token: FirstToken) -> Result<(), Error> {
+        let deadline = Instant::now() + OWN_TIMEOUT;
+        match self.add_first_token_released(deadline, &token).await {
+            Err(Error::Outdated) => {}
+            added => return added,
+        }
+        match self.act(deadline, None, Act::Apply(Maintenance::FirstToken(token).into())).await? {
+            Done::Applied(Reply::Returned(returned)) => Ok(returned.result.clone().map(drop)?),
+            other => Err(Error::unexpected(&other)),
+        }
     }
 }
 

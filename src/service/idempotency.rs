@@ -1,9 +1,10 @@
 //! Idempotency keys: a caller who sends a write again with the same key, to any node, gets the
 //! first answer, and the write is carried out once.
 //!
-//! To recognise a retry, the cluster records these writes in deduplication tables: client sessions
-//! that all nodes share. [`super::deduplication`] describes their format, and why no write is
-//! carried out twice. This file hashes the keys, opens tables and submits their rows.
+//! From feature level 2 on, the state machine remembers the keys. Below it, the cluster records
+//! these writes in deduplication tables: client sessions that all nodes share.
+//! [`super::deduplication`] describes their format, and why no write is carried out twice. This
+//! file hashes the keys, opens tables and submits their rows.
 //!
 //! # Owners
 //!
@@ -19,15 +20,16 @@
 use super::context::{Consistency, Context};
 use super::deduplication::{self, Record, Row, TABLES, Table};
 use super::error::{Error, Rejection, Unavailable};
-use super::permission::{Keys, Required};
 use super::state::Service;
+use super::writes::Answered;
 use crc32fast::Hasher;
-use paxos_model::kv::{Entry, Put, Written};
+use paxos_model::kv::Put;
+use paxos_model::mvcc::{self, KeyRange, Request, Required, Users, WithLease};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::message::{Act, Done, OperationId};
-use paxos_runtime::machine::Hosted;
 use sha2::{Digest, Sha256};
-use std::sync::{Mutex, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::MutexGuard;
 use tokio::time::{Instant, timeout_at};
 
@@ -48,8 +50,8 @@ pub(super) struct HashedKey {
     name: u128,
     /// The hash from before the first user was made, or before all users were removed.
     former_name: Option<u128>,
-    /// `None` if there are no users.
-    owner: Option<String>,
+    /// `None` if permissions are not enforced.
+    owner: Option<Arc<str>>,
     /// The version of the users that says so.
     users_version: u64,
     /// What the write requires.
@@ -62,20 +64,8 @@ pub(super) struct HashedKey {
 /// from before that version could be applied. With them, few writes must lock a second table.
 pub(super) type FinalNames = [Mutex<Option<(u64, Vec<u128>)>>; TABLES];
 
-/// The result of a write.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Answered {
-    pub(crate) written: Written,
-    /// Whether an earlier request with the same idempotency key was carried out, and not this one.
-    pub(crate) repeated: bool,
-}
-
-impl Answered {
-    /// The result of a write that was carried out or refused now.
-    pub(super) fn first(written: Written) -> Answered {
-        Answered { written, repeated: false }
-    }
-}
+/// For each table: whether a state at feature level 2 lacks it, so that it never has a row again.
+pub(super) type TablesGone = [AtomicBool; TABLES];
 
 /// The hash of the idempotency key `text` of this `owner`.
 fn name_of(owner: Option<&str>, text: &str) -> u128 {
@@ -86,54 +76,136 @@ fn name_of(owner: Option<&str>, text: &str) -> u128 {
     u128::from_be_bytes(*hash.first_chunk().expect("the hash is longer"))
 }
 
-impl Service {
-    /// The stored form of the `key` with which the caller writes `put`.
-    pub(super) async fn hash_key(
-        &self,
-        context: &Context<'_>,
-        key: IdempotencyKey<'_>,
-        put: &Put,
-    ) -> Result<HashedKey, Error> {
-        let IdempotencyKey { text, condition } = key;
+/// The owner that `caller` is among `users`. `None` if permissions are not enforced.
+fn owner_of(users: &Users, caller: &mvcc::Caller) -> Option<Arc<str>> {
+    users.user_of(caller).filter(|_| users.are_enforced()).map(|user| user.owner.clone())
+}
+
+impl IdempotencyKey<'_> {
+    fn check(&self, context: &Context<'_>) -> Result<(), Error> {
         let refused = |why: &str| Err(Rejection::InvalidIdempotencyKey.because(why));
-        if !(1..=LENGTH_MAX).contains(&text.len()) {
+        if !(1..=LENGTH_MAX).contains(&self.text.len()) {
             return refused(&format!("an idempotency key must have 1 to {LENGTH_MAX} bytes"));
         }
         if context.session.is_some() {
             return refused("a request has either an idempotency key or a session");
         }
-        let (record, required) =
-            (self.published_permissions(context).await?, Required::Write(Keys::One(put.key.clone())));
-        let owner = self.authorize_against(context, &required, &record)?.map(|identity| identity.owner());
-        let former_name = match owner {
-            Some(_) => Some(name_of(None, text)),
-            None => context.caller.former_owner(&*self.users_of(&record)?).map(|owner| name_of(Some(owner), text)),
-        };
+        Ok(())
+    }
+
+    /// The checksum of `write`. Without a lease it is the one that the releases store.
+    fn checksum(&self, write: &mvcc::Write) -> u32 {
+        let ver = write.ver.map(|ver| ver.to_string()).unwrap_or_default();
+        let lease = (write.lease != WithLease::None).then(|| json_of(&write.lease));
+        let parts = [&write.key, &write.value, ver.as_bytes()].into_iter().chain(self.condition.iter().copied());
         let mut checksum = Hasher::new();
-        let ver = put.ver.map(|ver| ver.to_string()).unwrap_or_default();
-        for part in [put.key.as_bytes(), put.val.as_bytes(), ver.as_bytes()].into_iter().chain(condition) {
+        for part in parts.chain(lease.as_deref()) {
             checksum.update(&part.len().to_le_bytes());
             checksum.update(part);
         }
-        let name = name_of(owner.as_deref(), text);
-        Ok(HashedKey { name, former_name, owner, users_version: record.0, required, request: checksum.finalize() })
+        checksum.finalize()
     }
+
+    /// The form in which the state machine remembers this key of `request`.
+    pub(super) fn of_request(&self, context: &Context<'_>, request: &Request) -> Result<mvcc::IdempotencyKey, Error> {
+        self.check(context)?;
+        let checksum = match request {
+            Request::Write(write) => self.checksum(write),
+            _ => crc32fast::hash(&json_of(request)),
+        };
+        let name = name_of(None, self.text);
+        Ok(mvcc::IdempotencyKey { name: ((name >> 64) as u64, name as u64), checksum })
+    }
+}
+
+fn json_of(value: &impl serde::Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).expect("every request has a form in JSON")
+}
+
+impl Service {
+    /// The form in which the tables have the `key` of the caller's `write`.
+    pub(super) async fn hash_key(
+        &self,
+        context: &Context<'_>,
+        key: &IdempotencyKey<'_>,
+        write: &mvcc::Write,
+    ) -> Result<HashedKey, Error> {
+        key.check(context)?;
+        let record = self.published_permissions(context).await?;
+        let required = Required::Write(KeyRange::one(write.key.clone()));
+        self.authorize_against(context, &required, &record)?;
+        let (users, caller) = (self.users_of(&record), self.caller(context));
+        let owner = owner_of(&users, &caller);
+        let former_name = match owner {
+            Some(_) => Some(name_of(None, key.text)),
+            None => {
+                let former = users.user_of(&caller).or(users.former_user_of(&caller));
+                former.map(|user| name_of(Some(&user.owner), key.text))
+            }
+        };
+        let name = name_of(owner.as_deref(), key.text);
+        Ok(HashedKey { name, former_name, owner, users_version: record.0, required, request: key.checksum(write) })
+    }
+
+    /// The answer that the caller's `write` with this `key` got before the raise to feature level
+    /// 2, if a table still has it. This node must have applied the raise.
+    pub(super) async fn answer_before_raise(
+        &self,
+        context: &Context<'_>,
+        key: &IdempotencyKey<'_>,
+        write: &mvcc::Write,
+    ) -> Result<Option<Answered>, Error> {
+        if self.tables_gone.iter().all(|is_gone| is_gone.load(Ordering::Relaxed)) {
+            return Ok(None);
+        }
+        let once = self.hash_key(context, key, write).await?;
+        for name in [once.name].into_iter().chain(once.former_name) {
+            let number = table_of(name);
+            if self.tables_gone[number].load(Ordering::Relaxed) {
+                continue;
+            }
+            let state = self.applied_state(context.deadline, 0).await?;
+            if state.machine.released().is_some() {
+                return Err(Error::restarted());
+            }
+            let record = {
+                let mut known = self.lock_table(context.deadline, number).await?;
+                if !known.as_mut().is_some_and(|table| table.read(&state)) {
+                    *known = Table::find(&state, number);
+                }
+                self.tables_gone[number].store(known.is_none(), Ordering::Relaxed);
+                known.as_ref().and_then(|table| table.record(name))
+            };
+            // Under the former name, another request with this text may be that of another client.
+            if let Some(record) = record.filter(|record| name == once.name || record.request == once.request) {
+                self.authorize_by_quorum(context, &once.required).await?;
+                return Ok(Some(Answered { revision: Some(1), ..once.answer(&record, write)? }));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// The number of the table that remembers the key with this hash.
+fn table_of(name: u128) -> usize {
+    (name % TABLES as u128) as usize
 }
 
 impl HashedKey {
     /// The number of the table that remembers this key.
     fn table(&self) -> usize {
-        (self.name % TABLES as u128) as usize
+        table_of(self.name)
     }
 
     /// The answer to a request whose key has `record`.
-    fn answer(&self, record: &Record, put: &Put) -> Result<Answered, Error> {
+    fn answer(&self, record: &Record, write: &mvcc::Write) -> Result<Answered, Error> {
         if record.request != self.request {
             let why = "another request had the same idempotency key; this one was not carried out";
             return Err(Rejection::IdempotencyKeyReused.because(why));
         }
-        let entry = Entry { key: put.key.clone(), val: put.val.clone(), ver: record.ver };
-        Ok(Answered { written: Written::Applied(entry), repeated: true })
+        let (key, value) = (write.key.clone(), write.value.clone());
+        let record = mvcc::Record { key, value, ver: record.ver, ..mvcc::Record::default() };
+        Ok(Answered { record, is_conflict: false, repeated: true, revision: None })
     }
 }
 
@@ -156,7 +228,7 @@ impl Service {
         &self,
         context: &Context<'_>,
         once: &HashedKey,
-        put: &Put,
+        write: &mvcc::Write,
     ) -> Result<Option<Answered>, Error> {
         let Some(name) = once.former_name else { return Ok(None) };
         let former = HashedKey { name, ..once.clone() };
@@ -169,7 +241,7 @@ impl Service {
         if is_among_final() == Some(false) {
             return Ok(None);
         }
-        let mut known = self.lock_table(context.deadline, &former).await?;
+        let mut known = self.lock_table(context.deadline, former.table()).await?;
         self.read_table(context, &former, &mut known, 0).await?;
         if is_among_final().is_none() {
             if let Some((id, acknowledged_below, command)) = known.as_ref().map(Table::next_empty_row) {
@@ -181,13 +253,19 @@ impl Service {
         }
         // Another request with this text may be that of another client.
         let record = known.as_ref().and_then(|table| table.record(name));
-        Ok(record.and_then(|record| once.answer(&record, put).ok()))
+        Ok(record.and_then(|record| once.answer(&record, write).ok()))
     }
 
-    /// Writes `put` in a row of a table, unless an earlier row has the idempotency key `once`.
-    pub(super) async fn put_once(&self, context: &Context<'_>, once: &HashedKey, put: Put) -> Result<Answered, Error> {
+    /// Does `write` as `put` in a row of a table, unless an earlier row has the key `once`.
+    pub(super) async fn put_once(
+        &self,
+        context: &Context<'_>,
+        once: &HashedKey,
+        write: &mvcc::Write,
+        put: Put,
+    ) -> Result<Answered, Error> {
         let deadline = context.deadline;
-        let mut known = self.lock_table(deadline, once).await?;
+        let mut known = self.lock_table(deadline, once.table()).await?;
         loop {
             if Instant::now() >= deadline {
                 return Err(late());
@@ -198,7 +276,7 @@ impl Service {
                 continue;
             };
             if let Some(record) = table.record(once.name) {
-                return once.answer(&record, &put);
+                return once.answer(&record, write);
             }
             let (id, acknowledged_below, command) = table.next_row(once.name, once.request, put.clone());
             let done = self.act(deadline, Some((id, acknowledged_below)), Act::Apply(command)).await;
@@ -214,7 +292,7 @@ impl Service {
                 && let Some(row) = Row::parse(reply)
                 && row.is_of(once.name, once.request)
             {
-                return Ok(Answered::first(row.written));
+                return Ok(row.written.into());
             }
         }
     }
@@ -224,17 +302,17 @@ impl Service {
         &self,
         context: &Context<'_>,
         once: &HashedKey,
-        put: &Put,
+        write: &mvcc::Write,
     ) -> Result<Option<Answered>, Error> {
-        let mut known = self.lock_table(context.deadline, once).await?;
+        let mut known = self.lock_table(context.deadline, once.table()).await?;
         let confirmed = self.confirm(context.deadline, Consistency::Linearizable).await?;
         self.read_table(context, once, &mut known, confirmed).await?;
         let record = known.as_ref().and_then(|table| table.record(once.name));
-        record.map(|record| once.answer(&record, put)).transpose()
+        record.map(|record| once.answer(&record, write)).transpose()
     }
 
-    async fn lock_table(&self, deadline: Instant, once: &HashedKey) -> Result<MutexGuard<'_, Option<Table>>, Error> {
-        timeout_at(deadline, self.deduplication[once.table()].lock()).await.map_err(|_| late())
+    async fn lock_table(&self, deadline: Instant, number: usize) -> Result<MutexGuard<'_, Option<Table>>, Error> {
+        timeout_at(deadline, self.deduplication[number].lock()).await.map_err(|_| late())
     }
 
     /// Reads what the applied state has of the table, with everything below `slot`. In that state
@@ -247,8 +325,12 @@ impl Service {
         slot: Slot,
     ) -> Result<(), Error> {
         let executor = self.applied_state(context.deadline, slot).await?;
-        let identity = self.authorize_against(context, &once.required, &executor.machine.permissions())?;
-        if identity.map(|identity| identity.owner()) != once.owner {
+        if executor.machine.released().is_none() {
+            return Err(Error::Outdated);
+        }
+        let permissions = executor.machine.permissions();
+        self.authorize_against(context, &once.required, &permissions)?;
+        if owner_of(&self.users_of(&permissions), &self.caller(context)) != once.owner {
             return Err(Unavailable::Busy.because("the users have just changed; the request was not carried out"));
         }
         if !known.as_mut().is_some_and(|table| table.read(&executor)) {
@@ -275,16 +357,16 @@ impl Service {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use paxos_model::kv::Reply;
     use paxos_model::machine::StateMachine;
+    use paxos_model::mvcc::{Command, Mvcc, Reply};
     use paxos_model::replica::configuration::Configuration;
     use paxos_model::replica::executor::{Executor, Verdict};
     use paxos_model::replica::message::{Entry as LogEntry, Operation, SessionId};
-    use paxos_runtime::{Command, KEY_MAX, Machine};
+    use paxos_runtime::KEY_MAX;
 
     /// The applied state of a cluster, to which a test adds operations one by one.
     #[derive(Default)]
-    struct Log(Executor<Machine>);
+    struct Log(Executor<Mvcc>);
 
     impl Log {
         fn apply(&mut self, operation: Operation<Command>) -> Option<Done<Reply>> {
@@ -322,7 +404,7 @@ mod tests {
     /// carry 64 such commands.
     fn is_let_in(command: &Command) -> bool {
         let Command::Write { puts, .. } = command else { return false };
-        puts.iter().all(|put| (1..=KEY_MAX).contains(&put.key.len())) && Machine::size(command) < (72 << 20) / 64
+        puts.iter().all(|put| (1..=KEY_MAX).contains(&put.key.len())) && Mvcc::size(command) < (72 << 20) / 64
     }
 
     fn put(val: &str) -> Put {

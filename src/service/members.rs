@@ -7,8 +7,9 @@ use super::cluster::level_too_low;
 use super::context::{Consistency, Context};
 use super::error::{Error, Unavailable};
 use super::join_command::{is_loopback, join_command, word};
-use super::permission::Required;
+use super::node::of_replica;
 use super::state::Service;
+use paxos_model::mvcc::Required;
 use paxos_model::replica::configuration::{Configuration, Role};
 use paxos_model::replica::message::Act;
 use paxos_model::replica::registration::Promotion;
@@ -16,7 +17,6 @@ use paxos_model::replica::settings::Settings;
 use paxos_runtime::cluster::Member;
 use paxos_runtime::cluster::desired::{Desired, Step};
 use paxos_runtime::config::{check_address, split};
-use paxos_runtime::machine::Hosted;
 use paxos_runtime::node::Common;
 use paxos_runtime::{Command, transport};
 use stateright::actor::Id;
@@ -129,14 +129,18 @@ impl Service {
             }
             self.authorize(context, &Required::Health, Consistency::Local).await?;
         }
+        let members = self.listed_members(&common);
+        Ok(Membership { members, is_complete: common.is_complete, is_settled: is_settled(&common) })
+    }
+
+    pub(super) fn listed_members(&self, common: &Common) -> Vec<ListedMember> {
         let settings = common.settings.as_deref();
         let listed = |(node, addresses)| {
             let store = settings.and_then(|settings| settings.registration(id(node))).map(|of| of.store.to_string());
             let standing = settings.map_or(Standing::Voter, |settings| standing(settings, id(node)));
             ListedMember { node, standing, addresses, store: store.filter(|store| !store.is_empty()) }
         };
-        let members = self.members.of(settings).into_iter().chain(self.members.leaving(&common)).map(listed).collect();
-        Ok(Membership { members, is_complete: common.is_complete, is_settled: is_settled(&common) })
+        self.members.of(settings).into_iter().chain(self.members.leaving(common)).map(listed).collect()
     }
 
     /// Adds a node, unless there is one at its addresses.
@@ -270,6 +274,7 @@ impl Service {
                     // The caller may have been removed during a wait or a probe.
                     let authorized = self.authorize_by_quorum(context, &Required::Admin).await;
                     authorized.map_err(|error| stopped(has_acted, error))?;
+                    let act = of_replica(act).ok_or_else(|| Error::unexpected(&desired))?;
                     self.act_in_temporary_session(context.deadline, act).await?;
                     has_acted = true;
                 }

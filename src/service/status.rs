@@ -2,8 +2,8 @@
 
 use super::context::{Consistency, Context};
 use super::error::{Error, Unavailable};
-use super::permission::Required;
 use super::state::{About, Service};
+use paxos_model::mvcc::{Required, Revision};
 use paxos_model::replica::settings::Settings;
 use paxos_runtime::cluster::Member;
 use paxos_runtime::node::{Status, gauges};
@@ -19,6 +19,18 @@ use tokio::time::timeout;
 
 /// How long a request waits for the disk to tell how much it holds.
 const DISK_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long it waits meanwhile for the node loop to tell its revisions.
+const LOOP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The numbers of the store of feature level 2.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Revisions {
+    pub(crate) present: Revision,
+    /// The revisions below this one cannot be read; 0 if all can.
+    pub(crate) compacted: Revision,
+    history_bytes: u64,
+    leases: usize,
+}
 
 /// The state of a node, as of its latest step.
 pub(crate) struct NodeStatus {
@@ -34,6 +46,8 @@ pub(crate) struct NodeStatus {
     pub(crate) fenced: Option<Arc<str>>,
     /// The size of its data directory; `None` if the disk does not tell in time.
     pub(crate) store_bytes: Option<u64>,
+    /// `None` below feature level 2, or if the node loop does not tell in time.
+    pub(crate) revisions: Option<Revisions>,
 }
 
 impl Service {
@@ -53,8 +67,7 @@ impl Service {
             return readiness;
         }
         let Err(error) = self.readiness(context).await else { return Ok(()) };
-        let users = self.permissions.borrow().clone().and_then(|record| self.users_of(&record).ok());
-        // A probe is not looked up, since it would count as a denied request.
+        let users = self.permissions.borrow().clone().map(|record| self.users_of(&record));
         let may_know = users.is_some_and(|users| {
             !users.are_enforced() || context.caller.has_credentials() && context.caller.identify(&users).is_ok()
         });
@@ -82,7 +95,7 @@ impl Service {
     pub(crate) async fn status(&self, context: &Context<'_>) -> Result<NodeStatus, Error> {
         // The disk may be slow, so the caller is looked at both before and after it.
         self.authorize(context, &Required::Health, Consistency::Local).await?;
-        let store_bytes = bytes_on_disk(&self.about.data).await;
+        let (store_bytes, revisions) = tokio::join!(bytes_on_disk(&self.about.data), self.revisions());
         let look = || {
             // A statement of its own ends the borrow. A second one would wait behind the node loop,
             // which waits for the first.
@@ -96,15 +109,40 @@ impl Service {
                 removed: self.is_removed(),
                 fenced: self.node.fenced(),
                 store_bytes,
+                revisions,
             }
         };
         self.authorized_look(context, &Required::Health, look).await
     }
 
+    async fn revisions(&self) -> Option<Revisions> {
+        if !self.has_revisions() {
+            return None;
+        }
+        let store = timeout(LOOP_TIMEOUT, self.node.applied()).await.ok()?.ok()?.machine;
+        let (present, compacted, leases) = (store.revision(), store.compacted().max(0), store.leases().len());
+        Some(Revisions { present, compacted, history_bytes: store.history_bytes(), leases })
+    }
+
+    /// Sets the gauges of feature level 2. They are 0 below it, and keep their values if the node
+    /// loop does not tell.
+    fn tell_store(&self, revisions: Option<Revisions>) {
+        let set = |name, value| ::metrics::gauge!(name, "node" => self.about.node.to_string()).set(value);
+        set("paxos_watches", self.streams.count() as f64);
+        if let Some(revisions) = revisions.or_else(|| (!self.has_revisions()).then(Revisions::default)) {
+            set("paxos_revision", revisions.present as f64);
+            set("paxos_compacted_revision", revisions.compacted as f64);
+            set("paxos_history_bytes", revisions.history_bytes as f64);
+            set("paxos_leases", revisions.leases as f64);
+        }
+    }
+
     /// The metrics of this process, as the installed recorder renders them.
     pub(crate) async fn metrics(&self, context: &Context<'_>) -> Result<String, Error> {
-        let NodeStatus { about, replica, members, refuses, fenced, store_bytes, .. } = self.status(context).await?;
+        let NodeStatus { about, replica, members, refuses, fenced, store_bytes, revisions, .. } =
+            self.status(context).await?;
         gauges::tell_node(about.node, &replica, self.node.queued(), store_bytes);
+        self.tell_store(revisions);
         metrics::tell_fenced(about.node, fenced.is_some());
         // The gauge of a removed peer must not keep its last value.
         let peers = members.keys().copied().chain(self.refused_stores.ever_refused());
@@ -141,7 +179,7 @@ impl Service {
 
 /// The disk space that the files of a directory take, in bytes. A sparse file takes less than its
 /// length. `None` if the disk does not tell in time.
-async fn bytes_on_disk(directory: &Path) -> Option<u64> {
+pub(super) async fn bytes_on_disk(directory: &Path) -> Option<u64> {
     static TURN: Semaphore = Semaphore::const_new(1);
     let directory = directory.to_owned();
     ask_disk(&TURN, DISK_TIMEOUT, move || {

@@ -6,15 +6,14 @@ use super::auth_cache::Moment;
 use super::context::{Consistency, Context};
 use super::error::{Error, Unavailable};
 use super::state::Service;
-use futures_util::FutureExt;
-use paxos_model::kv::{Answer, Entry, Query, Reply};
+use paxos_model::kv::Entry;
+use paxos_model::mvcc::{Answer, Command, Mvcc, Query, Reply};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::{Act, Done, OperationId, Uncertainty};
-use paxos_runtime::cluster::maintenance::apart;
+use paxos_model::replica::message::{Act, Done, OperationId, Outcome, Request, Uncertainty};
 use paxos_runtime::machine::users::{USERS_KEY, record_of};
 use paxos_runtime::node::ClientAnswer;
-use paxos_runtime::{Command, Machine, Outcome, Request};
+use paxos_runtime::{OutcomeOf, RequestOf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -22,6 +21,8 @@ use tokio::time::{Instant, timeout_at};
 /// How long an operation keeps waiting for the node after its deadline. The replica normally
 /// answers by the deadline, but is late if the node waits for its disk or is short of CPU time.
 const GRACE: Duration = Duration::from_millis(250);
+/// The time for one attempt of an operation that the node does for itself.
+pub(super) const OWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Milliseconds until `deadline`; at least 1.
 fn remaining_ms(deadline: Instant) -> u32 {
@@ -39,7 +40,7 @@ impl Service {
     }
 
     /// Submits an operation to the node loop and waits for its one outcome.
-    async fn submit(&self, deadline: Instant, operation: Request) -> Result<Outcome, Error> {
+    async fn submit(&self, deadline: Instant, operation: RequestOf<Mvcc>) -> Result<OutcomeOf<Mvcc>, Error> {
         if self.is_removed() {
             return Err(Unavailable::Removed.because(self.why_removed()));
         }
@@ -53,18 +54,18 @@ impl Service {
         let in_session = matches!(operation, Request::Write { session: Some(_), .. });
         let answer = self.node.queue(operation, remaining_ms(deadline)).map_err(|_| Error::overloaded())?;
         self.queued.notify_one();
-        match timeout_at(deadline + GRACE, answer).await {
-            Ok(Ok(ClientAnswer::Outcome(Outcome::Refused(refusal)))) => Err(refusal.into()),
+        match timeout_at(deadline + GRACE, answer.answer()).await {
+            Ok(ClientAnswer::Outcome(Outcome::Refused(refusal))) => Err(refusal.into()),
             // The write was in the session of this node, of which the caller knows nothing.
-            Ok(Ok(ClientAnswer::Outcome(Outcome::Unknown(Uncertainty::SessionExpired)))) if !in_session => {
+            Ok(ClientAnswer::Outcome(Outcome::Unknown(Uncertainty::SessionExpired))) if !in_session => {
                 Err(Error::write_unknown("the node has lost sight of the write"))
             }
-            Ok(Ok(ClientAnswer::Outcome(Outcome::Unknown(uncertainty)))) => Err(uncertainty.into()),
-            Ok(Ok(ClientAnswer::Outcome(outcome @ (Outcome::Done(_) | Outcome::Answer { .. })))) => Ok(outcome),
-            Ok(Ok(ClientAnswer::Full)) => Err(Unavailable::StoreFull.because(
+            Ok(ClientAnswer::Outcome(Outcome::Unknown(uncertainty))) => Err(uncertainty.into()),
+            Ok(ClientAnswer::Outcome(outcome @ (Outcome::Done(_) | Outcome::Answer { .. }))) => Ok(outcome),
+            Ok(ClientAnswer::Full) => Err(Unavailable::StoreFull.because(
                 "the store of this node has no space for values, only for deletes; the request was not carried out",
             )),
-            Ok(Ok(ClientAnswer::Interrupted) | Err(_)) => Err(no_outcome("the node was interrupted")),
+            Ok(ClientAnswer::Interrupted) => Err(no_outcome("the node was interrupted")),
             Err(_) => Err(no_outcome("the node does not answer in time")),
         }
     }
@@ -88,35 +89,58 @@ impl Service {
         act: Act<Command>,
     ) -> Result<Done<Reply>, Error> {
         match self.submit(deadline, Request::Write { session, act }).await? {
+            Outcome::Done(Done::Applied(Reply::Outdated)) => Err(Error::Outdated),
             Outcome::Done(done) => Ok(done),
             other => Err(Error::unexpected(&other)),
         }
     }
 
-    /// Performs an act in a temporary session: see [`apart`].
+    /// Performs an act in a temporary session. The leader delays some kinds of act until its peers
+    /// respond, which in the node's own session would hold up all other requests.
     pub(super) async fn act_in_temporary_session(
         &self,
         deadline: Instant,
         act: Act<Command>,
     ) -> Result<Done<Reply>, Error> {
-        apart(&self.node, act, |session, act| self.act(deadline, session, act).boxed()).await
+        let session = match self.act(deadline, None, Act::OpenSession).await? {
+            Done::Opened(session) => session,
+            other => return Err(Error::unexpected(&other)),
+        };
+        let done = self.act(deadline, Some((OperationId { session, sequence: 1 }, 1)), act).await;
+        // The answer does not wait for this. If it fails, the session expires as an unused one.
+        let (service, deadline) = (self.clone(), Instant::now() + OWN_TIMEOUT);
+        tokio::spawn(async move { service.act(deadline, None, Act::ExpireSession(session)).await });
+        done
     }
 
-    /// Reads one entry. Returns it with the first slot that was not yet applied at that time.
+    /// Answers a query. Also returns the first slot that was not yet applied at that time.
+    pub(super) async fn query(
+        &self,
+        deadline: Instant,
+        query: Query,
+        consistency: Consistency,
+    ) -> Result<(Answer, Slot), Error> {
+        let read = match consistency {
+            Consistency::Linearizable => Request::Read(query),
+            Consistency::Local => Request::LocalRead(query),
+        };
+        match self.submit(deadline, read).await? {
+            Outcome::Answer { answer, applied } => Ok((answer, applied)),
+            other => Err(Error::unexpected(&other)),
+        }
+    }
+
+    /// Reads one entry by the released query.
     pub(super) async fn read(
         &self,
         deadline: Instant,
         key: &Arc<str>,
         consistency: Consistency,
     ) -> Result<(Entry, Slot), Error> {
-        let query = Query::Get(key.clone());
-        let read = match consistency {
-            Consistency::Linearizable => Request::Read(query),
-            Consistency::Local => Request::LocalRead(query),
-        };
-        match self.submit(deadline, read).await? {
-            Outcome::Answer { answer: Answer::Entry(entry), applied } => Ok((entry, applied)),
-            other => Err(Error::unexpected(&other)),
+        match self.query(deadline, Query::Get(key.clone()), consistency).await? {
+            (Answer::Entry(entry), applied) => Ok((entry, applied)),
+            (Answer::Outdated, _) => Err(Error::Outdated),
+            (other, _) => Err(Error::unexpected(&other)),
         }
     }
 
@@ -124,9 +148,9 @@ impl Service {
     /// first slot that was not yet applied at the time of the read.
     pub(super) async fn confirm(&self, deadline: Instant, consistency: Consistency) -> Result<Slot, Error> {
         let began = Moment::now();
-        // Any key would do. With this one, the read also renews the cached users.
-        let (users, applied) = self.read(deadline, &USERS_KEY.into(), consistency).await?;
-        if let (Some(cache), Consistency::Linearizable) = (&self.auth, consistency) {
+        // Any answer would do. Below feature level 2, this one also renews the cached users.
+        let (answer, applied) = self.query(deadline, Query::Get(USERS_KEY.into()), consistency).await?;
+        if let (Some(cache), Consistency::Linearizable, Answer::Entry(users)) = (&self.auth, consistency, answer) {
             cache.confirm(&record_of(users), began);
         }
         Ok(applied)
@@ -134,17 +158,14 @@ impl Service {
 
     /// Returns a copy of the applied state. Fails unless every slot below `slot` is applied in it.
     /// The copy is cheap, since it shares its memory with the node's state.
-    pub(super) async fn applied_state(&self, deadline: Instant, slot: Slot) -> Result<Executor<Machine>, Error> {
+    pub(super) async fn applied_state(&self, deadline: Instant, slot: Slot) -> Result<Executor<Mvcc>, Error> {
         let late = |_| Error::read_failed("the node does not answer in time");
-        let executor = timeout_at(deadline + GRACE, self.node.applied()).await.map_err(late)?;
+        let in_turn = async {
+            let _turn = self.state_turns.acquire().await;
+            self.node.applied().await
+        };
+        let executor = timeout_at(deadline + GRACE, in_turn).await.map_err(late)?;
         let executor = executor.map_err(|_| Error::overloaded())?;
-        // The state can be behind `slot`: when the store is full, the replica restarts from its
-        // stored state. Refuse the request, because clients may already have seen a newer state.
-        if executor.applied < slot {
-            return Err(
-                Unavailable::NoAnswer.because("the replica has restarted, since its store is full; ask another")
-            );
-        }
-        Ok(executor)
+        if executor.applied < slot { Err(Error::restarted()) } else { Ok(executor) }
     }
 }

@@ -1,16 +1,17 @@
 //! The service authorizes by itself, without any API in front of it.
 
 use super::*;
-use crate::service::users::set_first_token;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use metrics_exporter_prometheus::PrometheusBuilder;
 use paxos_model::kv::Entry;
+use paxos_model::mvcc::{self, FirstToken, KeyRange, Mvcc, Range, Read, Request, WithLease};
 use paxos_model::replica::Options;
 use paxos_model::replica::configuration::{Configuration, Role};
-use paxos_runtime::Msg;
+use paxos_model::replica::message::Act;
+use paxos_runtime::MessageOf;
 use paxos_runtime::machine::users::hash;
-use paxos_runtime::node::{self, Peers, Settings};
+use paxos_runtime::node::{self, NodeHandle, Peers, Settings};
 use paxos_runtime::storage::memory::MemoryStore;
 use stateright::actor::Id;
 use std::collections::BTreeMap;
@@ -21,31 +22,44 @@ use tokio::time::Instant;
 
 struct NoPeers;
 
-impl Peers for NoPeers {
-    fn send(&self, _: Id, _: Msg) {}
+impl Peers<Mvcc> for NoPeers {
+    fn send(&self, _: Id, _: MessageOf<Mvcc>) {}
 }
 
-/// The service of a cluster of one node, whose administrator has the token `secret`.
-async fn service() -> (Service, watch::Sender<bool>) {
+/// The service of a cluster of one node, at feature level 0.
+fn service() -> (Service, NodeHandle<Mvcc>, watch::Sender<bool>) {
     let (configuration, options) = (Configuration::of_voters(1), Options::default());
     let settings = Settings { id: Id::from(0), configuration, options, inputs_max: 64 };
-    let (node, _) = node::start(settings, MemoryStore::new("c", 0), Arc::new(NoPeers), None).expect("it starts");
-    while !set_first_token(&node, "1", 0, "admin", &hash("secret")).await {}
+    let (node, _) = node::start(settings, MemoryStore::of_machine("c", 0), Arc::new(NoPeers), None).expect("it starts");
     let started = Instant::now().into_std();
     let about = About { node: 0, cluster: "c".into(), store: "s".into(), members: vec![], data: "/".into(), started };
     let (stop, stopped) = watch::channel(false);
-    let service = Service::new(node, about, PrometheusBuilder::new().build_recorder().handle(), 1000, stopped);
-    (Service { auth: Some(Arc::default()), ..service }, stop)
+    let service =
+        Service::of_node(node.clone().into(), about, PrometheusBuilder::new().build_recorder().handle(), 1000, stopped);
+    (Service { auth: Some(Arc::default()), ..service }, node, stop)
 }
 
 fn context(caller: &Caller) -> Context<'_> {
     Context { caller, deadline: Instant::now() + Duration::from_secs(60), session: None }
 }
 
+async fn raise(service: &Service, level: u32) {
+    let settings = paxos_model::replica::settings::Settings { level, ..(*service.file).clone() };
+    let deadline = Instant::now() + Duration::from_secs(60);
+    service.act_in_temporary_session(deadline, Act::RaiseLevel(settings.into())).await.expect("it is raised");
+}
+
 /// The error of each operation, or `None` if it succeeds. Readiness is left out: it needs no token.
 async fn errors(service: &Service, context: &Context<'_>) -> Vec<(&'static str, Option<Error>)> {
     let (key, how, local) = (Key::new("k").expect("a key"), How::default(), Consistency::Local);
-    let write = Write { key: key.clone(), val: "v".into(), ver: None, condition: None, idempotency_key: None };
+    let write = Write {
+        key: key.clone(),
+        val: "v".into(),
+        ver: None,
+        lease: WithLease::None,
+        condition: None,
+        idempotency_key: None,
+    };
     let session = "1.0".parse().expect("a session");
     let entries = [Entry { key: "k".into(), val: "v".into(), ver: 1 }];
     let new = NewMember { rpc: String::new(), http: None, role: None, replaces: None };
@@ -53,11 +67,19 @@ async fn errors(service: &Service, context: &Context<'_>) -> Vec<(&'static str, 
     let operations: Vec<(&str, BoxFuture<'_, Option<Error>>)> = vec![
         ("get", service.get(context, &key, local).map(Result::err).boxed()),
         ("wait_for_change", service.wait_for_change(context, &key, 0, local).map(Result::err).boxed()),
-        ("list", service.list(context, ("", ""), 1, local, |_| ()).map(Result::err).boxed()),
+        ("list", service.list(context, (b"", b""), 1, local, |_| ()).map(Result::err).boxed()),
         ("write", service.write(context, write).map(Result::err).boxed()),
+        ("call", service.call(context, Request::Revoke(1), None).map(Result::err).boxed()),
+        ("ask", service.ask(context, Read::Range(Range::of(KeyRange::all())), local).map(Result::err).boxed()),
+        ("enforce_permissions", service.enforce_permissions(context, false).map(Result::err).boxed()),
         ("open_session", service.open_session(context).map(Result::err).boxed()),
         ("end_session", service.end_session(context, &session).map(Result::err).boxed()),
-        ("backup", service.backup(context).map(Result::err).boxed()),
+        ("backup", service.backup(context, BackupFormat::Keys).map(Result::err).boxed()),
+        ("backup of format 2", service.backup(context, BackupFormat::Whole).map(Result::err).boxed()),
+        ("begin_restore", service.begin_restore(context, 1).map(Result::err).boxed()),
+        ("restore_leases", service.restore_leases(context, vec![]).map(Result::err).boxed()),
+        ("restore_records", service.restore_records(context, vec![]).map(Result::err).boxed()),
+        ("end_restore", service.end_restore(context, vec![], false).map(Result::err).boxed()),
         ("restore_entries", service.restore_entries(context, &entries).map(Result::err).boxed()),
         ("restore_floor", service.restore_floor(context, 1).map(Result::err).boxed()),
         ("status", service.status(context).map(Result::err).boxed()),
@@ -72,7 +94,7 @@ async fn errors(service: &Service, context: &Context<'_>) -> Vec<(&'static str, 
         ("set_addresses", service.set_addresses(context, 0, (None, None), how).map(Result::err).boxed()),
         ("remove_member", service.remove_member(context, 0, how).map(Result::err).boxed()),
         ("users", service.users(context).map(Result::err).boxed()),
-        ("set_user", service.set_user(context, "x", &[], Token::Keep).map(Result::err).boxed()),
+        ("set_user", service.set_user(context, "x", Some(vec![]), Token::Keep).map(Result::err).boxed()),
         ("remove_user", service.remove_user(context, "admin").map(Result::err).boxed()),
         ("remove_all_users", service.remove_all_users(context).map(Result::err).boxed()),
     ];
@@ -85,24 +107,70 @@ async fn errors(service: &Service, context: &Context<'_>) -> Vec<(&'static str, 
 
 #[tokio::test]
 async fn every_operation_refuses_a_caller_without_credentials_or_permission() {
-    let (service, _stop) = service().await;
+    let (service, node, _stop) = service();
     let refusals = async {
+        let (number, name, secret) = ("1".into(), "admin".into(), "s".into());
+        let first = FirstToken { node: 0, number, name, hash: hash("secret").into(), secret, enforce: true };
+        while service.add_first_token(first.clone()).await.is_err() {}
         let admin = Caller::new(Credentials::Token("secret".into()));
-        let SetUser { token, .. } = service.set_user(&context(&admin), "guest", &[], Token::New).await.expect("a user");
-        for (credentials, expected) in [
-            (Credentials::None, Rejection::NoCredentials),
-            (Credentials::Token("wrong".into()), Rejection::UnknownCaller),
-            (Credentials::Token(token.expect("a token")), Rejection::Denied),
-        ] {
-            let caller = Caller::new(credentials);
-            for (name, error) in errors(&service, &context(&caller)).await {
-                assert!(matches!(error, Some(Error::Rejected(why, _)) if why == expected), "{name}: {error:?}");
+        let guest = service.set_user(&context(&admin), "guest", Some(vec![]), Token::New).await.expect("a user");
+        for level in 1..=mvcc::LEVEL {
+            raise(&service, level).await;
+            assert_eq!(service.require_revisions(&context(&admin)).await.is_ok(), level == mvcc::LEVEL);
+            for (credentials, expected) in [
+                (Credentials::None, Rejection::NoCredentials),
+                (Credentials::Token("wrong".into()), Rejection::UnknownCaller),
+                (Credentials::Token(guest.token.clone().expect("a token")), Rejection::Denied),
+            ] {
+                let caller = Caller::new(credentials);
+                for (name, error) in errors(&service, &context(&caller)).await {
+                    assert!(
+                        matches!(error, Some(Error::Rejected(why, _)) if why == expected),
+                        "{level} {name}: {error:?}"
+                    );
+                }
+                assert_eq!(service.ready(&context(&caller)).await.is_ok(), expected != Rejection::UnknownCaller);
             }
-            assert_eq!(service.ready(&context(&caller)).await.is_ok(), expected != Rejection::UnknownCaller);
         }
     };
     tokio::select! {
-        () = refusals => service.node.stop(),
+        () = refusals => node.stop(),
+        () = service.run() => unreachable!("it never returns"),
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_has_not_seen_the_raise_submits_again_in_the_new_form() {
+    let (service, node, _stop) = service();
+    let late = Service { status: watch::channel(node::Status::default()).1, ..service.clone() };
+    let (caller, key) = (Caller::new(Credentials::None), Key::new("k").expect("a key"));
+    let write = |text: Option<&'static str>, condition| {
+        let idempotency_key = text.map(|text| IdempotencyKey { text, condition: Vec::new() });
+        Write { key: key.clone(), val: "v".into(), ver: None, lease: WithLease::None, condition, idempotency_key }
+    };
+    let ver = |answered: Result<Answered, Error>| answered.expect("it is written").record.ver;
+    let writes = async {
+        let plain = context(&caller);
+        raise(&service, 1).await;
+        assert_eq!(ver(service.write(&plain, write(Some("before"), None)).await), 1);
+        raise(&service, 2).await;
+        assert_eq!(ver(late.write(&plain, write(Some("before"), None)).await), 1);
+        assert_eq!(ver(late.write(&plain, write(None, None)).await), 2);
+        let condition = Condition { one_of: Some(mvcc::Versions::Listed(vec![2])), none_of: None };
+        assert_eq!(ver(late.write(&plain, write(None, Some(condition))).await), 3);
+        let name = service.open_session(&plain).await.expect("a session");
+        let in_session = Context { session: Some(InSession { name, sequence: 1 }), ..context(&caller) };
+        for node in [&late, &service, &late] {
+            assert_eq!(ver(node.write(&in_session, write(None, None)).await), 4);
+        }
+        for node in [&late, &service, &late] {
+            assert_eq!(ver(node.write(&plain, write(Some("after"), None)).await), 5);
+        }
+        let found = late.get(&plain, &key, Consistency::Local).await.expect("it is read");
+        assert_eq!((found.record.ver, found.revision), (5, Some(5)));
+    };
+    tokio::select! {
+        () = writes => node.stop(),
         () = service.run() => unreachable!("it never returns"),
     }
 }

@@ -1,73 +1,79 @@
-//! Writes an entry, perhaps on a condition.
-//!
-//! # How a write is atomic with its condition
-//!
-//! The state machine knows one condition: a write with a version is applied only if the key's
-//! version is lower. So a conditional write reads the entry, checks the caller's condition, and
-//! writes with the entry's version plus one. Versions never decrease, so this write is applied only
-//! if the key still has the version that was read. If the version has changed, the node checks the
-//! condition again.
+//! Writes one key, perhaps on a condition.
 
-use super::caller::Identity;
 use super::context::{Consistency, Context};
 use super::error::{Error, Rejection};
-use super::idempotency::{Answered, HashedKey, IdempotencyKey};
+use super::idempotency::IdempotencyKey;
 use super::key::Key;
-use super::permission::{Keys, Required};
+use super::reads::record_of;
 use super::state::Service;
-use paxos_model::kv::{Command, Entry, Put, Reply, VERSION_MAX, Written};
+use paxos_model::kv::{VERSION_MAX, Written};
+use paxos_model::mvcc::{self, Bytes, Record, Request, Required, Response, Revision, Versions, WithLease};
 use paxos_runtime::VALUE_MAX;
-use std::sync::Arc;
-use tokio::time::Instant;
 
 /// A write that a caller asks for.
 pub(crate) struct Write<'a> {
     pub(crate) key: Key,
     /// The empty value deletes the key.
-    pub(crate) val: Arc<str>,
+    pub(crate) val: Bytes,
     /// The version to write, which must be above the present one. `None` takes the next.
     pub(crate) ver: Option<u64>,
+    pub(crate) lease: WithLease,
     pub(crate) condition: Option<Condition>,
     pub(crate) idempotency_key: Option<IdempotencyKey<'a>>,
 }
 
-/// Entries that have a value, by their versions.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Versions {
-    Any,
-    Listed(Vec<u64>),
-}
-
-/// What a caller demands of the present entry.
+/// What a caller demands of the present record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Condition {
     pub(crate) one_of: Option<Versions>,
     pub(crate) none_of: Option<Versions>,
 }
 
-impl Versions {
-    pub(crate) fn include(&self, entry: &Entry) -> bool {
-        let is_listed = match self {
-            Versions::Any => true,
-            Versions::Listed(versions) => versions.contains(&entry.ver),
-        };
-        is_listed && !entry.val.is_empty()
+/// The result of a write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Answered {
+    /// The new record, or after a conflict the present one.
+    pub(crate) record: Record,
+    /// Whether the version of the present record forbids the write.
+    pub(crate) is_conflict: bool,
+    /// Whether an earlier request with the same idempotency key was carried out, and not this one.
+    pub(crate) repeated: bool,
+    /// The store's revision after the write, from feature level 2 on.
+    pub(crate) revision: Option<Revision>,
+}
+
+impl From<Written> for Answered {
+    fn from(written: Written) -> Answered {
+        let is_conflict = matches!(written, Written::Conflict(_));
+        let (Written::Applied(entry) | Written::Conflict(entry)) = written;
+        Answered { record: record_of(entry), is_conflict, repeated: false, revision: None }
     }
 }
 
-impl Condition {
-    fn holds(&self, entry: &Entry) -> bool {
-        self.one_of.as_ref().is_none_or(|versions| versions.include(entry))
-            && self.none_of.as_ref().is_none_or(|versions| !versions.include(entry))
+pub(super) fn has_condition(write: &mvcc::Write) -> bool {
+    write.one_of.is_some() || write.none_of.is_some()
+}
+
+pub(super) fn condition_holds(write: &mvcc::Write, present: &Record) -> bool {
+    write.one_of.as_ref().is_none_or(|versions| versions.include(present))
+        && write.none_of.as_ref().is_none_or(|versions| !versions.include(present))
+}
+
+/// Refuses a write whose condition holds for `present`, and whose `ver` skips a version.
+pub(super) fn refuse_skipping(write: &mvcc::Write, present: &Record) -> Result<(), Error> {
+    if condition_holds(write, present) && write.ver.is_some_and(|ver| ver > present.ver + 1) {
+        let why = "with a condition, ver must be the version after the present one, or none";
+        return Err(Rejection::UnsupportedCondition.because(why));
     }
+    Ok(())
 }
 
 impl Service {
-    /// Writes one entry. Returns once a quorum has stored the write and this node has applied it.
+    /// Writes one key. Returns once a quorum has stored the write and this node has applied it.
     pub(crate) async fn write(&self, context: &Context<'_>, write: Write<'_>) -> Result<Answered, Error> {
-        let Write { key, val, ver, condition, idempotency_key } = write;
-        let required = Required::Write(Keys::One(key.text().clone()));
-        let identity = self.authorize(context, &required, Consistency::Linearizable).await?;
+        let Write { key, val, ver, lease, condition, idempotency_key } = write;
+        let required = Required::Write(key.range());
+        let admitted = self.authorize(context, &required, Consistency::Linearizable).await?;
         if val.len() > VALUE_MAX {
             let length = val.len();
             return Err(
@@ -77,119 +83,40 @@ impl Service {
         if ver.is_some_and(|ver| ver > VERSION_MAX) {
             return Err(Error::invalid(format!("ver may be at most {VERSION_MAX}")));
         }
-        let put = Put { key: key.text().clone(), val, ver };
-        // A session answers with the reply of the first write that had this number.
-        let sent = context.session.is_some().then(|| put.clone());
-        let answered = match (idempotency_key, condition) {
-            (None, None) => self.put(context, None, put).await,
-            // Boxed, as is `put_once`, so that the future of a plain write stays small.
-            (key, condition) => Box::pin(self.put_with(context, &required, key, condition, put)).await,
-        }?;
-        match &answered.written {
-            Written::Applied(entry) if sent.is_none_or(|put| put.key == entry.key && put.val == entry.val) => {
-                Ok(answered)
-            }
-            _ => Box::pin(self.authorized_reply(context, identity, answered)).await,
+        if context.session.is_some() && condition.is_some() && idempotency_key.is_none() {
+            let why = "a write in a session cannot have a condition: use ver";
+            return Err(Rejection::UnsupportedCondition.because(why));
         }
-    }
-
-    /// Authorizes a reply that shows what the caller has not sent: a conflict, or the cached reply
-    /// to another write. This request has written nothing, so a refusal is true. `admitted` is the
-    /// caller as it was before the write was submitted.
-    async fn authorized_reply(
-        &self,
-        context: &Context<'_>,
-        admitted: Option<Arc<Identity>>,
-        answered: Answered,
-    ) -> Result<Answered, Error> {
-        let (Written::Applied(entry) | Written::Conflict(entry)) = &answered.written;
-        let required = Required::Read(Keys::One(entry.key.clone()));
-        let identity = self.authorize(context, &required, Consistency::Local).await?;
-        let are_same_users = match (admitted, identity) {
-            (Some(before), Some(after)) => before.is_of_same_users(&after),
-            (before, after) => before.is_none() && after.is_none(),
+        let Condition { one_of, none_of } = condition.unwrap_or_default();
+        let write = mvcc::Write { key: key.bytes().clone(), value: val, ver, lease, one_of, none_of };
+        let idempotency_key = idempotency_key.as_ref();
+        if !self.has_revisions() {
+            match self.write_released(context, (&required, admitted), &write, idempotency_key).await {
+                Err(Error::Outdated) => {}
+                answered => return answered,
+            }
+        }
+        // The boxes keep the future of a plain write small.
+        if let Some(once) = idempotency_key
+            && let Some(earlier) = Box::pin(self.answer_before_raise(context, once, &write)).await?
+        {
+            return Ok(earlier);
+        }
+        if has_condition(&write) && ver.is_some() {
+            // Versions only rise, so a `ver` that skips none now skips none when it is written.
+            let present = Box::pin(self.find(context, &required, &key, Consistency::Linearizable)).await?;
+            refuse_skipping(&write, &present.record)?;
+        }
+        let request = Request::Write(write);
+        let idempotency_key = idempotency_key.map(|key| key.of_request(context, &request)).transpose()?;
+        let returned = self.submit_call(context, request, idempotency_key).await?;
+        let (record, is_conflict) = match &returned.result {
+            Ok(Response::Written(record)) => (record.clone(), false),
+            Ok(Response::Conflict(record)) => (record.clone(), true),
+            Ok(Response::ConditionFailed(record)) => return Err(Error::condition_failed(record)),
+            Ok(_) => return Err(Error::number_reused()),
+            Err(error) => return Err(error.clone().into()),
         };
-        if are_same_users || matches!(answered.written, Written::Applied(_)) {
-            return Ok(answered);
-        }
-        // It is not known which users the state of the conflict had. Versions only rise, so the
-        // present entry conflicts, too.
-        let (present, _) = self.authorized_entry(context, &required, &entry.key, Consistency::Local).await?;
-        Ok(Answered::first(Written::Conflict(present)))
-    }
-
-    /// Writes `put` with an idempotency key, a condition, or both.
-    async fn put_with(
-        &self,
-        context: &Context<'_>,
-        required: &Required,
-        key: Option<IdempotencyKey<'_>>,
-        condition: Option<Condition>,
-        put: Put,
-    ) -> Result<Answered, Error> {
-        let mut once = None;
-        if let Some(key) = key {
-            let once = once.insert(self.hash_key(context, key, &put).await?);
-            if let Some(former) = self.former_answer(context, once, &put).await? {
-                return Ok(former);
-            }
-        }
-        match condition {
-            None => self.put(context, once.as_ref(), put).await,
-            Some(condition) => self.put_if(context, required, &condition, once.as_ref(), &put).await,
-        }
-    }
-
-    async fn put(&self, context: &Context<'_>, once: Option<&HashedKey>, put: Put) -> Result<Answered, Error> {
-        if let Some(once) = once {
-            return Box::pin(self.put_once(context, once, put)).await;
-        }
-        match self.apply(context, Command::Write { puts: vec![put], atomic: false }).await? {
-            Reply::Written(mut written) if written.len() == 1 => Ok(Answered::first(written.remove(0))),
-            other => Err(Error::unexpected(&other)),
-        }
-    }
-
-    /// Writes `put` if `condition` holds for the entry that it replaces.
-    async fn put_if(
-        &self,
-        context: &Context<'_>,
-        required: &Required,
-        condition: &Condition,
-        once: Option<&HashedKey>,
-        put: &Put,
-    ) -> Result<Answered, Error> {
-        let unsupported = |why: &str| Err(Rejection::UnsupportedCondition.because(why));
-        if context.session.is_some() {
-            return unsupported("a write in a session cannot have a condition: use ver");
-        }
-        loop {
-            let (present, _) = self.authorized_entry(context, required, &put.key, Consistency::Linearizable).await?;
-            let next = present.ver + 1;
-            let holds = condition.holds(&present);
-            if !holds || next > VERSION_MAX || put.ver.is_some_and(|ver| ver < next) {
-                // The first attempt of the same request may have changed the entry.
-                if let Some(once) = once
-                    && let Some(earlier) = self.earlier_answer(context, once, put).await?
-                {
-                    return Ok(earlier);
-                }
-                return if holds {
-                    Ok(Answered::first(Written::Conflict(present)))
-                } else {
-                    Err(Error::ConditionFailed(present))
-                };
-            }
-            if put.ver.is_some_and(|ver| ver > next) {
-                return unsupported("with a condition, ver must be the version after the present one, or none");
-            }
-            let answered = self.put(context, once, Put { ver: Some(next), ..put.clone() }).await?;
-            if matches!(answered.written, Written::Applied(_)) {
-                return Ok(answered);
-            }
-            if Instant::now() >= context.deadline {
-                return Err(Error::read_failed("others wrote the key all the time"));
-            }
-        }
+        Ok(Answered { record, is_conflict, repeated: returned.repeated, revision: Some(returned.revision) })
     }
 }

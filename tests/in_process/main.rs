@@ -9,6 +9,7 @@ mod counterexamples;
 mod embed;
 mod faults;
 mod judge;
+mod judge_revisions;
 mod naive_judge;
 mod scale;
 mod simulation;

@@ -1,11 +1,13 @@
 //! Runs short simulations of clusters, and checks that every guarantee holds.
 //! `cargo simulate` runs more of them.
 
-use paxos_harness::simulation::{EFFECTS, ON_DISK, drawn, live};
+use paxos_harness::simulation::{EFFECTS, ON_DISK, REVISIONS, drawn, live};
 use std::collections::BTreeMap;
 
-/// How many lives the test runs, from seed 1 on.
+/// How many lives the test runs that stay below feature level 2, and how many that are meant to
+/// reach it.
 const LIVES: u64 = 200;
+const LIVES_AT_LEVEL_2: u64 = 50;
 /// Lives are independent, and some wait for a real disk, so several run at a time.
 const THREADS: usize = 3;
 
@@ -18,7 +20,9 @@ const FAILED_ONCE: [(u64, u64); 0] = [];
 #[test]
 fn short_lives_with_faults_keep_every_promise() {
     let (mut operations, mut counts) = (0, BTreeMap::new());
-    let seeds: Vec<u64> = (1..=LIVES).chain(FAILED_ONCE.map(|(seed, _)| seed)).collect();
+    let below = (1..).filter(|seed| seed % REVISIONS != 0).take(LIVES as usize);
+    let raised = (1..=LIVES_AT_LEVEL_2).map(|number| number * REVISIONS);
+    let seeds: Vec<u64> = below.chain(raised).chain(FAILED_ONCE.map(|(seed, _)| seed)).collect();
     let lives: Vec<_> = std::thread::scope(|scope| {
         let shares = seeds.chunks(seeds.len().div_ceil(THREADS));
         let threads: Vec<_> =
@@ -35,7 +39,7 @@ fn short_lives_with_faults_keep_every_promise() {
         }
     }
     assert!(operations > 50 * LIVES, "{operations} operations");
-    let missing: Vec<&str> = EFFECTS.into_iter().filter(|what| !counts.contains_key(what)).collect();
+    let missing: Vec<&str> = EFFECTS.iter().copied().filter(|what| !counts.contains_key(what)).collect();
     assert!(missing.is_empty(), "{missing:?} never happen; {counts:?}");
     assert!(counts["leaders"] > 2 * LIVES, "one leads after the other: {counts:?}");
 }

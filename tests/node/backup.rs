@@ -1,6 +1,9 @@
 //! Tests backup and restore. A backup must show the state at one moment, and a restore must bring
 //! that state back. Both must refuse work that they cannot complete.
 
+mod batches;
+mod whole;
+
 use paxos_harness::{Cluster, kv, until};
 use serde_json::{Value, json};
 use std::fs;
@@ -28,10 +31,9 @@ fn lines(file: &Path) -> Vec<Value> {
     text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
 }
 
-/// The entries of a backup, without its first and last line.
+/// The lines of a backup's keys.
 fn entries(file: &Path) -> Vec<Value> {
-    let lines = lines(file);
-    lines[1..lines.len() - 1].to_vec()
+    lines(file).into_iter().filter(|line| line["ver"].is_u64()).collect()
 }
 
 fn path(file: &Path) -> &str {
@@ -67,8 +69,19 @@ fn fill(cluster: &Cluster) {
 }
 
 #[test]
-fn a_restored_backup_answers_as_the_original_does() {
-    let from = Cluster::started(3, &[("tombstones_max", json!(100)), ("cluster", json!("from"))]);
+fn a_restored_backup_of_format_1_answers_as_the_original_does() {
+    answers_as_the_original_does(1);
+}
+
+#[test]
+fn a_restored_backup_of_format_2_answers_as_the_original_does() {
+    answers_as_the_original_does(2);
+}
+
+/// Each feature level has the format with its number.
+fn answers_as_the_original_does(format: u64) {
+    let level = ("initial_feature_level", json!(format));
+    let from = Cluster::started(3, &[("tombstones_max", json!(100)), ("cluster", json!("from")), level.clone()]);
     fill(&from);
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("file");
@@ -77,8 +90,12 @@ fn a_restored_backup_answers_as_the_original_does() {
     let told: Value = serde_json::from_str(&out).expect("JSON");
     let there = lines(&file);
     let (head, end) = (&there[0], &there[there.len() - 1]);
-    assert_eq!((&head["format"], &head["cluster"]), (&json!(1), &json!("from")));
-    assert_eq!(told, json!({"cluster": "from", "slot": head["slot"], "entries": end["entries"]}));
+    assert_eq!((&head["format"], &head["cluster"]), (&json!(format), &json!("from")));
+    let mut summary = json!({"cluster": "from", "slot": head["slot"], "entries": end["entries"]});
+    if format == 2 {
+        summary["users"] = "none".into();
+    }
+    assert_eq!(told, summary);
     assert_eq!(entries(&file).len() as u64, MANY - 200);
     assert_eq!(head["floor"], 5000 + 1990);
 
@@ -91,7 +108,7 @@ fn a_restored_backup_answers_as_the_original_does() {
     assert_eq!(fs::read(&file).expect("a backup"), before, "a failed backup keeps the earlier file");
     assert_eq!(fs::read_dir(directory.path()).expect("a directory").count(), 1, "nothing is left beside it");
 
-    let to = Cluster::started(3, &[("cluster", json!("to"))]);
+    let to = Cluster::started(3, &[("cluster", json!("to")), level]);
     let bad = directory.path().join("bad");
     for (what, bytes) in [
         ("no first line", Vec::new()),
@@ -109,13 +126,17 @@ fn a_restored_backup_answers_as_the_original_does() {
     assert!(backup(&to, &bad).is_empty(), "nothing was written");
 
     // An earlier restore was interrupted after 700 entries.
-    write_entries(
-        &to,
-        &entries(&file).iter().filter(|entry| entry["val"] != "").take(700).cloned().collect::<Vec<_>>(),
-    );
+    let first: Vec<Value> = entries(&file).into_iter().filter(|entry| entry["val"] != "").take(700).collect();
+    if format == 1 {
+        write_entries(&to, &first);
+    } else {
+        for body in [json!({"begin": {"revision": there[1]["revision"]}}), json!({"records": first})] {
+            until("a write", || to.ask(0, "POST", "/restore", Some(body.clone())).filter(|told| told.status == 200));
+        }
+    }
     refused(&to, &[path(&file)], 1, "not empty");
     let (status, out, err) = kv(&to.stores, &["restore", "--resume", path(&file)]);
-    assert_eq!((status, err.as_str()), (0, ""));
+    assert!(status == 0 && if format == 1 { err.contains("open to everybody") } else { err.is_empty() }, "{err}");
     let told: Value = serde_json::from_str(&out).expect("JSON");
     let floor = &head["floor"];
     assert_eq!(told, json!({"cluster": "from", "restored": MANY - 900, "present": 700, "floor": floor}));
@@ -283,7 +304,7 @@ fn a_restore_takes_only_what_a_store_can_have() {
     let large = "v".repeat(1 << 19);
     let three: Vec<Value> = ["a", "b", "c"].map(|key| entry(key, &large, 1)).to_vec();
     assert_eq!(restore(json!({"entries": three})).status, 413);
-    let many: Vec<Value> = (0..33).map(|key| entry(&key.to_string(), "v", 1)).collect();
+    let many: Vec<Value> = (0..4097).map(|key| entry(&key.to_string(), "v", 1)).collect();
     assert_eq!(restore(json!({"entries": many})).status, 413);
     assert_eq!(restore(json!({"entries": []})).status, 200);
     until("a write", || cluster.put(0, "k", "v", Some(5)).filter(|told| told.status == 200));

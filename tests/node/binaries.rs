@@ -154,8 +154,10 @@ fn logs_are_text_or_json_at_the_wanted_level() {
 
 #[test]
 fn logcat_prints_a_line_a_slot() {
-    let mut cluster = Cluster::started(1, &[]);
-    for number in 0..3 {
+    let mut cluster = Cluster::started(1, &[("initial_feature_level", json!(1))]);
+    cluster.put(0, "k", "value0", None).expect("an answer");
+    assert_eq!(cluster.ask(0, "POST", "/upgrade", None).expect("an answer").status, 200);
+    for number in 1..3 {
         cluster.put(0, "k", &format!("value{number}"), None).expect("an answer");
     }
     let logcat = |directory: &std::path::Path| {
@@ -176,7 +178,10 @@ fn logcat_prints_a_line_a_slot() {
     assert!(operations.any(|operation| operation.starts_with('s') && operation.ends_with(write)), "{printed}");
     let words = Command::new(env!("CARGO_BIN_EXE_logcat")).arg("--words").arg(cluster.data(0)).output();
     let words = text(&words.expect("the program runs").stdout);
-    assert!(words.contains("put \"k\"=\"value0\" as s") && !words.contains("Apply("), "{words}");
+    assert!(
+        words.contains("put \"k\"=\"value0\" as s") && words.contains("value1") && !words.contains("Apply("),
+        "{words}"
+    );
     for (directory, why) in [("missing", "there is no directory"), ("", "data0")] {
         let output = logcat(&cluster.directory.path().join(directory));
         let said = text(&output.stderr);
@@ -233,7 +238,7 @@ fn a_whole_cluster_runs_in_one_process() {
 
 #[test]
 fn a_cluster_in_one_process_keeps_the_feature_level_of_its_first_start() {
-    for (first, level) in [(&[][..], 1), (&["--initial-feature-level=0"], 0)] {
+    for (first, level) in [(&[][..], 2), (&["--initial-feature-level=0"], 0), (&["--initial-feature-level=1"], 1)] {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let data = format!("--data={}", directory.path().join("dev").display());
         // The second start has other ports.
@@ -248,7 +253,7 @@ fn a_cluster_in_one_process_keeps_the_feature_level_of_its_first_start() {
         }
     }
     let mut unknown = Command::new(env!("CARGO_BIN_EXE_node"));
-    let unknown = unknown.args(["dev", "--initial-feature-level=2"]).output().expect("the program runs");
+    let unknown = unknown.args(["dev", "--initial-feature-level=3"]).output().expect("the program runs");
     assert_eq!(unknown.status.code(), Some(2), "{unknown:?}");
 }
 

@@ -2,9 +2,11 @@
 //! implementation, and this project's own clients.
 
 mod arguments;
+mod locks;
 mod not_sent;
 mod page;
 mod restores;
+mod revisions;
 mod rust;
 mod sessions;
 

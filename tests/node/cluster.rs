@@ -132,7 +132,9 @@ fn requests_end_in_time_also_when_the_others_hang() {
     assert_eq!(cluster.ask(0, "GET", "/readyz", None).unwrap().status, 200);
     cluster.hang(1);
     cluster.hang(2);
-    for (method, path) in [("GET", "/readyz"), ("GET", "/kvstore/k"), ("PUT", "/kvstore/k"), ("DELETE", "/kvstore/k")] {
+    // A deletion whose outcome is unknown may still be done after a later write, so it has a key of
+    // its own.
+    for (method, path) in [("GET", "/readyz"), ("GET", "/kvstore/k"), ("PUT", "/kvstore/k"), ("DELETE", "/kvstore/o")] {
         let body = (method == "PUT").then(|| json!({"val": "b", "ver": 2}));
         let begin = Instant::now();
         let late = cluster.ask(0, method, &format!("{path}?timeout_ms=600"), body).unwrap();
@@ -225,8 +227,14 @@ fn a_wiped_or_swapped_node_is_refused_until_it_is_replaced() {
     cluster.start(0);
     let read = until("the new node to catch up", || cluster.get(2, "k").filter(|answer| answer.status == 200));
     assert!(matches!(read.body["val"].as_str(), Some("a" | "b")), "{read:?}");
-    assert_eq!(cluster.put(2, "new", "v", None).expect("an answer").body["val"], "v");
-    assert_eq!(cluster.get(0, "new").expect("an answer").body["val"], "v");
+    until("a write", || cluster.put(2, "new", "v", None).filter(|answer| answer.status == 200));
+    assert_eq!(until("a read", || cluster.get(0, "new").filter(|answer| answer.status == 200)).body["val"], "v");
+
+    // A script that goes from node to node may come to one that has the new store from the log.
+    assert!(cluster.terminate(0).success());
+    let late = cluster.node(&["replace", cluster.config.to_str().unwrap(), "0", "2"]);
+    assert!(late.status.success() && String::from_utf8_lossy(&late.stdout).contains("already admitted"), "{late:?}");
+    cluster.start(0);
 
     // When the disks of two nodes were swapped, both nodes refuse to start.
     (0..3).for_each(|node| assert!(cluster.terminate(node).success()));

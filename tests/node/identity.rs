@@ -503,7 +503,7 @@ fn the_founder_is_replaced_at_a_node_that_joined() {
 
 #[test]
 fn a_power_failure_right_after_an_admission_loses_no_write() {
-    for level in [0, 1] {
+    for level in [0, 2] {
         let mut cluster = Cluster::started(3, &[("initial_feature_level", json!(level))]);
         [0, 1, 2, 0].into_iter().for_each(|node| write(&cluster, node, "old"));
         [0, 2].into_iter().for_each(|node| until_known(&cluster, node, 1));

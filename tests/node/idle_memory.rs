@@ -16,6 +16,11 @@ fn an_idle_node_returns_the_memory_of_deleted_values() {
     for key in 0..VALUES {
         until("a delete", || cluster.ask(0, "DELETE", &format!("/kvstore/k{key}"), None).filter(|it| it.status < 500));
     }
+    until("a compaction", || {
+        let revision = cluster.status(0)?["revision"].as_i64()?;
+        put("small", "v");
+        cluster.ask(0, "POST", "/compact", Some(json!({"revision": revision + 1}))).filter(|it| it.status == 200)
+    });
     // Snapshots take the values out of the log.
     (0..40).for_each(|_| drop(put("small", "v")));
     until("the memory to be returned", || (mib() < empty + VALUES / 3).then_some(()));

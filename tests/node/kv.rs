@@ -2,6 +2,7 @@
 //! applied only once when `kv` retries it.
 
 mod files;
+pub(crate) mod import;
 pub(crate) mod proxy;
 mod requests;
 
@@ -242,8 +243,10 @@ fn a_restore_begins_with_what_has_a_value() {
     let (status, _, err) = kv(&[passes], &["restore", "--resume", file]);
     assert_eq!(status, 0, "{err}");
     let bodies = bodies.lock().expect("no thread panicked");
-    let keys: Vec<_> = bodies.iter().map(|body| body["entries"][0]["key"].clone()).collect();
-    assert_eq!(keys, [json!("b"), json!("a"), json!(null)], "{bodies:?}");
+    let keys: Vec<_> = bodies.iter().filter_map(|body| body["records"][0]["key"].as_str()).collect();
+    assert_eq!(keys, ["b", "a"], "{bodies:?}");
+    let parts: Vec<_> = bodies.iter().flat_map(|body| body.as_object().expect("an object").keys()).collect();
+    assert_eq!(parts, ["begin", "records", "records", "floor", "end"]);
 }
 
 #[test]

@@ -6,7 +6,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Each folder of `src/`, the modules of this crate that it may name, and words that it may not.
-const LAYERS: [(&str, &[&str], &[&str]); 5] = [
+const LAYERS: [(&str, &[&str], &[&str]); 7] = [
+    ("api/budget.rs", &[], &[]),
+    ("api/etcd", &["api", "service"], &["NodeHandle", "Running"]),
     ("api/http", &["api", "service"], &["NodeHandle", "Running"]),
     ("api/listener", &["api"], &["http::", "hyper", "warp", "service::"]),
     ("api/metrics.rs", &["service"], &["NodeHandle"]),

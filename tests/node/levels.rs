@@ -5,7 +5,7 @@ use paxos::storage::Store;
 use paxos::storage::disk::DiskStore;
 use paxos_harness::load::Load;
 use paxos_harness::{Answer, Cluster, kv, text, until};
-use paxos_model::kv::Command;
+use paxos_model::mvcc::{Command, Mvcc, Request};
 use paxos_model::replica::message::{Act, Entry, Operation};
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ pub(crate) fn until_ready(cluster: &Cluster, node: usize) {
     until("a node to be ready", || cluster.ask(node, "GET", "/readyz", None).filter(|answer| answer.status == 200));
 }
 
-/// Three ready and registered nodes of a new cluster, which is at feature level 1.
+/// Three ready and registered nodes of a new cluster, which is at the highest feature level.
 pub(crate) fn raised(fields: &[(&str, Value)]) -> Cluster {
     let cluster = Cluster::started(3, fields);
     until_registered(&cluster);
@@ -40,12 +40,12 @@ fn settings_are_changed_for_all_nodes_once_the_level_is_raised() {
     );
 
     let (status, said, why) = kv(&cluster.stores, &["upgrade", "finish"]);
-    assert_eq!((status, said.trim()), (0, r#"{"level":1}"#), "{why}");
+    assert_eq!((status, said.trim()), (0, r#"{"level":2}"#), "{why}");
     until_registered(&cluster);
     assert_eq!(change().expect("an answer").status, 200);
     for node in 0..3 {
         let config = config(&cluster, node);
-        assert_eq!((config["level"].as_u64(), config["settings"]["window"].as_u64()), (Some(1), Some(16)), "{config}");
+        assert_eq!((config["level"].as_u64(), config["settings"]["window"].as_u64()), (Some(2), Some(16)), "{config}");
         assert_eq!(config["differs_in_file"], json!({"window": 8, "snapshot_every": 256}));
     }
     for (wrong, why) in [(json!({"window": 99}), "between 1 and 32"), (json!({"pipeline": 1}), "there is no setting")] {
@@ -67,7 +67,7 @@ fn settings_are_changed_for_all_nodes_once_the_level_is_raised() {
     assert_eq!(config(&cluster, 1)["settings"]["window"], 16);
     let status = cluster.status(1).expect("an answer");
     assert!(
-        status["snapshot"].as_u64() > Some(0) && status["level"] == json!({"present": 1, "supported": 1}),
+        status["snapshot"].as_u64() > Some(0) && status["level"] == json!({"present": 2, "supported": 2}),
         "{status}"
     );
     let (status, said, _) = kv(&cluster.stores, &["config", "set", "replies-max=2048"]);
@@ -134,7 +134,8 @@ fn a_leader_that_stops_or_is_moved_hands_over() {
 
 /// Alters a value in the log of a stopped node, as a fault of its memory or disk may.
 fn alter(cluster: &Cluster, node: usize, key: &str, val: &str) {
-    let mut store = DiskStore::open(&cluster.data(node), "paxos", node as u64, 64 << 30).expect("the store opens");
+    let mut store =
+        DiskStore::<Mvcc>::of_machine(&cluster.data(node), "paxos", node as u64, 64 << 30).expect("the store opens");
     let mut value = store.load().expect("it is whole").expect("it was used");
     let decided = value.decided;
     let log = &mut Arc::make_mut(&mut value).log;
@@ -142,12 +143,13 @@ fn alter(cluster: &Cluster, node: usize, key: &str, val: &str) {
     for (slot, entry) in log.clone() {
         let mut operations = entry.operations().to_vec();
         for operation in &mut operations {
-            if let Operation::InSession { act: Act::Apply(Command::Write { puts, .. }), .. } = operation {
-                for put in puts.iter_mut().filter(|put| &*put.key == key) {
-                    assert!(slot < decided, "the write in slot {slot} is stored as decided");
-                    put.val = val.into();
-                    altered += 1;
-                }
+            if let Operation::InSession { act: Act::Apply(Command::Call(call)), .. } = operation
+                && let Request::Write(write) = &mut Arc::make_mut(call).request
+                && *write.key == *key.as_bytes()
+            {
+                assert!(slot < decided, "the write in slot {slot} is stored as decided");
+                write.value = val.into();
+                altered += 1;
             }
         }
         if !operations.is_empty() {
@@ -223,5 +225,5 @@ fn nodes_that_do_not_answer_are_listed_among_the_versions() {
 #[test]
 fn the_level_is_raised_by_itself_if_the_configuration_says_when() {
     let cluster = Cluster::started(3, &[("raise_level_after_ms", json!(200)), ("initial_feature_level", json!(0))]);
-    until("the level to be raised", || (cluster.status(2)?["level"]["present"] == 1).then_some(()));
+    until("the level to be raised", || (cluster.status(2)?["level"]["present"] == 2).then_some(()));
 }

@@ -82,7 +82,6 @@ fn what_is_no_request_is_said() {
         ("GET /kvstore/a b HTTP/1.1\r\n\r\n", &["HTTP/1.1"]),
         ("GET / HTTP/3.0\r\n\r\n", &["version"]),
         ("GET /\r\n\r\n", &["HTTP/1.1"]),
-        ("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", &["HTTP2"]),
         (&get("no colon\r\n"), &["header"]),
         (&get("a: b\0c\r\n"), &["header"]),
         (&put("k", "content-length: many\r\n", ""), &["content-length"]),

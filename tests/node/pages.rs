@@ -19,9 +19,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// What pages say of other programs than those of this workspace.
-const OPTIONS_OF_OTHERS: &str = "--all-targets --bin --example --features --git --help --ignored --lib --nocapture \
-    --path --release --retry --retry-all-errors --root --test --test-threads --tries --version --workspace";
-const NAMES_OF_OTHERS: &str = "HttpClient HttpURLConnection net/http proxy_next_upstream retryPost";
+const OPTIONS_OF_OTHERS: &str = "--all-targets --bin --example --features --git --help --ignored --include-ignored \
+    --lib --nocapture --path --release --retry --retry-all-errors --root --test --test-threads --tries --version --workspace";
+/// The same for etcd's programs and Kubernetes.
+const OPTIONS_OF_ETCD: &str = "--advertise-client-urls --bump-revision --data-dir --endpoints --etcd-cafile \
+    --etcd-certfile --etcd-keyfile --etcd-servers --listen-client-urls --listen-peer-urls --mark-compacted --rev";
+const NAMES_OF_OTHERS: &str = "AuthDisable AuthEnable RangeStream RESOURCE_EXHAUSTED INVALID_ARGUMENT HttpClient HttpURLConnection net/http proxy_next_upstream retryPost";
 /// The first directories of absolute paths. Any other path that begins with `/` is a route.
 const ROOTS: &str = "dev etc opt proc tmp usr var";
 
@@ -66,7 +69,7 @@ fn pages() -> Vec<Page> {
         files.map(move |file| format!("{directory}/{}", file.expect("an entry").file_name().to_string_lossy()))
     });
     let others = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "spec/README.md", "spec/tla/README.md"];
-    let files = others.map(String::from).into_iter().chain(listed);
+    let files = others.map(String::from).into_iter().chain(listed.filter(|file| file.ends_with(".md")));
     let read =
         |file: &str| fs::read_to_string(workspace().join(file)).unwrap_or_else(|error| panic!("{file}: {error}"));
     files.map(|file| Page { text: read(&file), file }).collect()
@@ -151,7 +154,8 @@ fn every_link_leads_somewhere() {
             let (target, fragment) = link.split_once('#').unwrap_or((link, ""));
             let here = workspace().join(file);
             let path = if target.is_empty() { here } else { here.parent().expect("a directory").join(target) };
-            let page = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{file}: {link}: {error}"));
+            let bytes = fs::read(&path).unwrap_or_else(|error| panic!("{file}: {link}: {error}"));
+            let page = String::from_utf8_lossy(&bytes);
             let headings = page.lines().filter(|line| line.starts_with('#'));
             let found = headings.map(|line| anchor(line.trim_start_matches('#').trim())).any(|found| found == fragment);
             assert!(fragment.is_empty() || found, "{file}: no heading for {link}");
@@ -217,8 +221,18 @@ fn options_in_rust(source: &str) -> Vec<String> {
 
 #[test]
 fn every_option_that_a_page_names_belongs_to_some_program() {
-    let places =
-        ["src/bin", "spec/src", "spec/rules", "spec/proof", "tests/harness", "benches", "examples", ".ci", "packaging"];
+    let places = [
+        "src/bin",
+        "spec/src",
+        "spec/rules",
+        "spec/proof",
+        "spec/tests/browser.py",
+        "tests/harness",
+        "benches",
+        "examples",
+        ".ci",
+        "packaging",
+    ];
     let mut known = BTreeSet::new();
     for source in sources(&places) {
         if source.starts_with("#!") || source.contains("argparse") {
@@ -231,8 +245,11 @@ fn every_option_that_a_page_names_belongs_to_some_program() {
         // A dash or a line of a table is no option.
         let options = words(&page.text, "-")
             .filter(|word| word.strip_prefix("--").is_some_and(|name| name.starts_with(char::is_alphabetic)));
-        let unknown: Vec<&str> =
-            options.filter(|word| !known.contains(*word) && !is_one_of(word, OPTIONS_OF_OTHERS)).collect();
+        let unknown: Vec<&str> = options
+            .filter(|word| {
+                !known.contains(*word) && !is_one_of(word, OPTIONS_OF_OTHERS) && !is_one_of(word, OPTIONS_OF_ETCD)
+            })
+            .collect();
         assert!(unknown.is_empty(), "{}: no program here takes {unknown:?}", page.file);
     }
 }
@@ -333,8 +350,8 @@ fn every_route_that_a_page_names_is_served() {
         for line in page.command_lines().iter().map(String::as_str).chain(page.quoted()) {
             let mut method = None;
             for word in line.split_whitespace() {
-                // At this address `check explore` serves a scope. `/CN=` begins a subject.
-                let is_of_node = !word.contains("127.0.0.1:3000") && !word.contains("/CN=");
+                // The Explorer serves `/walk`. `/CN=` begins a subject.
+                let is_of_node = !word.contains("/walk") && !word.contains("/CN=") && !word.contains("/v3");
                 if let Some(path) = path_of_request(word).filter(|_| is_of_node) {
                     let serves = |route: &&paxos::http::Route| match route.path.split_once('{') {
                         Some((before, _)) => path.strip_prefix(before).is_some_and(|rest| !rest.is_empty()),
@@ -376,6 +393,7 @@ fn every_limit_in_a_page_is_that_of_the_code() {
         ("docs/configuration.md", format!("up to {TIMEOUT_MS_MAX}")),
         ("docs/operating.md", format!("| store | {} |", identity::FORMAT)),
         ("docs/operating.md", format!("| backup | {} |", backup::FORMAT)),
+        ("docs/operating.md", format!("| backup at feature level 2 | {} |", backup::format2::FORMAT)),
         ("docs/operating.md", format!("| protocol between nodes | {NEWEST} |")),
     ] {
         let page = fs::read_to_string(workspace().join(file)).expect("the page can be read");

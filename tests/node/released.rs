@@ -108,16 +108,23 @@ fn the_data_of_killed_nodes_is_read_whole() {
     }
     (0..3).for_each(|node| cluster.start(node));
     (0..3).for_each(|node| until_ready(&cluster, node));
-    for node in 0..3 {
+    let is_whole = |cluster: &Cluster, node: usize| {
         // A repeated operation of a session gets its first answer, and changes nothing.
-        elements(&expected["operations"]).iter().for_each(|operation| answers_alike(&cluster, node, operation));
+        elements(&expected["operations"]).iter().for_each(|operation| answers_alike(cluster, node, operation));
         for entry in elements(&expected["entries"]) {
             let key = utf8_percent_encode(entry["key"].as_str().expect("text"), NON_ALPHANUMERIC).to_string();
             assert_eq!(cluster.get(node, &key).expect("an answer").body, *entry, "at node {node}");
         }
         assert_eq!(cluster.get(node, "never").expect("an answer").body["ver"], expected["floor"]);
         assert_eq!(cluster.get(node, "").expect("an answer").body, expected["keys"]);
-    }
+    };
+    (0..3).for_each(|node| is_whole(&cluster, node));
+
+    until("feature level 2", || (cluster.ask(0, "POST", "/upgrade", None)?.body["level"] == 2).then_some(()));
+    cluster.kill(1);
+    cluster.start(1);
+    (0..3).for_each(|node| until_ready(&cluster, node));
+    (0..3).for_each(|node| is_whole(&cluster, node));
 }
 
 /// Waits until no other run of a test uses the ports that the stores of 4200a16 have in their log.
@@ -164,6 +171,14 @@ fn a_cluster_at_level_1_keeps_its_users_its_learner_and_its_idempotency_keys() {
         }
     }
 
+    until("feature level 2", || {
+        (send_as(&cluster, 0, "admin", "POST", "/upgrade", "").body["level"] == 2).then_some(())
+    });
+    for node in 0..=LEARNER {
+        until_ready(&cluster, node);
+        elements(&expected["exchanges"]).iter().for_each(|exchange| answers_alike(&cluster, node, exchange));
+    }
+
     // The learner can take the place of a voter: with two of the old voters it makes a majority.
     until("the change to be accepted", || {
         (send_as(&cluster, 0, "admin", "PUT", "/members/3", r#"{"role": "voter"}"#).status == 200).then_some(())
@@ -194,8 +209,8 @@ fn restores_whole(samples: TempDir) {
     let path = |name: &str| samples.path().join(name).to_str().expect("the path is text").to_owned();
     let (status, _, said) = kv(&cluster.stores, &["restore", &path("backup.ndjson")]);
     assert_eq!(status, 0, "{said}");
-    let (status, _, said) = kv(&cluster.stores, &["backup", &path("again.ndjson")]);
-    assert_eq!(status, 0, "{said}");
+    let again = cluster.ask(0, "GET", "/backup", None).expect("an answer").body;
+    fs::write(path("again.ndjson"), again.as_str().expect("lines")).expect("the file can be written");
     let lines = |name| read(&samples, name).lines().map(parse).collect::<Vec<Value>>();
     let (before, now) = (lines("backup.ndjson"), lines("again.ndjson"));
     assert_eq!((&before[0]["format"], &before[0]["floor"]), (&now[0]["format"], &now[0]["floor"]));

@@ -7,25 +7,25 @@ use paxos_harness::{Answer, Cluster, until};
 use serde_json::{Value, json};
 
 /// A client of node 0.
-struct Client<'a> {
+pub(crate) struct Client<'a> {
     cluster: &'a Cluster,
     token: String,
 }
 
 impl<'a> Client<'a> {
-    fn anonymous(cluster: &'a Cluster) -> Client<'a> {
+    pub(crate) fn anonymous(cluster: &'a Cluster) -> Client<'a> {
         Client { cluster, token: String::new() }
     }
 
     /// The first administrator, once its token counts.
-    fn admin(cluster: &'a Cluster) -> Client<'a> {
+    pub(crate) fn admin(cluster: &'a Cluster) -> Client<'a> {
         let admin = Client { cluster, token: node(cluster, &["token", "config.json", "0"]) };
         until("the token to count", || (admin.ask("GET", "/users", "").body["needs_rights"] == true).then_some(()));
         admin
     }
 
     /// Allows much time, unless `path` has parameters.
-    fn ask_with(&self, method: &str, path: &str, mut headers: Value, body: &str) -> Answer {
+    pub(crate) fn ask_with(&self, method: &str, path: &str, mut headers: Value, body: &str) -> Answer {
         if !self.token.is_empty() {
             headers["authorization"] = format!("Bearer {}", self.token).into();
         }
@@ -33,25 +33,25 @@ impl<'a> Client<'a> {
         send(self.cluster, 0, &json!({"method": method, "path": path, "headers": headers, "body": body}))
     }
 
-    fn ask(&self, method: &str, path: &str, body: &str) -> Answer {
+    pub(crate) fn ask(&self, method: &str, path: &str, body: &str) -> Answer {
         self.ask_with(method, path, json!({}), body)
     }
 
-    fn done(&self, method: &str, path: &str, body: &str) -> Value {
+    pub(crate) fn done(&self, method: &str, path: &str, body: &str) -> Value {
         let Answer { status, body } = self.ask(method, path, body);
         assert_eq!(status, 200, "{method} {path}: {body}");
         body
     }
 
     /// Makes a user, or gives it another token and this permission.
-    fn user(&self, name: &str, permission: &str) -> Client<'a> {
+    pub(crate) fn user(&self, name: &str, permission: &str) -> Client<'a> {
         let made =
             self.done("PUT", &format!("/users/{name}"), &json!({"rights": [permission], "token": "new"}).to_string());
         Client { cluster: self.cluster, token: made["token"].as_str().expect("a token").to_owned() }
     }
 
     /// Writes `k` with an idempotency key, and returns the version in the answer.
-    fn write_once(&self, key: &str, val: &str) -> Value {
+    pub(crate) fn write_once(&self, key: &str, val: &str) -> Value {
         let body = json!({"val": val}).to_string();
         let answer = self.ask_with("PUT", "/kvstore/k", json!({"idempotency-key": key}), &body);
         assert_eq!(answer.status, 200, "{answer:?}");
@@ -59,67 +59,76 @@ impl<'a> Client<'a> {
     }
 
     /// Sends the first operation of a session.
-    fn first_in(&self, session: &Value, method: &str, path: &str, body: &str) -> Answer {
+    pub(crate) fn first_in(&self, session: &Value, method: &str, path: &str, body: &str) -> Answer {
         self.ask_with(method, path, json!({"paxos-session": session["session"], "paxos-sequence": "1"}), body)
     }
 }
 
 #[test]
 fn a_write_is_done_once_across_the_first_token_and_the_removal_of_all_users() {
-    let cluster = Cluster::started(1, &[]);
-    let anonymous = Client::anonymous(&cluster);
-    assert_eq!(anonymous.write_once("before", "v"), 1);
-    let admin = Client::admin(&cluster);
-    assert_eq!([admin.write_once("before", "v"), admin.write_once("before", "v")], [1, 1]);
-    assert_eq!(admin.write_once("before", "the write of another client"), 2);
-    assert_eq!(admin.write_once("with users", "v"), 3);
-    admin.done("DELETE", "/users", "");
-    assert_eq!(admin.write_once("with users", "v"), 3);
-    assert_eq!(anonymous.write_once("with users", "v"), 4, "that is another client");
+    for level in [1, 2] {
+        let cluster = Cluster::started(1, &[("initial_feature_level", json!(level))]);
+        let anonymous = Client::anonymous(&cluster);
+        assert_eq!(anonymous.write_once("before", "v"), 1);
+        let admin = Client::admin(&cluster);
+        assert_eq!([admin.write_once("before", "v"), admin.write_once("before", "v")], [1, 1]);
+        assert_eq!(admin.write_once("before", "the write of another client"), 2);
+        assert_eq!(admin.write_once("with users", "v"), 3);
+        admin.done("DELETE", "/users", "");
+        assert_eq!(admin.write_once("with users", "v"), 3);
+        assert_eq!(anonymous.write_once("with users", "v"), 4, "that is another client");
+    }
 }
 
 #[test]
 fn sessions_and_idempotency_keys_outlast_a_token_but_not_their_user() {
-    let cluster = Cluster::started(1, &[]);
-    let admin = Client::admin(&cluster);
-    let shop = admin.user("shop", "write:");
-    let (session, secret) = (shop.done("POST", "/session", ""), r#"{"val": "secret"}"#);
-    assert_eq!(shop.first_in(&session, "PUT", "/kvstore/a", secret).status, 200);
-    assert_eq!(shop.write_once("key", "v"), 1);
-    let other_write = |shop: &Client<'_>| shop.first_in(&session, "PUT", "/kvstore/k", r#"{"val": "v"}"#);
+    for level in [1, 2] {
+        let cluster = Cluster::started(1, &[("initial_feature_level", json!(level))]);
+        let admin = Client::admin(&cluster);
+        let shop = admin.user("shop", "write:");
+        let (session, secret) = (shop.done("POST", "/session", ""), r#"{"val": "secret"}"#);
+        assert_eq!(shop.first_in(&session, "PUT", "/kvstore/a", secret).status, 200);
+        assert_eq!(shop.write_once("key", "v"), 1);
+        let other_write = |shop: &Client<'_>| shop.first_in(&session, "PUT", "/kvstore/k", r#"{"val": "v"}"#);
 
-    let shop = admin.user("shop", "write:");
-    assert_eq!(other_write(&shop).body["val"], "secret");
-    let other_kind = shop.first_in(&session, "POST", "/restore", r#"{"floor": 1}"#);
-    assert!(other_kind.status == 500 && !other_kind.body.to_string().contains("secret"), "{other_kind:?}");
+        let shop = admin.user("shop", "write:");
+        assert_eq!(other_write(&shop).body["val"], "secret");
+        let other_kind = shop.first_in(&session, "POST", "/restore", r#"{"floor": 1}"#);
+        assert!(other_kind.status == 500 && !other_kind.body.to_string().contains("secret"), "{other_kind:?}");
 
-    // The cached reply shows a key that the user may not read any more.
-    let shop = admin.user("shop", "write:k");
-    assert_eq!(other_write(&shop).status, 403);
-    assert_eq!(shop.write_once("key", "v"), 1);
+        // The cached reply shows a key that the user may not read any more.
+        let shop = admin.user("shop", "write:k");
+        assert_eq!(other_write(&shop).status, 403);
+        assert_eq!(shop.write_once("key", "v"), 1);
 
-    admin.done("DELETE", "/users/shop", "");
-    let namesake = admin.user("shop", "write:");
-    assert_eq!(other_write(&namesake).body["code"], "session_lost");
-    assert_eq!(namesake.write_once("key", "v"), 2);
+        admin.done("DELETE", "/users/shop", "");
+        let namesake = admin.user("shop", "write:");
+        assert_eq!(other_write(&namesake).body["code"], "session_lost");
+        assert_eq!(namesake.write_once("key", "v"), 2);
+    }
 }
 
 #[test]
 fn the_last_administrator_who_can_authenticate_stays() {
-    let cluster = Cluster::started(1, &[]);
-    let admin = Client::admin(&cluster);
-    let without_token = r#"{"rights": ["admin"], "token": "none"}"#;
-    admin.done("PUT", "/users/no-way-in", without_token);
-    for (method, body) in [("PUT", without_token), ("PUT", r#"{"rights": ["write:"]}"#), ("DELETE", "")] {
-        let refused = admin.ask(method, "/users/admin", body);
-        assert!(refused.status == 400 && refused.body.to_string().contains("nobody could administer"), "{refused:?}");
+    for level in [1, 2] {
+        let cluster = Cluster::started(1, &[("initial_feature_level", json!(level))]);
+        let admin = Client::admin(&cluster);
+        let without_token = r#"{"rights": ["admin"], "token": "none"}"#;
+        admin.done("PUT", "/users/no-way-in", without_token);
+        for (method, body) in [("PUT", without_token), ("PUT", r#"{"rights": ["write:"]}"#), ("DELETE", "")] {
+            let refused = admin.ask(method, "/users/admin", body);
+            assert!(
+                refused.status == 400 && refused.body.to_string().contains("nobody could administer"),
+                "{refused:?}"
+            );
+        }
+        admin.user("second", "admin").done("DELETE", "/users/admin", "");
     }
-    admin.user("second", "admin").done("DELETE", "/users/admin", "");
 }
 
 #[test]
 fn short_of_time_or_of_a_quorum_nothing_is_revoked_or_administered_and_probes_learn_little() {
-    let cluster = raised(&[]);
+    let cluster = raised(&[("initial_feature_level", json!(1))]);
     let (admin, probe) = (Client::admin(&cluster), Client::anonymous(&cluster));
     // Less time than the caches of other nodes last. A token comes with every outcome that counts.
     let shop = until("a user to be made in half a second", || {
@@ -156,4 +165,62 @@ fn short_of_time_or_of_a_quorum_nothing_is_revoked_or_administered_and_probes_le
     assert_eq!(not_ready(&probe), Answer { status: 503, body: json!({"error": "not ready", "code": "not_ready"}) });
     let told = until("the reason", || Some(not_ready(&admin)).filter(|answer| answer.status == 503));
     assert!(told.body["error"].as_str().is_some_and(|why| why.starts_with("not ready: ")), "{told:?}");
+}
+
+#[test]
+fn users_are_prepared_and_tokens_rotated_without_an_outage() {
+    let cluster = Cluster::started(1, &[]);
+    let anonymous = Client::anonymous(&cluster);
+    let admin = Client { cluster: &cluster, token: node(&cluster, &["token", "config.json", "0", "--prepare"]) };
+    until("the token to count", || {
+        (admin.ask("GET", "/users", "").body["users"][0]["has_token"] == true).then_some(())
+    });
+    let shop = admin.user("shop", "write:k");
+    assert_eq!(anonymous.done("GET", "/users", "")["needs_rights"], false);
+    assert_eq!(anonymous.write_once("open", "v"), 1);
+    let enforce =
+        |client: &Client<'_>, on: bool| client.ask("PUT", "/users", &json!({"enforce": on}).to_string()).status;
+    assert_eq!([enforce(&anonymous, true), enforce(&shop, true)], [401, 403], "only an administrator changes users");
+    let session = shop.done("POST", "/session", "");
+    let in_session = |client: &Client<'_>| client.first_in(&session, "PUT", "/kvstore/k", r#"{"val": "v"}"#);
+    let first = in_session(&shop);
+
+    assert_eq!(enforce(&admin, true), 200);
+    let reads = |client: &Client<'_>| client.ask("GET", "/kvstore/k", "").status;
+    assert_eq!([reads(&anonymous), reads(&shop)], [401, 200]);
+    assert_eq!((first.status, in_session(&shop)), (200, first.clone()));
+
+    let added = admin.done("PUT", "/users/shop", r#"{"token": "add"}"#);
+    let rotated = Client { cluster: &cluster, token: added["token"].as_str().expect("a token").to_owned() };
+    assert_eq!([reads(&shop), reads(&rotated)], [200, 200]);
+    let listed = json!({"user": "shop", "rights": ["write:k"], "has_token": true, "tokens": 2});
+    assert_eq!(admin.done("GET", "/users", "")["users"][1], listed);
+    assert!(admin.done("PUT", "/users/shop", r#"{"token": "drop_old"}"#)["token"].is_null());
+    assert_eq!([reads(&shop), reads(&rotated)], [401, 200]);
+    assert_eq!(in_session(&rotated), first);
+    assert_eq!(admin.ask("PUT", "/users/nobody", r#"{"token": "add"}"#).status, 404);
+    assert_eq!([enforce(&admin, false), reads(&anonymous)], [200, 200]);
+}
+
+#[test]
+fn a_change_of_users_holds_at_every_node_as_soon_as_it_is_answered() {
+    let cluster = raised(&[]);
+    let admin = Client::admin(&cluster);
+    let ask = |node, method: &str, client: &Client<'_>| {
+        let headers = json!({"authorization": format!("Bearer {}", client.token)});
+        let body = if method == "PUT" { r#"{"val": "v"}"# } else { "" };
+        let exchange = json!({"method": method, "path": "/kvstore/k", "headers": headers, "body": body});
+        until("an answer", || Some(send(&cluster, node, &exchange).status).filter(|status| *status < 500))
+    };
+    let with_permission = |permission: &str| {
+        let body = json!({"rights": [permission], "token": "new"}).to_string();
+        let made = until("a user", || Some(admin.ask("PUT", "/users/shop", &body)).filter(|it| it.status == 200));
+        Client { cluster: &cluster, token: made.body["token"].as_str().expect("a token").to_owned() }
+    };
+    for (node, method) in [(1, "PUT"), (2, "GET"), (2, "PUT"), (1, "GET")] {
+        let old = with_permission("write:k");
+        assert_eq!(ask(node, method, &old), 200);
+        let new = with_permission("write:other");
+        assert_eq!([ask(node, method, &old), ask(node, method, &new)], [401, 403]);
+    }
 }

@@ -115,6 +115,8 @@ class Cluster:
             {"data": f"data/{node}", "rpc": self.peers[node], "store": self.clients[node]} for node in range(count)
         ]
         self.config = {**options, "nodes": nodes}
+        # Sent with each request of `ask`: the token, once the cluster has users.
+        self.headers: dict[str, str] = {}
         self.running: dict[int, subprocess.Popen[bytes]] = {}
         directory.mkdir(parents=True, exist_ok=True)
         for node in range(count):
@@ -139,6 +141,10 @@ class Cluster:
         with open(self.directory / f"node{node}.log", "ab") as log:
             self.running[node] = subprocess.Popen(command, cwd=self.directory, stdout=subprocess.DEVNULL, stderr=log)
 
+    def ask(self, node: int, method: str, path: str, body: Any = None) -> tuple[int, Any]:
+        """Sends a request to a node, as the administrator if there is one."""
+        return ask(self.clients[node], method, path, body, self.headers)
+
     def ready(self, *nodes: int) -> None:
         """Waits until nodes are up to date and in contact with a majority."""
         for node in nodes:
@@ -151,7 +157,7 @@ class Cluster:
 
     def _is_ready(self, node: int) -> bool:
         try:
-            return ask(self.clients[node], "GET", "/readyz?timeout_ms=1000")[0] == 200
+            return self.ask(node, "GET", "/readyz?timeout_ms=1000")[0] == 200
         except (OSError, http.client.HTTPException):
             return False
 

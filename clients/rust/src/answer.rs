@@ -97,9 +97,10 @@ fn foreign(status: u16, body: &Value) -> String {
     format!("something between here and the node answered with status {status}: {shown:?}")
 }
 
-/// Whether a body is the entry of a key.
+/// Whether a body is the entry of a key. The answer to a write has a value that is not text in
+/// `val_base64`.
 pub fn is_entry(body: &Value) -> bool {
-    body["key"].is_string() && body["val"].is_string() && body["ver"].is_u64()
+    body["key"].is_string() && (body["val"].is_string() || body["val_base64"].is_string()) && body["ver"].is_u64()
 }
 
 /// Whether a body is a list of keys.

@@ -8,6 +8,7 @@
 use crate::answer::{self, Failure, judge};
 use crate::no_answer::{self, InWords};
 use crate::{not_sent, proxies};
+use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::Value;
 use std::io::Read;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -19,7 +20,7 @@ use ureq::http::{self, Response, Uri};
 use ureq::tls::TlsConfig;
 
 /// The longest response that is read, in bytes. The listing of a large store needs the most.
-const RESPONSE_MAX: u64 = 1 << 30;
+pub(crate) const RESPONSE_MAX: u64 = 1 << 30;
 /// The longest pause between two parts of a stream.
 const STREAM_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// How long one endpoint has for a read before the next one is asked, too.
@@ -59,6 +60,14 @@ struct Received {
     cluster: Option<String>,
 }
 
+/// The beginning of an answer that may be a stream.
+pub(crate) enum Opened {
+    /// The body, and the ID of the cluster if the node tells it.
+    Stream(InWords<ureq::BodyReader<'static>>, Option<String>),
+    /// An error that the caller handles.
+    Error(Value),
+}
+
 /// A request that any node can answer.
 pub struct Request {
     /// The method.
@@ -92,10 +101,15 @@ impl Request {
 }
 
 impl Endpoint {
-    /// Sends a request, and returns once the head of the response has arrived. If `whole`, the
-    /// request's timeout also covers reading the body. Otherwise the body may take any time, as
-    /// long as no pause in it exceeds `STREAM_PAUSE_MAX`.
-    fn begin(&self, request: &Request, path: &str, whole: bool) -> Result<Response<ureq::Body>, Failure> {
+    /// Sends a request, and returns once the head of the response has arrived. With `pause_max`,
+    /// the body may take any time, as long as no pause in it is longer. Otherwise the request's
+    /// timeout also covers reading the body.
+    fn begin(
+        &self,
+        request: &Request,
+        path: &str,
+        pause_max: Option<Duration>,
+    ) -> Result<Response<ureq::Body>, Failure> {
         let timeout_ms = request.timeout_ms;
         let uri = format!("{}{}", self.address, with(path, &format!("timeout_ms={timeout_ms}")));
         let mut built = http::Request::builder().method(request.method).uri(uri);
@@ -105,10 +119,10 @@ impl Endpoint {
         let built = built.body(request.body.clone()).map_err(|error| Failure::Usage(error.to_string()))?;
         let time = Some(request.time());
         let built = self.agent.configure_request(built);
-        let built = if whole {
+        let built = if pause_max.is_none() {
             built.timeout_global(time)
         } else {
-            built.timeout_connect(time).timeout_recv_response(time).timeout_per_read(Some(STREAM_PAUSE_MAX))
+            built.timeout_connect(time).timeout_recv_response(time).timeout_per_read(pause_max)
         };
         let response = self.agent.run(built.build());
         self.responds.store(response.is_ok(), Ordering::Relaxed);
@@ -117,20 +131,47 @@ impl Endpoint {
 
     /// Sends a request and reads the whole response.
     fn exchange(&self, request: &Request, path: &str) -> Result<Received, Failure> {
-        let mut response = self.begin(request, path, true)?;
+        let mut response = self.begin(request, path, None)?;
         let bytes = response.body_mut().with_config().limit(RESPONSE_MAX).read_to_vec();
         let body = parse(&bytes.map_err(|error| no_answer(&error, request))?);
-        let cluster = response.headers().get("paxos-cluster-id").and_then(|id| id.to_str().ok()).map(str::to_owned);
-        Ok(Received { status: response.status().as_u16(), body, cluster })
+        Ok(Received { status: response.status().as_u16(), body, cluster: cluster_of(&response) })
+    }
+
+    /// Sends a request to a server that need not be a node. Returns the status, and the body unless
+    /// it is longer than `bytes_max`.
+    #[doc(hidden)]
+    pub fn fetch(&self, request: &Request, bytes_max: u64) -> Result<(u16, Option<Vec<u8>>), Failure> {
+        let mut response = self.begin(request, &request.path, None)?;
+        match response.body_mut().with_config().limit(bytes_max).read_to_vec() {
+            Ok(body) => Ok((response.status().as_u16(), Some(body))),
+            Err(ureq::Error::BodyExceedsLimit(_)) => Ok((response.status().as_u16(), None)),
+            Err(error) => Err(no_answer(&error, request)),
+        }
+    }
+
+    /// Sends a request whose answer is a stream. A node's error with one of `codes` is returned as
+    /// [`Opened::Error`].
+    fn open(&self, request: &Request, pause_max: Duration, codes: &[&str]) -> Result<Opened, Failure> {
+        let mut response = self.begin(request, &request.path, Some(pause_max))?;
+        if response.status() == 200 {
+            let cluster = cluster_of(&response);
+            return Ok(Opened::Stream(InWords { body: response.into_body().into_reader(), pause_max }, cluster));
+        }
+        let body = parse(&response.body_mut().read_to_vec().unwrap_or_default());
+        if has_code(&body, codes) {
+            return Ok(Opened::Error(body));
+        }
+        judge(response.status().as_u16(), body, request.expected).map(Opened::Error)
     }
 
     /// Sends a request, and returns the body of the answer if the node carried out the request.
     pub fn ask(&self, request: &Request) -> Result<Value, Failure> {
-        self.ask_with_cluster(request).map(|(body, _)| body)
+        self.ask_with_cluster(request, &[]).map(|(body, _)| body)
     }
 
-    /// Like [`Endpoint::ask`], and also returns the ID of the cluster if the node tells it.
-    fn ask_with_cluster(&self, request: &Request) -> Result<(Value, Option<String>), Failure> {
+    /// Like [`Endpoint::ask`], and also returns the ID of the cluster if the node tells it. A
+    /// node's error with one of `codes` counts as an answer.
+    fn ask_with_cluster(&self, request: &Request, codes: &[&str]) -> Result<(Value, Option<String>), Failure> {
         if request.method != "GET" {
             self.confirm_handshake(request)?;
         }
@@ -139,6 +180,9 @@ impl Endpoint {
             && is_released(received.status, &received.body)
         {
             received = self.exchange(request, path)?;
+        }
+        if has_code(&received.body, codes) {
+            return Ok((received.body, received.cluster));
         }
         Ok((judge(received.status, received.body, request.expected)?, received.cluster))
     }
@@ -163,6 +207,15 @@ fn is_released(status: u16, body: &Value) -> bool {
     status == 405 && why.is_some() || status == 400 && why.is_some_and(|why| why.contains("no parameter \"key\""))
 }
 
+/// Whether `body` is a node's error with one of `codes`.
+fn has_code(body: &Value, codes: &[&str]) -> bool {
+    answer::own_error(body).is_some() && codes.iter().any(|code| body["code"] == *code)
+}
+
+fn cluster_of(response: &Response<ureq::Body>) -> Option<String> {
+    response.headers().get("paxos-cluster-id").and_then(|id| id.to_str().ok()).map(str::to_owned)
+}
+
 /// The body of a response. One that is not JSON becomes text.
 fn parse(bytes: &[u8]) -> Value {
     serde_json::from_slice(bytes).unwrap_or_else(|_| Value::String(String::from_utf8_lossy(bytes).into_owned()))
@@ -179,6 +232,16 @@ fn no_answer(error: &ureq::Error, request: &Request) -> Failure {
 /// Percent-encodes text for a path or a parameter.
 pub fn encode(text: &str) -> String {
     percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC).to_string()
+}
+
+/// A key or a value as a request with `encoding=base64` has it.
+pub fn to_base64(bytes: &[u8]) -> String {
+    BASE64_STANDARD.encode(bytes)
+}
+
+/// The bytes in a field of the answer to a request with `encoding=base64`.
+pub fn from_base64(field: &Value) -> Option<Vec<u8>> {
+    BASE64_STANDARD.decode(field.as_str()?).ok()
 }
 
 /// Adds a parameter to a path.
@@ -334,6 +397,13 @@ impl Client {
             .map_err(Failure::without_effect)
     }
 
+    /// Like [`Client::read`], but returns the body of a node's error whose code is one of `codes`.
+    pub fn read_or_error(&self, request: Request, codes: &'static [&str]) -> Result<Value, Failure> {
+        self.try_each(Effect::Harmless, READ_PATIENCE, move |endpoint| endpoint.ask_with_cluster(&request, codes))
+            .map(|(body, _)| body)
+            .map_err(Failure::without_effect)
+    }
+
     /// Sends a long-polling read. The next node is asked only after the current one has failed.
     pub fn poll(&self, request: Request) -> Result<Value, Failure> {
         self.try_each(Effect::Harmless, Duration::MAX, move |endpoint| endpoint.ask(&request))
@@ -344,22 +414,35 @@ impl Client {
     /// of the cluster if the node tells it.
     pub(crate) fn read_with_cluster(&self, request: Request, waits: bool) -> Result<(Value, Option<String>), Failure> {
         let patience = if waits { Duration::MAX } else { READ_PATIENCE };
-        self.try_each(Effect::Harmless, patience, move |endpoint| endpoint.ask_with_cluster(&request))
+        self.try_each(Effect::Harmless, patience, move |endpoint| endpoint.ask_with_cluster(&request, &[]))
             .map_err(Failure::without_effect)
     }
 
     /// Streams the response body from the first node that starts to respond.
     pub fn stream(&self, path: &str) -> Result<impl Read + use<>, Failure> {
+        self.open(path, STREAM_PAUSE_MAX, &[], |opened| match opened {
+            Opened::Stream(body, _) => Ok(body),
+            Opened::Error(body) => Err(Failure::Refused(body.to_string())),
+        })
+    }
+
+    /// Opens a stream at the first node whose answer `accept` takes.
+    pub(crate) fn open<T: Send + 'static>(
+        &self,
+        path: &str,
+        pause_max: Duration,
+        codes: &'static [&str],
+        accept: fn(Opened) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
         let request = self.request("GET", path, |_| false);
-        let begun = self.try_each(Effect::Harmless, WRITE_PATIENCE, move |endpoint| {
-            let mut response = endpoint.begin(&request, &request.path, false)?;
-            if response.status() == 200 {
-                return Ok(InWords { body: response.into_body().into_reader(), pause_max: STREAM_PAUSE_MAX });
-            }
-            let bytes = response.body_mut().read_to_vec().unwrap_or_default();
-            Err(judge(response.status().as_u16(), parse(&bytes), request.expected).expect_err("no body is expected"))
-        });
-        begun.map_err(Failure::without_effect)
+        let attempt = move |endpoint: &Endpoint| accept(endpoint.open(&request, pause_max, codes)?);
+        self.try_each(Effect::Harmless, WRITE_PATIENCE, attempt).map_err(Failure::without_effect)
+    }
+
+    /// Lets the next request begin at another node than the one that answered last.
+    pub(crate) fn move_on(&self) {
+        let next = self.last_answered.load(Ordering::Relaxed) + 1;
+        self.last_answered.store(if next < self.endpoints.len() { next } else { 0 }, Ordering::Relaxed);
     }
 
     /// Sends an idempotent request to the nodes in turn, each at most once, until one carries it

@@ -92,7 +92,7 @@ impl Session {
                     lost = Some(why);
                 }
                 // With another value, that version is not this write's.
-                Err(Failure::Conflict(body)) => {
+                Err(Failure::Conflict(body)) if body["val"].is_string() => {
                     let present = Entry::of(&body);
                     let is_foreign = lost.is_none() || present.ver == ver && present.val != val;
                     return Err(if is_foreign {

@@ -13,7 +13,7 @@ use std::thread;
 use std::time::Duration;
 
 /// The shortest and the longest pause of a watcher while no node answers.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
+pub(crate) const PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
 
 /// The value of a key. An absent key has the empty value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,6 +64,10 @@ impl From<Failure> for Error {
         match failure {
             Failure::Refused(why) | Failure::Declined(why) => Error::NotDone(why),
             Failure::Usage(why) => Error::Wrong(why),
+            // An `Entry` would show the key as absent.
+            Failure::Conflict(body) if body["val_base64"].is_string() => {
+                Error::NotDone(format!("{} has version {}, and a value that is not text", body["key"], body["ver"]))
+            }
             Failure::Conflict(body) => Error::Conflict(Entry::of(&body)),
             Failure::Unknown(why) | Failure::SessionLost(why) => Error::Unknown(why),
         }
@@ -95,6 +99,12 @@ pub struct Store {
     pub(crate) client: Arc<Client>,
 }
 
+impl From<Client> for Store {
+    fn from(client: Client) -> Store {
+        Store { client: Arc::new(client) }
+    }
+}
+
 impl Store {
     /// Creates a client for the cluster whose nodes are at `endpoints`. Each endpoint has the form
     /// `http://HOST:PORT` or `https://HOST:PORT`.
@@ -119,7 +129,12 @@ impl Store {
         };
         let timeout_ms = u32::try_from(options.timeout.as_millis()).unwrap_or(u32::MAX).clamp(1, 600_000);
         let client = Client::new(&endpoints, timeout_ms, Credentials { token: options.token, tls });
-        Ok(Store { client: Arc::new(client) })
+        Ok(client.into())
+    }
+
+    /// Sends requests for which this type has no method.
+    pub fn client(&self) -> &Client {
+        &self.client
     }
 
     /// The value of a key, with every write that was answered before this call.

@@ -21,6 +21,7 @@ use crate::telemetry::trace::Trace;
 use crate::tls::{self, Tls};
 use crate::transport::codec::{Hello, PROTOCOL};
 use crate::transport::pins::Pins;
+use crate::transport::thread::PeerThread;
 use crate::transport::{self, AddressBook, Network, Own, Roster, tcp, udp};
 use paxos_model::identity::Opened;
 use paxos_model::replica::configuration::Configuration;
@@ -63,7 +64,8 @@ pub fn cluster_of<M: Hosted>(config: &Config) -> String {
 /// Opens the store of node `number`, and the file in which the node records its peers' store IDs.
 /// The options come from `config.nodes[index]`. `joins` is true for a node that joins an existing
 /// cluster: its membership comes from the log instead of the configuration. Any other store that
-/// this call creates starts a new cluster at [`Config::initial_feature_level`].
+/// this call creates starts a new cluster at [`Config::initial_feature_level`], or at the highest
+/// level of `M` if that is lower.
 pub fn open_store<M: Hosted>(
     config: &Config,
     index: usize,
@@ -140,6 +142,7 @@ pub struct Running<M: Hosted> {
     data: PathBuf,
     /// The tasks that receive messages of other nodes, and maintenance.
     background: Vec<Task<()>>,
+    _peer_thread: PeerThread,
 }
 
 impl<M: Hosted> Running<M> {
@@ -179,10 +182,17 @@ impl<M: Hosted> Running<M> {
             peer_hosts: config.details(index).peer_hosts,
         });
         pins.versions.note_snapshot_every_max(number, config.snapshot_every_max());
+        pins.versions.set_supported(M::highest_level());
         pins.begin_run(number, store_id, cluster_id);
         let (book, pins) = (Arc::new(AddressBook { me: hello, addresses }), Arc::new(pins));
         let kind = own.transport.unwrap_or(config.transport);
+        let peer_thread = PeerThread::start()?;
+        let datagrams = datagrams.into_iter().map(|socket| peer_thread.adopt(&socket)).collect::<Result<Vec<_>, _>>();
+        let datagrams = datagrams.map_err(|error| format!("cannot listen for datagrams: {error}"))?;
+        let of_peers = peer_thread.runtime.clone();
+        let entered = of_peers.enter();
         let queues = [tcp::connect(&book, &pins), udp::connect(&book, &datagrams)];
+        drop(entered);
         let [by_tcp, by_udp] = queues.clone();
         let network = Network::of_machine(kind, by_tcp, by_udp).with_pins(&pins);
         let peers: Arc<dyn Peers<M>> = Arc::new(network);
@@ -202,13 +212,13 @@ impl<M: Hosted> Running<M> {
             promotion: Promotion::default(),
         };
         let mut background = vec![
-            tokio::spawn(transport::follow_log(book.clone(), pins.clone(), queues, node.common())),
+            of_peers.spawn(transport::follow_log(book.clone(), pins.clone(), queues, node.common())),
             tokio::spawn(transport::follow_store(pins.clone())),
             tokio::spawn(register::run(node.clone(), id, registration, pins.clone())),
             tokio::spawn(promote::run(node.clone(), book.clone(), pins.clone())),
             tokio::spawn(removal::run(node.clone(), pins.versions.clone(), pins.refused.removed())),
             tokio::spawn(replacement::run(pins.clone(), node.clone())),
-            tokio::spawn(tcp::listen(listeners, book.clone(), pins.clone(), node.clone())),
+            of_peers.spawn(tcp::listen(listeners, book.clone(), pins.clone(), node.clone())),
             tokio::spawn(maintenance::run(node.clone(), config.limits())),
         ];
         if let Some(tls) = tls.clone() {
@@ -216,21 +226,32 @@ impl<M: Hosted> Running<M> {
         }
         if config.raise_level_after_ms > 0 {
             let time = Duration::from_millis(config.raise_level_after_ms);
-            let nodes = (file.len() as u64, number);
             background.push(tokio::spawn(level::run(
                 node.clone(),
                 pins.versions.clone(),
-                nodes,
+                number,
                 in_file.clone(),
                 time,
             )));
         }
         let takes_datagrams = tls.as_ref().is_none_or(|tls| tls.peers() != TlsMode::Required);
         for socket in datagrams.into_iter().filter(|_| takes_datagrams) {
-            background.push(tokio::spawn(udp::listen(socket, book.clone(), pins.clone(), node.clone())));
+            background.push(of_peers.spawn(udp::listen(socket, book.clone(), pins.clone(), node.clone())));
         }
         let (ended, data) = (end_of(thread), own.data.clone());
-        Ok(Running { node, members, book, pins, tls, settings: in_file, ended, result: None, data, background })
+        Ok(Running {
+            node,
+            members,
+            book,
+            pins,
+            tls,
+            settings: in_file,
+            ended,
+            result: None,
+            data,
+            background,
+            _peer_thread: peer_thread,
+        })
     }
 
     /// Runs `task` until the node stops.
@@ -309,9 +330,13 @@ fn end_of(thread: JoinHandle<Ended>) -> oneshot::Receiver<Ended> {
 #[doc(hidden)]
 #[inline(never)]
 pub fn instantiate_for_kv() {
-    use std::hint::black_box;
+    fn instantiate<M: Hosted>() {
+        use std::hint::black_box;
 
-    black_box(Running::<Machine>::start as fn(_, _, _, _, _) -> _);
-    black_box(open_store::<Machine> as fn(_, _, _, _) -> _);
-    black_box((|store: DiskStore| Box::new(store) as Box<dyn Store>) as fn(_) -> _);
+        black_box(Running::<M>::start as fn(_, _, _, _, _) -> _);
+        black_box(open_store::<M> as fn(_, _, _, _) -> _);
+        black_box((|store: DiskStore<M>| Box::new(store) as Box<dyn Store<M>>) as fn(_) -> _);
+    }
+    instantiate::<Machine>();
+    instantiate::<paxos_model::mvcc::Mvcc>();
 }

@@ -1,9 +1,10 @@
 //! Refuses a caller before its request is parsed, so that a stranger is told nothing about the
 //! request and costs little. The service authorizes each operation again, and has the last word.
 
-use super::errors::HttpError;
+use super::errors::{ErrorCode, HttpError};
 use super::request::{HttpRequest, SESSION};
-use crate::service::{Consistency, Error, Keys, Rejection, Required, Service};
+use crate::service::{Consistency, Identity, Required, Service, required_to_restore};
+use paxos_model::mvcc::KeyRange;
 use serde::Deserialize;
 use std::sync::Arc;
 
@@ -12,6 +13,8 @@ use std::sync::Arc;
 pub(super) enum Access {
     /// No credentials.
     Public,
+    /// To be any user. The store decides the rest.
+    User,
     /// The permission `health`.
     Health,
     /// To read the requested key.
@@ -47,32 +50,31 @@ pub(super) async fn admit(
     let consistency = match access {
         // The state of a node can be seen even if it reaches no other.
         Access::Health => Consistency::Local,
-        _ if request.is_read() => request.consistency().unwrap_or(Consistency::Linearizable),
+        // A transaction may be a read, too.
+        _ if request.is_read() || access == Access::User => request.consistency().unwrap_or(Consistency::Linearizable),
         _ => Consistency::Linearizable,
     };
-    let identity = match service.authenticate(&request.context(), consistency).await {
-        Ok(Some(identity)) => identity,
-        Ok(None) => return Ok(()),
-        Err(error @ Error::Rejected(Rejection::NoCredentials, _)) => {
-            return Err(request.bad_credentials.clone().unwrap_or_else(|| error.into()));
-        }
-        Err(error) => return Err(error.into()),
+    let check = |identity: &Identity| -> Result<(), HttpError> {
+        required(request, access, rest)?.iter().try_for_each(|required| identity.check(required))?;
+        let session = if access == Access::EndSession { Some(rest) } else { request.header(SESSION)? };
+        Ok(session.map_or(Ok(()), |name| identity.check_session(name.parse().ok().as_ref()))?)
     };
-    required(request, access, rest)?.iter().try_for_each(|required| identity.check(required))?;
-    let session = if access == Access::EndSession { Some(rest) } else { request.header(SESSION)? };
-    Ok(session.map_or(Ok(()), |name| identity.check_session(name.parse().ok().as_ref()))?)
+    match (service.admit(&request.context(), consistency, check).await, &request.bad_credentials) {
+        (Err(error), Some(why)) if error.code == ErrorCode::Unauthorized => Err(why.clone()),
+        (admitted, _) => admitted.map(drop),
+    }
 }
 
 fn required(request: &HttpRequest, access: Access, rest: &str) -> Result<Vec<Required>, HttpError> {
     Ok(vec![match access {
-        Access::Public => Required::User,
+        Access::Public | Access::User => Required::User,
         Access::Health => Required::Health,
-        Access::ReadKey => Required::Read(Keys::One(request.key(rest)?.text().clone())),
-        Access::ReadPrefix => Required::Read(Keys::Prefix(request.parameter("prefix")?.unwrap_or("").into())),
-        Access::ReadAll => Required::Read(Keys::all()),
-        Access::WriteKey => Required::Write(Keys::One(request.key(rest)?.text().clone())),
-        Access::Restore => return Ok(Required::to_restore(restored_keys(request)?)),
-        Access::OpenSession | Access::EndSession => Required::Session,
+        Access::ReadKey => Required::Read(request.key(rest)?.range()),
+        Access::ReadPrefix => Required::Read(KeyRange::prefix(&request.bytes("prefix")?)),
+        Access::ReadAll => Required::Read(KeyRange::all()),
+        Access::WriteKey => Required::Write(request.key(rest)?.range()),
+        Access::Restore => return Ok(required_to_restore(restored_keys(request)?)),
+        Access::OpenSession | Access::EndSession => Required::WriteAny,
         Access::Admin => Required::Admin,
     }])
 }

@@ -1,10 +1,13 @@
 //! `/backup` and `/restore`.
 
+use super::errors::{ErrorCode, HttpError, StoreCode};
 use super::request::HttpRequest;
 use super::response::{self, Handled, entry_of, json_of};
-use crate::service::{Restored, Service};
+use crate::service::backup_format::format2::{Key, Lease, User};
+use crate::service::{BackupFormat, Error, Rejection, Restored, Service};
 use futures_util::stream;
 use paxos_model::kv::Entry;
+use paxos_model::mvcc::{Record, Revision};
 use paxos_runtime::util::strict_json::Object;
 use serde::Deserialize;
 use serde_json::json;
@@ -16,8 +19,29 @@ use std::sync::Arc;
 enum RestoreBody {
     /// Entries to write with their versions.
     Entries(Vec<Object<RestoredEntry>>),
-    /// The version that absent keys show. It is restored last.
+    /// The version that absent keys show. It follows the keys.
     Floor(u64),
+    /// Raises the revision.
+    Begin(Object<Begin>),
+    /// Leases, which come before their keys.
+    Leases(Vec<Object<Lease>>),
+    /// Keys to write with their revisions.
+    Records(Vec<Object<Key>>),
+    /// Brings the users, and ends the restore.
+    End(Object<End>),
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Begin {
+    revision: Revision,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct End {
+    users: Vec<Object<User>>,
+    enforced: bool,
 }
 
 #[derive(Debug, Deserialize)]
@@ -30,8 +54,20 @@ struct RestoredEntry {
 
 /// `GET /backup`: streams the whole store as it is at one moment.
 pub(super) async fn backup(service: &Service, request: &HttpRequest, _: &str) -> Handled {
-    request.allow_parameters(&[])?;
-    let parts = service.backup(&request.context()).await?.map(|part| {
+    request.allow_parameters(&["format"])?;
+    let bad = |message| HttpError::new(ErrorCode::BadParameter, message);
+    let format = match request.number("format")? {
+        None | Some(1) => BackupFormat::Keys,
+        Some(2) => BackupFormat::Whole,
+        Some(other) => return Err(bad(format!("format is {other}, and must be 1 or 2"))),
+    };
+    let backup = service.backup(&request.context(), format).await.map_err(|error| match error {
+        Error::Rejected(Rejection::InvalidArgument, why) => {
+            bad(format!("a backup of format 1 cannot hold this store, since {why}: ask for /backup?format=2"))
+        }
+        other => other.into(),
+    })?;
+    let parts = backup.map(|part| {
         let part = part.map_err(|error| error.to_string())?;
         metrics::counter!("paxos_http_sent_bytes_total").increment(part.len() as u64);
         Ok(part)
@@ -39,20 +75,47 @@ pub(super) async fn backup(service: &Service, request: &HttpRequest, _: &str) ->
     Ok(response::stream(stream::iter(parts)))
 }
 
-/// `POST /restore`: writes one batch of a backup's entries, or its floor.
+/// `POST /restore`: writes one part of a backup.
 pub(super) async fn restore(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&[])?;
-    let body = request.json(r#"{"entries": [{"key", "val", "ver"}, …]} or {"floor"}"#)?;
-    let context = request.context_in_session()?;
-    match body {
+    let form = r#"{"entries": [{"key", "val", "ver"}, …]}, {"floor"}, {"begin"}, {"leases"}, {"records"} or {"end"}"#;
+    let (body, context) = (request.json(form)?, request.context_in_session()?);
+    let answer = match body {
         RestoreBody::Entries(entries) => {
             let entry = |Object(RestoredEntry { key, val, ver })| Entry { key, val, ver };
             let entries: Vec<Entry> = entries.into_iter().map(entry).collect();
-            Ok(match service.restore_entries(&context, &entries).await? {
-                Restored::Done { written, present } => json_of(200, &json!({"restored": written, "present": present})),
-                Restored::Conflict(present) => entry_of(409, &present),
-            })
+            return to_response(service.restore_entries(&context, &entries).await?);
         }
-        RestoreBody::Floor(floor) => Ok(json_of(200, &json!({"floor": service.restore_floor(&context, floor).await?}))),
+        RestoreBody::Records(keys) => {
+            let records = keys.into_iter().map(|Object(Key(record))| record).collect();
+            return to_response(service.restore_records(&context, records).await?);
+        }
+        RestoreBody::Floor(floor) => json!({"floor": service.restore_floor(&context, floor).await?}),
+        RestoreBody::Begin(Object(Begin { revision })) => {
+            json!({"revision": service.begin_restore(&context, revision).await?})
+        }
+        RestoreBody::Leases(leases) => {
+            service.restore_leases(&context, leases.iter().map(|Object(lease)| (*lease).into()).collect()).await?;
+            json!({"leases": leases.len()})
+        }
+        RestoreBody::End(Object(End { users, enforced })) => {
+            let accounts = users.into_iter().map(|Object(user)| user.into()).collect();
+            json!({"kept": service.end_restore(&context, accounts, enforced).await?})
+        }
+    };
+    Ok(json_of(200, &answer))
+}
+
+fn to_response(restored: Restored) -> Handled {
+    match restored {
+        Restored::Done { written, present } => Ok(json_of(200, &json!({"restored": written, "present": present}))),
+        Restored::Conflict(Record { key, value, ver, .. }) => match key.as_text().zip(value.as_text()) {
+            Some((key, val)) => Ok(entry_of(409, &Entry { key: key.into(), val: val.into(), ver })),
+            None => {
+                let why = "which cannot be shown as text; nothing of this request was written";
+                let message = format!("the key {key:?} has another value or a greater version ({ver}), {why}");
+                Err(HttpError::new(StoreCode::NotText, message))
+            }
+        },
     }
 }

@@ -11,20 +11,21 @@
 //! cluster member.
 
 use super::errors::{ErrorCode, HttpError};
-use super::request::HttpRequest;
+use super::request::header;
 use paxos_runtime::cluster::Member;
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr};
+use warp::http::HeaderMap;
 
 /// Refuses a write that a web page of another site sends.
-pub(super) fn refuse_foreign_page(
-    request: &HttpRequest,
+pub(in crate::api) fn refuse_foreign_page(
+    headers: &HeaderMap,
     members: impl FnOnce() -> BTreeMap<u64, Member>,
 ) -> Result<(), HttpError> {
-    let (site, origin) = (request.header("sec-fetch-site")?, request.header("origin")?);
+    let (site, origin) = (header(headers, "sec-fetch-site")?, header(headers, "origin")?);
     let own = match (site, origin) {
         (Some(site), _) => matches!(site, "same-origin" | "none"),
-        (None, Some(origin)) => is_own(origin, request.header("host")?.unwrap_or(""), members),
+        (None, Some(origin)) => is_own(origin, header(headers, "host")?.unwrap_or(""), members),
         (None, None) => true,
     };
     if own {

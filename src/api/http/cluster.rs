@@ -2,18 +2,20 @@
 
 use super::request::HttpRequest;
 use super::response::{Handled, HttpResponse, json_of};
-use crate::service::{ClusterSettings, Service};
+use crate::service::{ClusterSettings, HISTORY_MIB, Service};
 use paxos_runtime::node::cluster_settings;
 use paxos_runtime::util::strict_json::Once;
 use serde_json::json;
 
-fn to_response(ClusterSettings { node, level, in_force, file }: &ClusterSettings) -> HttpResponse {
+fn to_response(ClusterSettings { node, level, in_force, history_mib, file }: &ClusterSettings) -> HttpResponse {
     let members: Vec<usize> = in_force.latest().members.keys().map(|member| usize::from(*member)).collect();
+    let mut settings = cluster_settings::fields(in_force);
+    settings.extend(history_mib.map(|mib| (HISTORY_MIB.into(), mib.into())));
     let body = json!({
         "node": node,
         "level": level,
         "since": in_force.since,
-        "settings": cluster_settings::fields(in_force),
+        "settings": settings,
         "members": members,
         "differs_in_file": cluster_settings::differences(in_force, file),
     });

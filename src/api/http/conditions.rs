@@ -8,7 +8,8 @@
 
 use super::errors::{ErrorCode, HttpError};
 use super::request::{HttpRequest, UNSUPPORTED};
-use crate::service::{Condition, Versions};
+use crate::service::Condition;
+use paxos_model::mvcc::Versions;
 use warp::http::HeaderValue;
 
 const IF_MATCH: &str = "if-match";
@@ -81,10 +82,10 @@ pub(super) fn refuse_unsupported(request: &HttpRequest, conditions: bool) -> Res
 #[cfg(test)]
 mod tests {
     use super::*;
-    use paxos_model::kv::Entry;
+    use paxos_model::mvcc::Record;
 
-    fn entry(val: &str, ver: u64) -> Entry {
-        Entry { key: "k".into(), val: val.into(), ver }
+    fn entry(val: &str, ver: u64) -> Record {
+        Record { key: "k".into(), value: val.into(), ver, ..Record::default() }
     }
 
     #[test]

@@ -1,21 +1,28 @@
-//! HTTP/1.1 on one connection of a client, and how that connection ends.
+//! HTTP/1.1 on one connection of a client, and how that connection ends. One that turns out to be
+//! HTTP/2 goes to etcd's API.
 //!
 //! A connection beyond `connections_max` gets one response. That is an error, except on the
 //! monitoring routes marked `beyond_limit` in [`super::ROUTES`].
 
 use super::errors::{ErrorCode, HttpError};
 use super::malformed::{self, HEAD_MAX, Muted};
-use super::response::HttpResponse;
+use super::response::{HttpResponse, is_endless};
 use super::routes::{is_served_beyond_limit, outcome};
-use crate::api::listener::{Connection, YOUNG, stopped};
+use crate::api::etcd::gateway::{self, Client};
+use crate::api::etcd::{Api, grpc};
+use crate::api::listener::{Connection, Rewound, YOUNG, stopped};
+use futures_util::FutureExt;
 use hyper::body::Incoming;
 use hyper::server::conn::http1::{self, Parts};
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use paxos_runtime::tls::Secured;
 use std::future::poll_fn;
 use std::io::{self, Write};
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
@@ -38,14 +45,37 @@ enum End {
 /// Serves a connection until it closes.
 pub(super) async fn serve(
     routes: impl Filter<Extract = (HttpResponse,), Error = Rejection> + Clone + Send + Sync + Unpin + 'static,
+    etcd: Arc<Api>,
     connection: Connection,
 ) {
-    let Connection { stream, certificate, activity, beyond, lacks_tls, idle_timeout, mut stop } = connection;
+    let Connection { mut stream, certificate, activity, beyond, lacks_tls, idle_timeout, mut stop } = connection;
+    let activity = &*activity;
+    let client = Client {
+        certificate: certificate.clone(),
+        is_encrypted: matches!(stream, Secured::Encrypted(_)),
+        reconnects: false,
+    };
+    let for_grpc = |idle_timeout, refusal: Option<HttpError>| grpc::Accepted {
+        client: client.clone(),
+        activity,
+        idle_timeout,
+        refusal: refusal.map(|error| error.message),
+    };
     if lacks_tls {
-        let _ = timeout(LAST_ERROR_TIMEOUT, close_with(stream, &not_encrypted())).await;
+        // No request of HTTP/1.1 is shorter.
+        let mut read = vec![0; grpc::PREFACE.len()];
+        let _ = timeout(LAST_ERROR_TIMEOUT, stream.read_exact(&mut read)).await;
+        if read == grpc::PREFACE {
+            let accepted = for_grpc(LAST_ERROR_TIMEOUT, Some(not_encrypted()));
+            let served = Box::pin(grpc::serve(etcd, Rewound { read: read.into(), stream }, accepted));
+            let _ = timeout(2 * LAST_ERROR_TIMEOUT, served).await;
+        } else {
+            let _ = timeout(LAST_ERROR_TIMEOUT, close_with(stream, &not_encrypted())).await;
+        }
         return;
     }
-    let activity = &*activity;
+    // Whether the latest response is a watch.
+    let is_watching = &AtomicBool::new(false);
     let service = TowerToHyperService::new(warp::service(routes));
     // The future is boxed because `poll_without_shutdown` needs one that is `Unpin`.
     let service = service_fn(|mut request: Request<Incoming>| {
@@ -57,14 +87,27 @@ pub(super) async fn serve(
             request.extensions_mut().insert(certificate.clone());
         }
         let refused = beyond.filter(|_| !is_served_beyond_limit(request.uri().path()));
+        is_watching.store(false, Relaxed);
         activity.begin_answer(matches!(*request.method(), Method::GET | Method::HEAD));
-        let response = refused.is_none().then(|| service.call(request));
+        let response = match (refused.map(too_many), gateway::below_prefix(request.uri().path()).is_some()) {
+            (None, false) => Ok(service.call(request).left_future()),
+            (None, true) => {
+                Ok(gateway::answer(etcd.clone(), client.clone(), activity, request).map(Ok).boxed().right_future())
+            }
+            (Some(error), false) => Err(error.into_response()),
+            (Some(error), true) => Err(gateway::refusal(&error.message)),
+        };
         Box::pin(async move {
             let response = match response {
-                Some(response) => response.await,
-                None => Ok(too_many(refused.unwrap_or_default()).into_response()),
+                Ok(response) => response.await,
+                Err(refusal) => Ok(refusal),
             };
-            activity.end_answer();
+            // A watch is being answered for as long as it lasts, so its pauses don't count as idle.
+            if response.as_ref().is_ok_and(is_endless) {
+                is_watching.store(true, Relaxed);
+            } else {
+                activity.end_answer();
+            }
             response
         })
     });
@@ -88,17 +131,28 @@ pub(super) async fn serve(
     };
     if let End::Stops = end {
         Pin::new(&mut connection).graceful_shutdown();
-        end = End::Http(poll_fn(|cx| connection.poll_without_shutdown(cx)).await);
+        let ended = poll_fn(|cx| connection.poll_without_shutdown(cx));
+        end = if is_watching.load(Relaxed) {
+            // The client may not be reading. It can resume without the last line.
+            timeout(LAST_ERROR_TIMEOUT, ended).await.map_or(End::Stops, End::Http)
+        } else {
+            End::Http(ended.await)
+        };
     }
     let is_answering = activity.is_answering();
     let Parts { io, read_buf, .. } = connection.into_parts();
     let (mut stream, held_back) = io.into_inner().into_parts();
     let error = match end {
+        End::Http(Err(_)) if read_buf.starts_with(grpc::PREFACE) => {
+            let accepted = for_grpc(idle_timeout, beyond.map(too_many));
+            return Box::pin(grpc::serve(etcd, Rewound { read: read_buf, stream }, accepted)).await;
+        }
         End::Http(Ok(())) | End::Stops => None,
         End::Http(Err(error)) => {
             tracing::debug!(%error, "a client's connection broke off");
             malformed::error_of(&error, held_back, &read_buf)
         }
+        End::GivesWay if is_watching.load(Relaxed) => None,
         End::GivesWay if is_answering => Some(gave_way()),
         End::GivesWay => (!read_buf.is_empty()).then(malformed::late),
     };
@@ -110,6 +164,10 @@ pub(super) async fn serve(
         }
         None if beyond.is_some() => {
             let _ = timeout(LAST_ERROR_TIMEOUT, close(stream)).await;
+        }
+        // With TLS this writes, and the client may not be reading.
+        None if is_watching.load(Relaxed) => {
+            let _ = timeout(LAST_ERROR_TIMEOUT, stream.shutdown()).await;
         }
         None => {
             let _ = stream.shutdown().await;

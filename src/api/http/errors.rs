@@ -12,36 +12,50 @@
 //! | 500 | it may have been carried out: the node has a bug |
 
 use crate::service::{Error, Rejection, Unavailable, Unknown};
-use paxos_model::kv::Entry;
+use paxos_model::mvcc::{self, Revision};
 use serde::Serialize;
 use warp::http::header::{ALLOW, ETAG, HeaderName, WWW_AUTHENTICATE};
 
 macro_rules! error_codes {
-    ($($(#[$doc:meta])* $code:ident = $status:literal $name:literal;)*) => {
-        /// Why a request was not carried out or not answered. The name of a code never changes.
+    ($(#[$about:meta])* $codes:ident: $($(#[$doc:meta])* $code:ident = $status:literal $name:literal;)*) => {
+        $(#[$about])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum ErrorCode {
+        pub enum $codes {
             $($(#[$doc])* $code,)*
         }
 
-        impl ErrorCode {
+        impl From<$codes> for Code {
+            fn from(code: $codes) -> Code {
+                Code(code.status(), code.name())
+            }
+        }
+
+        impl PartialEq<$codes> for Code {
+            fn eq(&self, code: &$codes) -> bool {
+                self.name() == code.name()
+            }
+        }
+
+        impl $codes {
             /// All codes, in the order of their statuses.
-            pub const ALL: &[ErrorCode] = &[$(ErrorCode::$code),*];
+            pub const ALL: &[$codes] = &[$($codes::$code),*];
 
             /// The HTTP status of the answer.
             pub fn status(self) -> u16 {
-                match self { $(ErrorCode::$code => $status,)* }
+                match self { $($codes::$code => $status,)* }
             }
 
             /// The text of the field `code`.
             pub fn name(self) -> &'static str {
-                match self { $(ErrorCode::$code => $name,)* }
+                match self { $($codes::$code => $name,)* }
             }
         }
     };
 }
 
 error_codes! {
+    /// Why a request was not carried out or not answered. The name of a code never changes.
+    ErrorCode:
     /// The bytes are not a request of HTTP/1.1, or the body broke off.
     Malformed = 400 "malformed";
     /// A parameter after the `?` is unknown, is given twice, or has a value that it cannot have.
@@ -123,54 +137,110 @@ error_codes! {
     Superseded = 504 "superseded";
 }
 
+error_codes! {
+    /// The further codes of feature level 2.
+    #[non_exhaustive]
+    StoreCode:
+    /// The revision is above the present one.
+    FutureRevision = 400 "future_revision";
+    /// The transaction exceeds a limit, or contradicts itself or the store.
+    BadTransaction = 400 "bad_transaction";
+    /// There are as many leases, or keys of one lease, as there may be.
+    LimitReached = 403 "limit_reached";
+    /// There is no such lease. It may have expired.
+    LeaseNotFound = 404 "lease_not_found";
+    /// A key or a value is not UTF-8, and the request lacks `encoding=base64`.
+    NotText = 406 "not_text";
+    /// A lease with this ID exists.
+    LeaseExists = 409 "lease_exists";
+    /// The revision is compacted. The field `oldest` has the oldest one that is not.
+    Compacted = 410 "compacted";
+}
+
+/// The status and the name of an [`ErrorCode`] or a [`StoreCode`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Code(u16, &'static str);
+
+impl Code {
+    pub(super) fn status(self) -> u16 {
+        self.0
+    }
+
+    pub(super) fn name(self) -> &'static str {
+        self.1
+    }
+}
+
 /// An error that a client is told.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct HttpError {
-    pub(super) code: ErrorCode,
-    pub(super) message: String,
+pub(in crate::api) struct HttpError {
+    pub(super) code: Code,
+    pub(in crate::api) message: String,
+    /// The oldest revision that is not compacted.
+    pub(super) oldest: Option<Revision>,
     /// A header that belongs to the error.
-    pub(super) header: Option<(HeaderName, String)>,
+    pub(super) header: Option<Box<(HeaderName, String)>>,
 }
 
 #[derive(Serialize)]
 struct Body<'a> {
     error: &'a str,
     code: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    oldest: Option<Revision>,
 }
 
 impl HttpError {
-    pub(super) fn new(code: ErrorCode, message: impl Into<String>) -> Self {
-        HttpError { code, message: message.into(), header: None }
+    pub(super) fn new(code: impl Into<Code>, message: impl Into<String>) -> Self {
+        HttpError { code: code.into(), message: message.into(), oldest: None, header: None }
     }
 
     /// 405: the path exists, and answers only the methods in `allow`.
     pub(super) fn method_not_allowed(allow: String) -> Self {
         let message = format!("the method must be one of: {allow}");
-        HttpError { header: Some((ALLOW, allow)), ..HttpError::new(ErrorCode::MethodNotAllowed, message) }
+        HttpError { header: Some(Box::new((ALLOW, allow))), ..HttpError::new(ErrorCode::MethodNotAllowed, message) }
     }
 
     /// 401: the caller must show other credentials.
     pub(super) fn unauthorized(message: impl Into<String>) -> Self {
         let header = Some((WWW_AUTHENTICATE, "Bearer realm=\"paxos\"".to_owned()));
-        HttpError { header, ..HttpError::new(ErrorCode::Unauthorized, message) }
+        HttpError { header: header.map(Box::new), ..HttpError::new(ErrorCode::Unauthorized, message) }
     }
 
     pub(super) fn body(&self) -> Vec<u8> {
-        let body = Body { error: &self.message, code: self.code.name() };
+        let body = Body { error: &self.message, code: self.code.name(), oldest: self.oldest };
         serde_json::to_vec(&body).expect("text can be written as JSON")
     }
 }
 
-/// The entity tag of an entry: its version in quotes. An absent key has none.
-pub(super) fn entity_tag(entry: &Entry) -> Option<String> {
-    (!entry.val.is_empty()).then(|| format!("\"{}\"", entry.ver))
+/// The entity tag of a key that has a value: its version in quotes.
+pub(super) fn entity_tag(ver: u64) -> String {
+    format!("\"{ver}\"")
+}
+
+fn code_of(error: &mvcc::Error) -> Code {
+    use mvcc::Error::*;
+
+    match error {
+        Compacted(_) => StoreCode::Compacted.into(),
+        FutureRevision => StoreCode::FutureRevision.into(),
+        LeaseNotFound => StoreCode::LeaseNotFound.into(),
+        LeaseExists => StoreCode::LeaseExists.into(),
+        TooManyLeases | LeaseFull => StoreCode::LimitReached.into(),
+        TooManyOperations | TooDeep | DuplicateKey | KeyNotFound | ValueProvided | LeaseProvided => {
+            StoreCode::BadTransaction.into()
+        }
+        RequestTooLarge | TooManyKeys | ReplyTooLarge(_) => ErrorCode::TooLarge.into(),
+        EmptyKey | KeyTooLong => ErrorCode::BadKey.into(),
+        _ => ErrorCode::BadBody.into(),
+    }
 }
 
 impl From<Error> for HttpError {
     fn from(error: Error) -> HttpError {
         let message = error.to_string();
         // The service does not know the names of headers.
-        let about = |header: &str, code| HttpError::new(code, format!("{header}: {message}"));
+        let about = |header: &str, code: ErrorCode| HttpError::new(code, format!("{header}: {message}"));
         let code = match error {
             Error::Rejected(rejection, _) => match rejection {
                 Rejection::NoCredentials => {
@@ -191,9 +261,17 @@ impl From<Error> for HttpError {
                 Rejection::NoSuchUser => ErrorCode::NotFound,
                 Rejection::NoSuchNode | Rejection::TooLittleTime => ErrorCode::BadParameter,
             },
-            Error::ConditionFailed(entry) => {
-                let header = entity_tag(&entry).map(|tag| (ETAG, tag));
-                return HttpError { header, ..HttpError::new(ErrorCode::ConditionFailed, message) };
+            Error::Store(error) => {
+                let oldest = if let mvcc::Error::Compacted(oldest) = error { Some(oldest) } else { None };
+                return HttpError { oldest, ..HttpError::new(code_of(&error), message) };
+            }
+            Error::Outdated => ErrorCode::Busy,
+            Error::ConditionFailed(ver) => {
+                let header = ver.map(|ver| (ETAG, entity_tag(ver)));
+                return HttpError {
+                    header: header.map(Box::new),
+                    ..HttpError::new(ErrorCode::ConditionFailed, message)
+                };
             }
             Error::Unavailable(why, _) => match why {
                 Unavailable::Busy => ErrorCode::Busy,

@@ -1,96 +1,157 @@
 //! `/kvstore/`: keys and their entries.
 
 use super::conditions;
+use super::encoding::{Encoding, base64};
 use super::errors::{ErrorCode, HttpError};
+use super::records::{Form, check_text, signed};
 use super::request::HttpRequest;
-use super::response::{self, Handled};
-use crate::service::{Answered, Error, IdempotencyKey, Key, Service, Write};
-use paxos_model::kv::Written;
-use std::sync::Arc;
+use super::response::{self, Handled, HttpResponse};
+use crate::service::{Answered, Error, Found, IdempotencyKey, Key, Service, Write};
+use paxos_model::mvcc::{Bytes, Record, Revision, WithLease};
+use serde::ser::{Serialize, SerializeMap, Serializer};
 use warp::http::HeaderValue;
+
+/// A record as `/kvstore/` shows it.
+struct Entry<'a> {
+    record: &'a Record,
+    encoding: Encoding,
+    shows_lease: bool,
+}
+
+impl Serialize for Entry<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let (Entry { record, encoding, shows_lease }, mut fields) = (self, serializer.serialize_map(None)?);
+        for (name, other_name, bytes) in [("key", "key_base64", &record.key), ("val", "val_base64", &record.value)] {
+            match Form::of(*encoding, bytes) {
+                Form::Text(text) => fields.serialize_entry(name, text)?,
+                Form::Base64 => fields.serialize_entry(name, &base64(bytes))?,
+                Form::NotText => fields.serialize_entry(other_name, &base64(bytes))?,
+            }
+        }
+        fields.serialize_entry("ver", &record.ver)?;
+        if *shows_lease {
+            fields.serialize_entry("lease", &record.lease)?;
+        }
+        fields.end()
+    }
+}
+
+impl Entry<'_> {
+    fn response(&self, status: u16) -> HttpResponse {
+        response::with_tag(response::json_of(status, self), (!self.record.value.is_empty()).then_some(self.record.ver))
+    }
+}
+
+fn at(revision: Option<Revision>, response: HttpResponse) -> HttpResponse {
+    revision.into_iter().fold(response, response::with_revision)
+}
 
 /// `GET /kvstore/`: lists the keys in order.
 pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> Handled {
-    request.allow_parameters(&["prefix", "start", "limit", "consistency"])?;
-    let range = (request.parameter("prefix")?.unwrap_or(""), request.parameter("start")?.unwrap_or(""));
+    request.allow_parameters(&["prefix", "start", "limit", "consistency", "encoding"])?;
+    let (prefix, start, encoding) = (request.bytes("prefix")?, request.bytes("start")?, Encoding::of(request)?);
     let limit = request.number("limit")?.unwrap_or(u64::MAX);
-    let mut body = vec![b'['];
-    let append = |keys: &[Arc<str>]| {
-        for key in keys {
-            if body.len() > 1 {
-                body.push(b',');
-            }
-            serde_json::to_writer(&mut body, key).expect("every key can be written as JSON");
+    let (mut body, mut not_text) = (vec![b'['], None);
+    let append = |key: &Bytes| {
+        if body.len() > 1 {
+            body.push(b',');
         }
+        let written = match Form::of(encoding, key) {
+            Form::Text(key) => serde_json::to_writer(&mut body, key),
+            Form::Base64 => serde_json::to_writer(&mut body, &base64(key)),
+            Form::NotText => {
+                not_text = Some(key.clone());
+                return;
+            }
+        };
+        written.expect("every key can be written as JSON");
     };
-    service.list(&request.context(), range, limit, request.consistency()?, append).await?;
+    let revision = service.list(&request.context(), (&prefix, &start), limit, request.consistency()?, append).await?;
+    check_text(encoding, &not_text)?;
     body.push(b']');
-    Ok(response::json_body(body))
+    Ok(at(revision, response::json_body(body)))
 }
 
 /// `GET /kvstore/{key}`: the entry of a key. With `wait_ver_gt=N`, the answer waits until the key's
 /// version exceeds N or the deadline passes.
 pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) -> Handled {
     let key = request.key(rest)?;
-    request.allow_parameters(&["consistency", "wait_ver_gt"])?;
+    request.allow_parameters(&["consistency", "wait_ver_gt", "encoding"])?;
+    let encoding = Encoding::of(request)?;
     let condition = conditions::of(request)?.unwrap_or_default();
     let (context, above, consistency) = (request.context(), request.number("wait_ver_gt")?, request.consistency()?);
-    let entry = match above {
+    let Found { record, revision, .. } = match above {
         None => service.get(&context, &key, consistency).await?,
         // Boxed, so that the future of a plain read stays small.
         Some(above) => Box::pin(service.wait_for_change(&context, &key, above, consistency)).await?,
     };
-    if condition.one_of.is_some_and(|versions| !versions.include(&entry)) {
-        Err(Error::ConditionFailed(entry).into())
-    } else if condition.none_of.is_some_and(|versions| versions.include(&entry)) {
-        Ok(response::not_modified(&entry))
+    if condition.one_of.is_some_and(|versions| !versions.include(&record)) {
+        Err(Error::condition_failed(&record).into())
+    } else if condition.none_of.is_some_and(|versions| versions.include(&record)) {
+        Ok(at(revision, response::not_modified(record.ver)))
     } else {
-        let mut response = response::entry_of(200, &entry);
-        if let Some(id) = service.cluster_id().and_then(|id| HeaderValue::try_from(format!("{id:x}")).ok()) {
-            response.headers_mut().insert("paxos-cluster-id", id);
-        }
-        Ok(response)
+        check_text(encoding, [&record.key, &record.value])?;
+        let response = Entry { record: &record, encoding, shows_lease: false }.response(200);
+        Ok(at(revision, response::with_cluster_id(response, service.cluster_id())))
     }
 }
 
 /// `PUT` or `POST /kvstore/{key}`: writes an entry.
 pub(super) async fn put(service: &Service, request: &HttpRequest, rest: &str) -> Handled {
     let key = request.key(rest)?;
-    request.allow_parameters(&[])?;
-    let body = request.put_body(key.text())?;
-    write(service, request, key, body.val, body.ver).await
+    request.allow_parameters(&["encoding", "ttl", "lease"])?;
+    let (val, ver) = request.put_body(key.bytes())?;
+    write(service, request, key, (val, lease(request)?), ver).await
+}
+
+/// The lease that the parameters give the key.
+fn lease(request: &HttpRequest) -> Result<WithLease, HttpError> {
+    match (request.number("ttl")?, request.parameter("lease")?.map(str::parse)) {
+        (None, None) => Ok(WithLease::None),
+        (Some(ttl @ 1..), None) => Ok(WithLease::New(signed(ttl))),
+        (None, Some(Ok(id))) if id != 0 => Ok(WithLease::Existing(id)),
+        _ => Err(HttpError::new(
+            ErrorCode::BadParameter,
+            "a key has either a ttl of 1 or more seconds, or a lease, whose ID is a whole number other than 0",
+        )),
+    }
 }
 
 /// `DELETE /kvstore/{key}`: writes the empty value, which stands for a deleted key.
 pub(super) async fn delete(service: &Service, request: &HttpRequest, rest: &str) -> Handled {
     let key = request.key(rest)?;
-    request.allow_parameters(&["ver"])?;
-    // Some client libraries cannot send a request without a body.
-    if ![&b""[..], b"null", b"{}"].contains(&request.body()?.trim_ascii()) {
+    request.allow_parameters(&["ver", "encoding"])?;
+    if request.has_body()? {
         return Err(HttpError::new(
             ErrorCode::BadBody,
             "the body of a DELETE has no meaning: the version goes after the path, as ?ver=",
         ));
     }
-    write(service, request, key, Arc::default(), request.version()?).await
+    write(service, request, key, (Bytes::default(), WithLease::None), request.version()?).await
 }
 
 /// Answers a write: 200 with the new entry, or 409 with the present one if its version forbids it.
-async fn write(service: &Service, request: &HttpRequest, key: Key, val: Arc<str>, ver: Option<u64>) -> Handled {
-    let write =
-        Write { key, val, ver, idempotency_key: idempotency_key(request)?, condition: conditions::of(request)? };
-    let Answered { written, repeated } = service.write(&request.context_in_session()?, write).await?;
-    let mut response = match &written {
-        Written::Applied(entry) => response::entry_of(200, entry),
-        Written::Conflict(entry) => response::entry_of(409, entry),
-    };
+async fn write(
+    service: &Service,
+    request: &HttpRequest,
+    key: Key,
+    (val, lease): (Bytes, WithLease),
+    ver: Option<u64>,
+) -> Handled {
+    let (idempotency_key, condition) = (idempotency_key(request)?, conditions::of(request)?);
+    let encoding = Encoding::of(request)?;
+    let write = Write { key, val, ver, lease, idempotency_key, condition };
+    let Answered { record, is_conflict, repeated, revision } =
+        service.write(&request.context_in_session()?, write).await?;
+    let entry = Entry { record: &record, encoding, shows_lease: lease != WithLease::None && !is_conflict };
+    let mut response = entry.response(if is_conflict { 409 } else { 200 });
     if repeated {
         response.headers_mut().insert("idempotent-replayed", HeaderValue::from_static("true"));
     }
-    Ok(response)
+    Ok(at(revision, response))
 }
 
-fn idempotency_key(request: &HttpRequest) -> Result<Option<IdempotencyKey<'_>>, HttpError> {
+pub(super) fn idempotency_key(request: &HttpRequest) -> Result<Option<IdempotencyKey<'_>>, HttpError> {
     if !request.has_special_headers {
         return Ok(None);
     }

@@ -55,7 +55,7 @@ impl From<RoleName> for Role {
 /// waits until no change is under way, or until its time is up.
 pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&["settled"])?;
-    let membership = service.members(&request.context(), flag(request, "settled")?).await?;
+    let membership = service.members(&request.context(), request.flag("settled")?).await?;
     let member = |ListedMember { node, standing, addresses, store }| {
         let (role, then) = match standing {
             Standing::Voter => ("voter", None),
@@ -126,16 +126,5 @@ fn node_of(text: &str) -> Result<u64, HttpError> {
 /// The parameters of a change.
 fn how(request: &HttpRequest) -> Result<How, HttpError> {
     request.allow_parameters(&["dry_run", "force"])?;
-    Ok(How { dry_run: flag(request, "dry_run")?, force: flag(request, "force")? })
-}
-
-/// A parameter that is `true` or `false`.
-fn flag(request: &HttpRequest, name: &str) -> Result<bool, HttpError> {
-    match request.parameter(name)? {
-        None | Some("false") => Ok(false),
-        Some("true" | "") => Ok(true),
-        Some(other) => {
-            Err(HttpError::new(ErrorCode::BadParameter, format!("{name} is {other:?}, and must be true or false")))
-        }
-    }
+    Ok(How { dry_run: request.flag("dry_run")?, force: request.flag("force")? })
 }

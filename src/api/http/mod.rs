@@ -3,7 +3,8 @@
 //! `connection.rs` speaks HTTP/1.1 on a connection of the listener, and `request.rs` reads a
 //! request within limits. `routes.rs` finds its handler in [`ROUTES`]. The handler, in the file of
 //! its topic, parses the request, calls the [`Service`], and writes the response. `errors.rs` gives
-//! each error of the service its status and code.
+//! each error of the service its status and code. etcd's API shares the port: `connection.rs` hands
+//! it the requests of its gateway, and connections of HTTP/2.
 //!
 //! # When a PUT is answered
 //!
@@ -23,33 +24,47 @@ mod browsers;
 mod cluster;
 mod conditions;
 mod connection;
+mod encoding;
 mod errors;
 mod keys;
+mod leases;
 mod malformed;
 mod members;
 mod operator;
+mod ranges;
+mod records;
 mod request;
 mod response;
 mod routes;
 mod sessions;
 #[cfg(test)]
 mod tests;
+mod transactions;
 mod users;
+mod watches;
 
 pub use crate::service::{About, Service};
-pub use errors::ErrorCode;
+pub(super) use browsers::refuse_foreign_page;
+pub use errors::{ErrorCode, StoreCode};
 pub use paxos_runtime::cluster::Member;
+pub(super) use response::{HttpResponse, endless, stream};
 pub(super) use routes::counted;
 pub use routes::{ROUTES, Route};
 
-use super::listener;
+use super::{etcd, listener};
 use paxos_runtime::addresses::Listeners;
+use std::sync::Arc;
+use tokio::sync::Semaphore;
 
 /// Serves clients until the node is to stop. Then it accepts no more connections, and returns when
 /// the open requests are answered.
-pub async fn serve(service: Service, listeners: impl Into<Listeners>, connections_max: usize) {
+pub async fn serve(mut service: Service, listeners: impl Into<Listeners>, connections_max: usize) {
+    // Each watch keeps a connection, and other requests need some, too.
+    service.watchers_max = connections_max - connections_max / 4;
+    service.kept_connections = Arc::new(Semaphore::new(service.watchers_max));
     let routes = routes::routes(service.clone());
-    let api = move |connection| connection::serve(routes.clone(), connection);
+    let etcd = etcd::Api::new(service.clone());
+    let api = move |connection| connection::serve(routes.clone(), etcd.clone(), connection);
     tokio::select! {
         () = listener::serve(listeners.into(), connections_max, service.tls.clone(), service.stop.clone(), api) => {}
         () = service.run() => {}

@@ -2,8 +2,8 @@
 
 use super::request::HttpRequest;
 use super::response::{self, Handled, json_of};
-use crate::service::{NodeStatus, Service, checked_build};
-use paxos_model::replica::settings::LEVEL;
+use crate::api::etcd;
+use crate::service::{Consistency, Error, NodeStatus, Service, checked_build};
 use paxos_runtime::cluster::Member;
 use serde_json::{Value, json};
 
@@ -20,6 +20,36 @@ pub(super) async fn readyz(service: &Service, request: &HttpRequest, _: &str) ->
     Ok(json_of(200, &json!({"ready": true})))
 }
 
+/// `GET /livez`: etcd's name for `/healthz`. As there, its parameters don't matter.
+pub(super) async fn livez(_: &Service, _: &HttpRequest, _: &str) -> Handled {
+    Ok(response::response(200, "text/plain; charset=utf-8", b"ok\n".into()))
+}
+
+/// `GET /health`: etcd's form of `/readyz`. With `serializable=true` it needs no quorum, and with
+/// `exclude=NOSPACE` no free space.
+pub(super) async fn health(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+    if service.is_full() && request.parameter("exclude")? != Some("NOSPACE") {
+        // As at `/readyz`, only users are told why.
+        let is_user = service.admit(&request.context(), Consistency::Local, |_| Ok::<_, Error>(())).await.is_ok();
+        return Ok(json_of(
+            503,
+            &json!({"health": "false", "reason": if is_user { "ALARM NOSPACE" } else { "not ready" }}),
+        ));
+    }
+    let is_local = request.parameter("serializable")? == Some("true");
+    Ok(match if is_local { Ok(()) } else { service.ready(&request.context()).await } {
+        Ok(()) => json_of(200, &json!({"health": "true", "reason": ""})),
+        Err(error @ Error::Rejected(..)) => return Err(error.into()),
+        Err(error) => json_of(503, &json!({"health": "false", "reason": error.to_string()})),
+    })
+}
+
+/// `GET /version`: the version of etcd whose API this is.
+pub(super) async fn version(_: &Service, _: &HttpRequest, _: &str) -> Handled {
+    let (minor, _) = etcd::VERSION.rsplit_once('.').expect("a version has three parts");
+    Ok(json_of(200, &json!({"etcdserver": etcd::VERSION, "etcdcluster": format!("{minor}.0")})))
+}
+
 /// `GET /metrics`: the metrics of this process, for Prometheus.
 pub(super) async fn metrics(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&[])?;
@@ -29,7 +59,7 @@ pub(super) async fn metrics(service: &Service, request: &HttpRequest, _: &str) -
 /// `GET /status`: the state of this node, as of its latest step.
 pub(super) async fn status(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&[])?;
-    let NodeStatus { about, replica, members, refuses, refused_by, removed, fenced, store_bytes } =
+    let NodeStatus { about, replica, members, refuses, refused_by, removed, fenced, store_bytes, revisions } =
         service.status(&request.context()).await?;
     let refuses: Vec<Value> = refuses.iter().map(|(peer, why)| json!({"node": peer, "why": why})).collect();
     let member = |(number, member): (u64, Member)| json!({"node": number, "rpc": member.rpc, "store": member.store});
@@ -45,8 +75,10 @@ pub(super) async fn status(service: &Service, request: &HttpRequest, _: &str) ->
         "applied": replica.applied,
         "snapshot": replica.snapshot,
         "first": replica.first,
+        "revision": revisions.map(|revisions| revisions.present),
+        "compacted": revisions.map(|revisions| revisions.compacted),
         "version": env!("CARGO_PKG_VERSION"),
-        "level": {"present": replica.level, "supported": LEVEL},
+        "level": {"present": replica.level, "supported": service.highest_level()},
         "protocol": {"digest": checked_build::DIGEST, "checked": checked_build::CHECKED},
         "scopes": {"checked": checked_build::SCOPES_CHECKED, "total": checked_build::SCOPES_TOTAL},
         "members": members,

@@ -3,11 +3,13 @@
 //! A mistake in a parameter or in the body is kept as an error in [`HttpRequest`]. The handler
 //! returns it when it asks for that part, so an unknown path is still answered with 404 first.
 
+use super::encoding::Encoding;
 use super::errors::{ErrorCode, HttpError};
 use crate::service::{Caller, Consistency, Context, Credentials, InSession, Key};
 use bytes::Buf;
 use futures_util::{Stream, StreamExt};
 use paxos_model::kv::VERSION_MAX;
+use paxos_model::mvcc::Bytes;
 use paxos_runtime::tls::ClientCertificate;
 use paxos_runtime::util::strict_json::{Object, present};
 use paxos_runtime::{TIMEOUT_MS_MAX, VALUE_MAX};
@@ -88,11 +90,11 @@ struct Body {
 /// The body of a `PUT`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct PutBody {
-    pub(super) val: Arc<str>,
+struct PutBody {
+    val: Arc<str>,
     /// The version to write. Without it the write is unconditional, and takes the next version.
     #[serde(default, deserialize_with = "present")]
-    pub(super) ver: Option<u64>,
+    ver: Option<u64>,
     #[serde(default, deserialize_with = "present")]
     key: Option<String>,
 }
@@ -156,7 +158,7 @@ pub(super) fn read_request(
 }
 
 /// The value of a header that may be given once.
-fn header<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, HttpError> {
+pub(super) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, HttpError> {
     let mut all = headers.get_all(name).iter();
     let text = all.next().map(warp::http::HeaderValue::to_str).transpose();
     if all.next().is_some() {
@@ -296,7 +298,7 @@ fn parse_key(encoded: &str) -> Result<Key, HttpError> {
                        written: name the key as in /kvstore/?key=a%2F..%2Fb";
         return Err(HttpError::new(ErrorCode::DotSegment, message));
     }
-    Ok(Key::new(decode(encoded, ErrorCode::BadKey, "the key")?)?)
+    Ok(Key::new(decode(encoded, ErrorCode::BadKey, "the key")?.as_str())?)
 }
 
 /// Whether a segment of a path stands for its folder or the one above, as the URL standard says.
@@ -315,7 +317,7 @@ impl HttpRequest {
     /// The key that the request names: in the parameter `key`, or in `rest`, which is the path
     /// after `/kvstore/`.
     pub(super) fn key(&self, rest: &str) -> Result<Key, HttpError> {
-        if self.names_key { Ok(Key::new(self.parameter(KEY)?.unwrap_or(""))?) } else { parse_key(rest) }
+        if self.names_key { Ok(Key::new(self.bytes(KEY)?)?) } else { parse_key(rest) }
     }
 
     /// Refuses a request that has any parameter but `names` and `timeout_ms`. A mistyped parameter
@@ -340,6 +342,12 @@ impl HttpRequest {
         Ok(query.get(name).map(String::as_str))
     }
 
+    /// A parameter with a key, in the request's [`Encoding`]. It is empty if it is not given.
+    pub(super) fn bytes(&self, name: &str) -> Result<Bytes, HttpError> {
+        let decoded = Encoding::of(self)?.decode(name, self.parameter(name)?.unwrap_or(""));
+        decoded.map_err(|why| HttpError::new(ErrorCode::BadParameter, why))
+    }
+
     pub(super) fn number(&self, name: &str) -> Result<Option<u64>, HttpError> {
         let parse = |text: &str| {
             text.parse().map_err(|_| {
@@ -348,6 +356,17 @@ impl HttpRequest {
             })
         };
         self.parameter(name)?.map(parse).transpose()
+    }
+
+    /// A parameter that is `true` or `false`.
+    pub(super) fn flag(&self, name: &str) -> Result<bool, HttpError> {
+        match self.parameter(name)? {
+            None | Some("false") => Ok(false),
+            Some("true" | "") => Ok(true),
+            Some(other) => {
+                Err(HttpError::new(ErrorCode::BadParameter, format!("{name} is {other:?}, and must be true or false")))
+            }
+        }
     }
 
     /// The version in the parameter `ver`.
@@ -409,6 +428,11 @@ impl HttpRequest {
         self.body.as_ref().map(|body| &*body.bytes).map_err(Clone::clone)
     }
 
+    /// Whether the body says anything. Some client libraries cannot send a request without one.
+    pub(super) fn has_body(&self) -> Result<bool, HttpError> {
+        Ok(![&b""[..], b"null", b"{}"].contains(&self.body()?.trim_ascii()))
+    }
+
     /// Parses the body as JSON. `form` describes the expected shape for error messages.
     ///
     /// If parsing fails, the body is converted from UTF-16 or stripped of a byte order mark, as
@@ -423,14 +447,16 @@ impl HttpRequest {
         parsed.map_err(|why| HttpError::new(ErrorCode::BadBody, format!("the body must be {form}: {why}")))
     }
 
-    /// The body of a `PUT` to `key`.
-    pub(super) fn put_body(&self, key: &str) -> Result<PutBody, HttpError> {
+    /// The value and the version in the body of a `PUT` to `key`.
+    pub(super) fn put_body(&self, key: &[u8]) -> Result<(Bytes, Option<u64>), HttpError> {
         let Object::<PutBody>(body) =
             self.json(format_args!("{{\"val\": text, \"ver\": whole number of at most {VERSION_MAX}, or none}}"))?;
-        if body.key.as_ref().is_some_and(|other| other != key) {
+        let encoding = Encoding::of(self)?;
+        let decode = |name, text| encoding.decode(name, text).map_err(|why| HttpError::new(ErrorCode::BadBody, why));
+        if body.key.as_deref().map(|other| decode("key", other)).transpose()?.is_some_and(|other| *other != *key) {
             return Err(HttpError::new(ErrorCode::BadBody, "the key in the body is not that of the path"));
         }
-        Ok(body)
+        Ok((if encoding == Encoding::Text { body.val.into() } else { decode("val", &body.val)? }, body.ver))
     }
 }
 

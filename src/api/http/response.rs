@@ -1,27 +1,22 @@
 //! Builds the responses to clients. Every body is JSON, including errors; only `/metrics` answers
 //! in text. Responses forbid caching, since the next answer to the same request may differ.
 
-use super::errors::{HttpError, entity_tag};
+use super::errors::{ErrorCode, HttpError, entity_tag};
+use crate::api::budget::{self, BYTES_MAX};
 use crate::service::Error;
 use bytes::Bytes;
-use futures_util::Stream;
+use futures_util::{Stream, StreamExt};
 use paxos_model::kv::Entry;
+use paxos_model::mvcc::Revision;
 use serde::Serialize;
-use tokio::sync::{Semaphore, SemaphorePermit};
 use warp::http::header::{CACHE_CONTROL, CONTENT_TYPE, ETAG};
-use warp::http::{HeaderValue, Response, StatusCode};
+use warp::http::{HeaderName, HeaderValue, Response, StatusCode};
 
-/// Memory that all large bodies may take together, in bytes. A body keeps its memory until the
-/// client has read it.
-const BODIES_BYTES_MAX: usize = 256 << 20;
-/// Bodies of up to this many bytes do not count towards [`BODIES_BYTES_MAX`]. Their total is
+/// Bodies of up to this many bytes do not count towards the [`budget`]. Their total is
 /// bounded anyway: a connection sends one body at a time, and the number of connections is limited.
 const SMALL_BODY_BYTES: usize = 64 << 10;
 
-/// The part of [`BODIES_BYTES_MAX`] that is free.
-static FREE_BYTES: Semaphore = Semaphore::const_new(BODIES_BYTES_MAX);
-
-pub(super) type HttpResponse = warp::reply::Response;
+pub(in crate::api) type HttpResponse = warp::reply::Response;
 /// What a handler returns.
 pub(super) type Handled = Result<HttpResponse, HttpError>;
 
@@ -38,19 +33,34 @@ pub(super) fn json_of<T: Serialize>(status: u16, value: &T) -> HttpResponse {
 
 /// A response whose body is `entry`, with its entity tag.
 pub(super) fn entry_of(status: u16, entry: &Entry) -> HttpResponse {
-    with_tag(json_of(status, entry), entry)
+    with_tag(json_of(status, entry), (!entry.val.is_empty()).then_some(entry.ver))
 }
 
-/// A 304: the client has this entry already. It has no body.
-pub(super) fn not_modified(entry: &Entry) -> HttpResponse {
+/// A 304: the client has this version already. It has no body.
+pub(super) fn not_modified(ver: u64) -> HttpResponse {
     let mut response = HttpResponse::default();
     *response.status_mut() = StatusCode::NOT_MODIFIED;
     response.headers_mut().insert(CACHE_CONTROL, no_store());
-    with_tag(response, entry)
+    with_tag(response, Some(ver))
 }
 
-fn with_tag(mut response: HttpResponse, entry: &Entry) -> HttpResponse {
-    if let Some(tag) = entity_tag(entry) {
+/// Names the revision of the store that `response` shows.
+pub(super) fn with_revision(mut response: HttpResponse, revision: Revision) -> HttpResponse {
+    response.headers_mut().insert(const { HeaderName::from_static("paxos-revision") }, revision.into());
+    response
+}
+
+/// Names the cluster that `response` comes from, if that has an ID.
+pub(super) fn with_cluster_id(mut response: HttpResponse, id: Option<u64>) -> HttpResponse {
+    if let Some(id) = id.and_then(|id| HeaderValue::try_from(format!("{id:x}")).ok()) {
+        response.headers_mut().insert("paxos-cluster-id", id);
+    }
+    response
+}
+
+/// Adds the entity tag for the version of a key, if that has a value.
+pub(super) fn with_tag(mut response: HttpResponse, ver: Option<u64>) -> HttpResponse {
+    if let Some(tag) = ver.map(entity_tag) {
         response.headers_mut().insert(ETAG, HeaderValue::try_from(tag).expect("a number is valid in a header"));
     }
     response
@@ -68,18 +78,41 @@ pub(super) fn metrics_text(body: String) -> HttpResponse {
 
 /// A 200 that sends lines of JSON, chunk by chunk. An error among the chunks closes the connection
 /// in the middle of the body, so the client notices that the end is missing.
-pub(super) fn stream(chunks: impl Stream<Item = Result<Vec<u8>, String>> + Send + Sync + 'static) -> HttpResponse {
+pub(in crate::api) fn stream<B: Into<Bytes>>(
+    chunks: impl Stream<Item = Result<B, String>> + Send + Sync + 'static,
+) -> HttpResponse {
     let mut response = warp::Reply::into_response(warp::reply::stream(chunks));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/x-ndjson"));
     response.headers_mut().insert(CACHE_CONTROL, no_store());
     response
 }
 
+/// Marks a response that lasts until its client or the node ends it.
+#[derive(Clone)]
+struct Endless;
+
+/// A [`stream`] without an end of its own.
+pub(in crate::api) fn endless(chunks: impl Stream<Item = Bytes> + Send + Sync + 'static) -> HttpResponse {
+    let mut response = stream(chunks.map(Ok));
+    // nginx would hold lines back until its buffer is full.
+    response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
+    response.extensions_mut().insert(Endless);
+    response
+}
+
+/// Whether `response` is [`endless`].
+pub(super) fn is_endless(response: &HttpResponse) -> bool {
+    response.extensions().get::<Endless>().is_some()
+}
+
 impl HttpError {
     /// The response that tells a client of this error.
     pub(super) fn into_response(self) -> HttpResponse {
+        if self.code == ErrorCode::Unauthorized || self.code == ErrorCode::Forbidden {
+            metrics::counter!("paxos_http_denied_total").increment(1);
+        }
         let mut response = response(self.code.status(), "application/json", self.body());
-        if let Some((name, value)) = self.header {
+        if let Some((name, value)) = self.header.map(|header| *header) {
             let value = HeaderValue::try_from(value).expect("methods and versions are valid in a header");
             response.headers_mut().insert(name, value);
         }
@@ -90,7 +123,7 @@ impl HttpError {
 pub(super) fn response(status: u16, content_type: &'static str, body: Vec<u8>) -> HttpResponse {
     let builder =
         Response::builder().status(status).header(CONTENT_TYPE, content_type).header(CACHE_CONTROL, no_store());
-    let response = match reserve(body) {
+    let response = match budget::within(body.len(), SMALL_BODY_BYTES, || body) {
         Some(body) => builder.body(body.into()),
         None => builder.extension(NoRoom).body(Bytes::new().into()),
     };
@@ -108,32 +141,7 @@ pub(super) fn or_no_room(response: HttpResponse, is_read: bool) -> HttpResponse 
     if response.extensions().get::<NoRoom>().is_none() {
         return response;
     }
-    let reason =
-        format!("the node keeps {BODIES_BYTES_MAX} bytes of answers that clients have not read yet, and no more");
+    let reason = format!("the node keeps {BYTES_MAX} bytes of answers that clients have not read yet, and no more");
     let error = if is_read { Error::read_failed(&reason) } else { Error::write_unknown(&reason) };
     HttpError::from(error).into_response()
-}
-
-/// A body with its share of [`FREE_BYTES`], which is given back when the body is dropped.
-struct ReservedBody {
-    bytes: Vec<u8>,
-    _share: SemaphorePermit<'static>,
-}
-
-impl AsRef<[u8]> for ReservedBody {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
-    }
-}
-
-/// Reserves memory for `body`. Returns `None` if too little is free. A body larger than
-/// [`BODIES_BYTES_MAX`] reserves the whole budget, so it is accepted only while no other body holds
-/// a share.
-fn reserve(body: Vec<u8>) -> Option<Bytes> {
-    if body.len() <= SMALL_BODY_BYTES {
-        return Some(body.into());
-    }
-    let count = u32::try_from(body.len().min(BODIES_BYTES_MAX)).expect("it is less than 4 GiB");
-    let share = FREE_BYTES.try_acquire_many(count).ok()?;
-    Some(Bytes::from_owner(ReservedBody { bytes: body, _share: share }))
 }

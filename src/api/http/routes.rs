@@ -11,7 +11,8 @@ use super::conditions::refuse_unsupported;
 use super::errors::{ErrorCode, HttpError};
 use super::request::{self, HttpRequest};
 use super::response::{self, Handled, HttpResponse};
-use super::{backup, cluster, keys, members, operator, sessions, users};
+use super::{backup, cluster, keys, leases, members, operator, ranges, sessions, transactions, users, watches};
+use crate::api::etcd;
 use crate::service::Service;
 use hyper::body::Body;
 use std::collections::BTreeSet;
@@ -53,10 +54,22 @@ pub const ROUTES: &[Route] = &[
     route(KEY_PATH, &["GET"], "get", Access::ReadKey, boxed!(keys::get)),
     route(KEY_PATH, &["PUT", "POST"], "put", Access::WriteKey, boxed!(keys::put)),
     route(KEY_PATH, &["DELETE"], "delete", Access::WriteKey, boxed!(keys::delete)),
+    route("/range", &["GET"], "range", Access::User, boxed!(ranges::range)),
+    route("/txn", &["POST"], "txn", Access::User, boxed!(transactions::transact)),
+    route("/watch", &["GET"], "watch", Access::User, boxed!(watches::watch)),
+    route("/leases", &["GET"], "lease", Access::User, boxed!(leases::list)),
+    route("/leases", &["POST"], "lease", Access::User, boxed!(leases::grant)),
+    route(LEASE_PATH, &["GET"], "lease", Access::User, boxed!(leases::get)),
+    route(LEASE_PATH, &["PUT"], "lease", Access::User, boxed!(leases::renew)),
+    route(LEASE_PATH, &["DELETE"], "lease", Access::User, boxed!(leases::revoke)),
+    route("/compact", &["POST"], "operator", Access::User, boxed!(ranges::compact)),
     route("/session", &["POST"], "session", Access::OpenSession, boxed!(sessions::open)),
     route("/session/{id}", &["DELETE"], "session", Access::EndSession, boxed!(sessions::end)),
     route("/healthz", &["GET"], "operator", Access::Public, boxed!(operator::healthz)).beyond_limit(),
     route("/readyz", &["GET"], "operator", Access::Public, boxed!(operator::readyz)).beyond_limit(),
+    route("/livez", &["GET"], "operator", Access::Public, boxed!(operator::livez)).beyond_limit(),
+    route("/health", &["GET"], "operator", Access::Public, boxed!(operator::health)).beyond_limit(),
+    route("/version", &["GET"], "operator", Access::Public, boxed!(operator::version)),
     route("/metrics", &["GET"], "operator", Access::Health, boxed!(operator::metrics)).beyond_limit(),
     route("/status", &["GET"], "operator", Access::Health, boxed!(operator::status)),
     route("/config", &["GET"], "operator", Access::Health, boxed!(cluster::config)),
@@ -69,6 +82,7 @@ pub const ROUTES: &[Route] = &[
     route("/leader", &["POST"], "operator", Access::Admin, boxed!(cluster::move_leader)),
     route("/backup", &["GET"], "backup", Access::ReadAll, boxed!(backup::backup)),
     route("/users", &["GET"], "operator", Access::Admin, boxed!(users::list)),
+    route("/users", &["PUT"], "operator", Access::Admin, boxed!(users::enforce)),
     route("/users", &["DELETE"], "operator", Access::Admin, boxed!(users::remove_all)),
     route(USER_PATH, &["PUT"], "operator", Access::Admin, boxed!(users::set)),
     route(USER_PATH, &["DELETE"], "operator", Access::Admin, boxed!(users::remove)),
@@ -92,6 +106,8 @@ pub(super) fn is_served_beyond_limit(path: &str) -> bool {
 
 /// The path of the routes that answer for one key.
 const KEY_PATH: &str = "/kvstore/{key}";
+/// The path of the routes that answer for one lease.
+const LEASE_PATH: &str = "/leases/{id}";
 /// The path of the routes that change one member.
 const MEMBER_PATH: &str = "/members/{node}";
 /// The path of the routes that change one user.
@@ -154,7 +170,7 @@ fn check_headers(service: &Service, request: &HttpRequest, route: &Route) -> Res
     if !request.has_special_headers || request.is_read() {
         return Ok(());
     }
-    refuse_foreign_page(request, || service.addresses())?;
+    refuse_foreign_page(&request.headers, || service.addresses())?;
     refuse_unsupported(request, route.path == KEY_PATH)
 }
 
@@ -178,7 +194,7 @@ pub(super) fn outcome(status: u16) -> &'static str {
 
 /// All pairs of the labels `kind` and `outcome`, used to initialize the request counters to 0.
 pub(crate) fn counted() -> impl Iterator<Item = (&'static str, &'static str)> {
-    let kinds: BTreeSet<&str> = ROUTES.iter().map(|route| route.kind).chain([OTHER]).collect();
+    let kinds: BTreeSet<&str> = ROUTES.iter().map(|route| route.kind).chain([OTHER, etcd::KIND]).collect();
     kinds.into_iter().flat_map(|kind| [200, 400, 409, 500, 503, 504].map(|status| (kind, outcome(status))))
 }
 
@@ -199,7 +215,7 @@ pub(super) fn routes(service: Service) -> impl Filter<Extract = (HttpResponse,),
             let outcome = outcome(response.status().as_u16());
             metrics::counter!("paxos_http_requests_total", "kind" => kind, "outcome" => outcome).increment(1);
             metrics::histogram!("paxos_http_request_seconds", "kind" => kind).record(request.received.elapsed());
-            // The length of a stream is not known yet: the backup counts the bytes that it sends.
+            // The length of a stream is not known yet: each counts the bytes that it sends.
             let length = response.body().size_hint().exact().unwrap_or(0);
             metrics::counter!("paxos_http_sent_bytes_total").increment(length);
             response

@@ -1,20 +1,22 @@
 //! `/users`: who may do what.
 
-use super::errors::ErrorCode;
+use super::errors::{ErrorCode, HttpError};
 use super::request::{HttpRequest, decode};
 use super::response::{Handled, json_of};
 use crate::service::{Progress, Service, SetUser, Token};
-use paxos_runtime::machine::users::{Permission, User};
-use paxos_runtime::util::strict_json::Object;
+use paxos_model::mvcc::{Account, Permission};
+use paxos_runtime::util::strict_json::{Object, present};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[serde(rename_all = "snake_case")]
 enum TokenName {
     #[default]
     Keep,
     New,
+    Add,
+    DropOld,
     None,
 }
 
@@ -22,36 +24,64 @@ enum TokenName {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Wanted {
-    rights: Vec<Permission>,
+    #[serde(default, deserialize_with = "present")]
+    rights: Option<Vec<Permission>>,
     #[serde(default)]
     token: TokenName,
 }
 
-fn to_json(name: &str, user: &User) -> Value {
-    json!({"user": name, "rights": user.rights, "has_token": user.token.is_some()})
+/// The body of a `PUT /users`.
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Enforcement {
+    enforce: bool,
+}
+
+fn to_json(Account { name, permissions, tokens }: &Account) -> Value {
+    json!({"user": name, "rights": permissions, "has_token": !tokens.is_empty()})
 }
 
 /// `GET /users`: all users with their permissions, and never a token.
 pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&[])?;
     let users = service.users(&request.context()).await?;
-    let list: Vec<Value> = users.iter().map(|(name, user)| to_json(name, user)).collect();
-    Ok(json_of(200, &json!({"needs_rights": !list.is_empty(), "users": list})))
+    let listed = |account: &Account| {
+        let mut listed = to_json(account);
+        if account.tokens.len() > 1 {
+            listed["tokens"] = account.tokens.len().into();
+        }
+        listed
+    };
+    let list: Vec<Value> = users.all().iter().map(|user| listed(user)).collect();
+    Ok(json_of(200, &json!({"needs_rights": users.are_enforced(), "users": list})))
+}
+
+/// `PUT /users`: begins or ends the enforcement of permissions.
+pub(super) async fn enforce(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+    request.allow_parameters(&[])?;
+    let Object(Enforcement { enforce }) = request.json(r#"{"enforce": true} or {"enforce": false}"#)?;
+    service.enforce_permissions(&request.context(), enforce).await?;
+    Ok(json_of(200, &json!({"needs_rights": enforce})))
 }
 
 /// `PUT /users/{name}`: adds or changes a user. A new token is shown once.
 pub(super) async fn set(service: &Service, request: &HttpRequest, name: &str) -> Handled {
     request.allow_parameters(&[])?;
     let name = decode(name, ErrorCode::BadParameter, "the name")?;
-    let Object(Wanted { rights, token }) =
-        request.json(r#"{"rights": ["read:orders/"]}, perhaps with "token": "new" or "none""#)?;
+    let form = r#"{"rights": ["read:orders/"]}, perhaps with "token": "new", "none", "add" or "drop_old""#;
+    let Object(Wanted { rights, token }) = request.json(form)?;
+    if rights.is_none() && !matches!(token, TokenName::Add | TokenName::DropOld) {
+        return Err(HttpError::new(ErrorCode::BadBody, format!("the body must be {form}: missing field `rights`")));
+    }
     let token = match token {
         TokenName::Keep => Token::Keep,
         TokenName::New => Token::New,
+        TokenName::Add => Token::Add,
+        TokenName::DropOld => Token::DropOld,
         TokenName::None => Token::None,
     };
-    let SetUser { user, token, progress } = service.set_user(&request.context(), &name, &rights, token).await?;
-    let mut answer = to_json(&name, &user);
+    let SetUser { account, token, progress } = service.set_user(&request.context(), &name, rights, token).await?;
+    let mut answer = account.as_ref().map_or_else(|| json!({"user": name}), to_json);
     let Some(token) = token else { return Ok(json_of(200, &answer)) };
     match progress {
         Progress::Done => {}

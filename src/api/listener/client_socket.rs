@@ -68,8 +68,8 @@ impl ClientSocket {
                 return Err(io::ErrorKind::ConnectionReset.into());
             }
             // An earlier response that is still being sent ends first.
-            if ready.is_read_closed() && !self.writing {
-                self.activity.half_closed();
+            if ready.is_read_closed() && !self.writing && self.activity.half_closed() {
+                return Err(io::ErrorKind::ConnectionReset.into());
             }
         }
         Ok(())

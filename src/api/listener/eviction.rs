@@ -33,6 +33,8 @@ pub(in crate::api) struct ConnectionActivity {
     answering: AtomicBool,
     /// Whether that request is a read.
     reading: AtomicBool,
+    /// Whether that request ends if the client closes its sending half.
+    ends_at_half_close: AtomicBool,
     /// Whether the connection was asked to give way, and has not done so yet.
     asked: AtomicBool,
     leave: Notify,
@@ -47,7 +49,13 @@ impl ConnectionActivity {
     pub(in crate::api) fn begin_answer(&self, is_read: bool) {
         self.unused_since.store(0, Relaxed);
         self.reading.store(is_read, Relaxed);
+        self.ends_at_half_close.store(false, Relaxed);
         self.answering.store(true, Relaxed);
+    }
+
+    /// If the client closes its sending half before the request is answered, it counts as gone.
+    pub(in crate::api) fn end_at_half_close(&self) {
+        self.ends_at_half_close.store(true, Relaxed);
     }
 
     /// The response to the request begins.
@@ -82,11 +90,12 @@ impl ConnectionActivity {
         }
     }
 
-    /// The client has closed its sending half.
-    pub(super) fn half_closed(&self) {
+    /// The client has closed its sending half. Returns whether it counts as gone.
+    pub(super) fn half_closed(&self) -> bool {
         if self.is_answering() && self.reading.load(Relaxed) {
             self.begin_unused();
         }
+        self.ends_at_half_close.load(Relaxed)
     }
 
     fn begin_unused(&self) {
@@ -194,6 +203,7 @@ impl OpenConnections {
             unused_since: AtomicU64::new(0),
             answering: AtomicBool::new(false),
             reading: AtomicBool::new(false),
+            ends_at_half_close: AtomicBool::new(false),
             asked: AtomicBool::new(false),
             leave: Notify::new(),
         });

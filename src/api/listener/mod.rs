@@ -5,8 +5,10 @@
 
 mod client_socket;
 mod eviction;
+mod rewound;
 
 pub(super) use eviction::ConnectionActivity;
+pub(super) use rewound::Rewound;
 
 use client_socket::{ClientSocket, WriteTimeout};
 use eviction::{OpenConnections, Registered};
@@ -28,7 +30,7 @@ const BEYOND_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// During shutdown, a new connection gets this long for its handshake and for its first request.
 pub(super) const YOUNG: Duration = Duration::from_millis(300);
 /// The connection is closed if the client reads nothing of its response for this long.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The most connections beyond `connections_max`. Further ones are closed at once.
 const BEYOND_MAX: usize = 64;
 /// The longest time that a connection beyond `connections_max` is open.

@@ -1,8 +1,9 @@
-//! `kv backup`: writes the store, as it is at one moment, to a file or a pipe.
+//! `kv backup`: writes the state of a cluster, as it is at one moment, to a file or a pipe.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
-use paxos::backup::Entries;
+use super::output;
+use paxos::backup::format2::{Line, Reader, Users};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::Client;
 use serde_json::{Value, json};
@@ -20,8 +21,26 @@ pub(crate) fn is_standard_output(file: &Path) -> bool {
     STANDARD_OUTPUT.iter().any(|name| file == Path::new(name))
 }
 
+/// Begins a backup in the newest format that the cluster has.
+pub(super) fn begin(client: &Client) -> Result<impl Read + use<>, Failure> {
+    match client.stream("/backup?format=2") {
+        // The feature level is too low, or the node knows no formats. Both formats need the same
+        // permission, so a caller who lacks it is refused again.
+        Err(Failure::Usage(_)) => client.stream("/backup"),
+        begun => begun,
+    }
+}
+
 /// Writes a backup to `file`, and returns a summary.
 pub(crate) fn backup(client: &Client, file: &Path, force: bool) -> Result<Value, Failure> {
+    let summary = write(client, file, force)?;
+    if summary["users"] == json!(Users::LeftOut) {
+        output::note("warning: the users are not in this backup, since only an administrator gets them");
+    }
+    Ok(summary)
+}
+
+fn write(client: &Client, file: &Path, force: bool) -> Result<Value, Failure> {
     if is_standard_output(file) {
         return to_stream(client, io::stdout());
     }
@@ -67,7 +86,7 @@ impl<R: Read, W: Write> Read for Copying<R, W> {
 /// Streams a backup to `output`, verifying it on the way. If the backup is incomplete, the command
 /// fails and leaves partial output.
 fn to_stream(client: &Client, output: impl Write) -> Result<Value, Failure> {
-    let mut copying = Copying { input: client.stream("/backup")?, output, failed: None };
+    let mut copying = Copying { input: begin(client)?, output, failed: None };
     let read = summary(&mut copying);
     read.map_err(|why| {
         Failure::Refused(match copying.failed {
@@ -91,7 +110,7 @@ fn to_file(client: &Client, file: &Path, force: bool) -> Result<Value, Failure> 
     };
     let temporary = Builder::new().prefix(".backup-").suffix(".part").tempfile_in(&directory);
     let mut temporary = temporary.map_err(|error| failed("cannot write beside", file, &error))?;
-    let mut stream = client.stream("/backup")?;
+    let mut stream = begin(client)?;
     let copied = io::copy(&mut stream, &mut temporary);
     copied.map_err(|error| Failure::Refused(format!("the backup broke off: {error}")))?;
     let summary = check(&mut temporary).map_err(|why| Failure::Refused(format!("the received backup {why}")))?;
@@ -116,11 +135,14 @@ fn check(backup: &mut NamedTempFile) -> Result<Value, String> {
 
 /// Reads a backup to its end, which compares it with its checksum. Returns a summary.
 fn summary(backup: impl Read) -> Result<Value, String> {
-    let mut entries = Entries::new(BufReader::new(backup))?;
+    let mut reader = Reader::new(BufReader::new(backup))?;
     let mut count = 0u64;
-    for entry in &mut entries {
-        entry?;
-        count += 1;
+    for line in &mut reader {
+        count += u64::from(matches!(line?, Line::Key(_) | Line::Entry(_)));
     }
-    Ok(json!({"cluster": entries.head.cluster, "slot": entries.head.slot, "entries": count}))
+    let mut summary = json!({"cluster": reader.head.cluster, "slot": reader.head.slot, "entries": count});
+    if let Some(state) = reader.state {
+        summary["users"] = json!(state.users);
+    }
+    Ok(summary)
 }

@@ -1,9 +1,11 @@
 //! What can be typed: the commands of `kv`, their options, and the addresses of nodes.
 
+use super::import_options::ImportTask;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgAction, Args, Parser, Subcommand};
 use paxos::{TIMEOUT_MS_MAX, text_file, tls};
 use paxos_client::nodes::Credentials;
+use std::ffi::OsString;
 use std::path::PathBuf;
 use ureq::tls::TlsConfig;
 
@@ -18,8 +20,9 @@ const ENDPOINT: &str = "http://localhost:4000";
 /// Reads and writes keys of a replicated store.
 ///
 /// Exit status: 0 done; 1 refused and certainly not done, or a read got no
-/// answer; 2 wrong usage or a malformed request; 3 a version conflict;
-/// 4 the outcome is unknown.
+/// answer; 2 wrong usage or a malformed request; 3 a version conflict or
+/// a failed condition; 4 the outcome is unknown; 5 the revision is compacted.
+/// `kv lock` has the status of its command.
 #[derive(Parser)]
 #[command(version = paxos::checked_build::VERSION, after_help = EXAMPLES, verbatim_doc_comment)]
 pub(crate) struct Cli {
@@ -76,6 +79,9 @@ Examples:
   kv get --raw greeting            prints its value, and nothing else
   kv put page --file index.html    writes what is in a file
   kv keys --prefix user/           lists keys
+  kv list --prefix user/           lists keys with their values
+  kv watch --prefix user/          prints every change of these keys
+  kv lock backup -- ./backup.sh    runs a command while it holds a lock
   kv status --table                shows all nodes
   kv backup store.ndjson           saves everything
 
@@ -110,6 +116,8 @@ pub(crate) enum Task {
         /// Writes only if this is greater than the present version. Without it, always writes.
         #[arg(long)]
         ver: Option<u64>,
+        #[command(flatten)]
+        options: PutOptions,
     },
     /// Deletes a key.
     Delete {
@@ -136,20 +144,89 @@ pub(crate) enum Task {
         #[arg(long)]
         limit: Option<u64>,
     },
+    /// Prints keys with their values and revisions, one a line, all as of one revision.
+    List {
+        /// Prints only keys that begin with this.
+        #[arg(long, default_value = "")]
+        prefix: String,
+        /// Prints the keys as they were at this revision.
+        #[arg(long, value_parser = clap::value_parser!(i64).range(1..))]
+        revision: Option<i64>,
+        /// Prints the revision in a first line. A watch from the next one misses no change.
+        #[arg(long)]
+        print_revision: bool,
+    },
+    /// Does a transaction: conditions, and operations for both outcomes.
+    ///
+    /// The transaction is JSON, as POST /txn takes it:
+    ///
+    ///   {"compare": [{"key": "a", "op": "=", "version": 0}],
+    ///    "success": [{"put": {"key": "a", "val": "1"}}],
+    ///    "failure": [{"get": {"key": "a"}}]}
+    ///
+    /// The exit status is 3 if a condition did not hold, so that the
+    /// operations of "failure" were done.
+    #[command(verbatim_doc_comment)]
+    Txn {
+        /// The file with the transaction. `-` is the standard input.
+        #[arg(default_value = "-")]
+        file: PathBuf,
+        /// All keys and values are base64, in the transaction and in its result.
+        #[arg(long)]
+        base64: bool,
+    },
+    /// Grants, renews, revokes and shows leases. The keys of a lease are deleted when it ends.
+    Lease {
+        #[command(subcommand)]
+        task: LeaseTask,
+    },
+    /// Waits for a lock, and runs a command while it holds the lock.
+    ///
+    /// The command gets the fencing token in PAXOS_LOCK_TOKEN, the lock's key
+    /// in PAXOS_LOCK_KEY, and its lease in PAXOS_LOCK_LEASE. If the lock may be
+    /// lost, the command gets SIGTERM, and SIGKILL a fifth of the TTL later.
+    ///
+    /// Exit status: that of the command, or 128 + N after signal N;
+    /// 123 the lock was not free within --wait; 124 the lock may have been lost;
+    /// 125 the lock could not be requested; 126 the command cannot be run;
+    /// 127 there is no such command.
+    #[command(verbatim_doc_comment)]
+    Lock(LockTask),
+    /// Makes the revisions below this one unreadable. The store also does that by itself.
+    Compact {
+        /// The oldest revision that stays.
+        #[arg(value_parser = clap::value_parser!(i64).range(1..))]
+        revision: i64,
+    },
     /// Prints the status of each endpoint as JSON, or of all nodes as a table.
     Status {
         /// Prints a table of all nodes of the cluster, also of those that are no endpoint.
         #[arg(long)]
         table: bool,
+        /// Prints that table with each node's feature level, revision and oldest revision.
+        #[arg(long)]
+        wide: bool,
     },
     /// Prints the entry of a key now, and again whenever it changes.
     ///
     /// If a node stops, the command continues at another endpoint. If no node answers, it waits.
     /// If the cluster was restored or rebuilt, it says so and prints the present entry.
+    ///
+    /// With any of --prefix, --revision and --previous it prints events instead: every change, in
+    /// order and once. It ends with status 5 if the next change is compacted.
     Watch {
         /// The key.
-        #[arg(value_parser = NonEmptyStringValueParser::new())]
-        key: String,
+        #[arg(value_parser = NonEmptyStringValueParser::new(), required_unless_present = "prefix")]
+        key: Option<String>,
+        /// Watches all keys that begin with this.
+        #[arg(long, conflicts_with = "key")]
+        prefix: Option<String>,
+        /// Begins with the changes of this revision. Without it, begins with the next change.
+        #[arg(long, value_parser = clap::value_parser!(i64).range(1..))]
+        revision: Option<i64>,
+        /// Prints with each event the record that it replaces.
+        #[arg(long)]
+        previous: bool,
     },
     /// Shows or changes the settings that all nodes have in common.
     Config {
@@ -178,7 +255,8 @@ pub(crate) enum Task {
     },
     /// Writes the whole store, as it is at one moment, to a file.
     ///
-    /// Deleted keys and all versions are included.
+    /// Deleted keys and all versions are included. From feature level 2 on, so are revisions,
+    /// leases, settings and, for an administrator, the users.
     Backup {
         /// The file. It appears only when the backup is complete, and only its owner may read it.
         /// `-` is the standard output. If the file is a pipe, the backup is streamed into it.
@@ -189,12 +267,86 @@ pub(crate) enum Task {
     },
     /// Writes a backup to an empty cluster.
     Restore {
-        /// The file. If it is truncated or altered, nothing is written. `-` is the standard input.
+        /// The file, from `kv backup` or from `etcdctl snapshot save` at a node. If it is truncated
+        /// or altered, nothing is written. `-` is the standard input.
         file: PathBuf,
         /// Continues an interrupted restore of the same file. The cluster need not be empty.
         #[arg(long)]
         resume: bool,
     },
+    /// Copies a running etcd into an empty cluster.
+    ///
+    /// The keys are copied as they are at one revision, with their revisions and leases. Later
+    /// writes, old revisions, users and roles are not. Stop etcd's clients first.
+    ///
+    /// All is read into a temporary file, in TMPDIR, before anything is written.
+    Import(ImportTask),
+}
+
+/// What `kv put` can do from feature level 2 on.
+#[derive(Args)]
+pub(crate) struct PutOptions {
+    /// The file may have any bytes. Without this, it must be text in UTF-8.
+    #[arg(long, requires = "file", conflicts_with = "val")]
+    pub(crate) binary: bool,
+    /// The key is deleted after so many seconds, unless its new lease is renewed.
+    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..))]
+    pub(crate) ttl: Option<u64>,
+    /// The key is deleted when this lease ends.
+    #[arg(long, value_name = "ID", conflicts_with = "ttl", allow_negative_numbers = true)]
+    pub(crate) lease: Option<i64>,
+}
+
+#[derive(Args)]
+pub(crate) struct LockTask {
+    /// The name of the lock. All keys below NAME/ belong to it.
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) name: String,
+    /// How long the lock outlives a holder that has died or is cut off.
+    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u64).range(2..))]
+    pub(crate) ttl: u64,
+    /// Gives up after so many seconds. With 0, takes only a lock that is free.
+    #[arg(long, value_name = "SECONDS")]
+    pub(crate) wait: Option<u64>,
+    /// The command with its arguments.
+    #[arg(last = true, required = true)]
+    pub(crate) command: Vec<OsString>,
+}
+
+#[derive(Subcommand)]
+pub(crate) enum LeaseTask {
+    /// Grants a lease, and prints its ID.
+    Grant {
+        /// Its time to live in seconds, at least 2.
+        #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+        ttl: u64,
+        /// Its ID. Without this, the store chooses one.
+        #[arg(long, allow_negative_numbers = true)]
+        id: Option<i64>,
+    },
+    /// Begins the time to live of a lease again.
+    Renew {
+        /// The lease.
+        #[arg(allow_negative_numbers = true)]
+        id: i64,
+        /// Goes on renewing it. Ends with status 1 once the lease has ended.
+        #[arg(long)]
+        keep_alive: bool,
+    },
+    /// Ends a lease, and deletes its keys.
+    Revoke {
+        /// The lease.
+        #[arg(allow_negative_numbers = true)]
+        id: i64,
+    },
+    /// Prints a lease with its remaining seconds and its keys.
+    Show {
+        /// The lease.
+        #[arg(allow_negative_numbers = true)]
+        id: i64,
+    },
+    /// Prints the IDs of all leases, one a line.
+    List,
 }
 
 #[derive(Subcommand)]
@@ -317,9 +469,25 @@ pub(crate) enum UserTask {
         certificate_only: bool,
     },
     /// Gives a user a new token, and revokes the old one.
+    ///
+    /// To rotate a token without an outage, run this with --add, give the new token to all
+    /// clients, and then run it with --drop-old.
     Token {
         /// The name of the user.
         name: String,
+        /// Keeps the old token valid beside the new one.
+        #[arg(long)]
+        add: bool,
+        /// Makes no token, and revokes the older one of two.
+        #[arg(long, conflicts_with = "add")]
+        drop_old: bool,
+    },
+    /// Enforces the permissions of the users that were prepared.
+    Enforce {
+        /// Stops enforcing them, and keeps the users. Whoever reaches a node may then read and
+        /// write everything.
+        #[arg(long)]
+        off: bool,
     },
     /// Removes a user.
     Remove {
@@ -413,7 +581,7 @@ fn parse_endpoints(listed: &str) -> Result<Vec<String>, String> {
 /// Parses the address of a node: `http://HOST:PORT` or `https://HOST:PORT`. A trailing `/kvstore/`
 /// is accepted, because a node prints its address in that form. Any other path is refused, since it
 /// would direct requests to the wrong keys.
-fn endpoint(text: &str) -> Result<String, String> {
+pub(super) fn endpoint(text: &str) -> Result<String, String> {
     let uri: warp::http::Uri = text.parse().map_err(|error| format!("{error}"))?;
     let target = uri.path_and_query().map_or("/", |target| target.as_str());
     // `Uri` drops a fragment.

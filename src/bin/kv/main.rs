@@ -8,8 +8,16 @@ mod arguments;
 mod backup;
 mod cli;
 mod cluster;
+mod etcd;
+mod etcd_cursor;
+mod import;
+mod import_options;
+mod lease;
+mod lock;
 mod member;
 mod output;
+mod process;
+mod records;
 mod restore;
 mod saved;
 mod status;
@@ -17,9 +25,11 @@ mod user;
 mod value;
 mod watch;
 
-use cli::{Cli, ConfigTask, LeaderTask, Task, UpgradeTask};
+use cli::{Cli, ConfigTask, LeaderTask, PutOptions, Task, UpgradeTask};
+use output::Exit;
 use paxos_client::answer::{self, Failure};
-use paxos_client::nodes::{Client, encode, with};
+use paxos_client::nodes::{Client, Request, encode, from_base64, to_base64, with};
+use paxos_client::{Keys, Store};
 use serde_json::{Value, json};
 use std::io::{self, IsTerminal};
 use std::path::Path;
@@ -27,21 +37,21 @@ use std::process::ExitCode;
 
 pub(crate) fn main() -> ExitCode {
     let cli: Cli = arguments::parse();
-    let done = cli.endpoints().map_err(Failure::Usage).and_then(|endpoints| {
-        let credentials = cli.credentials(&endpoints).map_err(Failure::Usage)?;
-        let client = Client::new(&endpoints, cli.timeout_ms, credentials);
-        run(&client, cli.command)
+    let client = cli.endpoints().and_then(|endpoints| {
+        let credentials = cli.credentials(&endpoints)?;
+        Ok(Client::new(&endpoints, cli.timeout_ms, credentials))
     });
-    match done {
+    match client.map_err(|why| Failure::Usage(why).into()).and_then(|client| run(&client.into(), cli.command)) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => output::report(failure),
+        Err(exit) => exit.report(),
     }
 }
 
-fn run(client: &Client, command: Task) -> Result<(), Failure> {
-    match command {
+fn run(store: &Store, command: Task) -> Result<(), Exit> {
+    let client = store.client();
+    let done = match command {
         Task::Get { key, local, raw } => get(client, &key, local, raw),
-        Task::Put { key, val, file, ver } => put(client, &key, val, file.as_deref(), ver),
+        Task::Put { key, val, file, ver, options } => put(client, &key, val, file.as_deref(), ver, &options),
         Task::Delete { key, ver } => {
             let mut request = client.key_request("DELETE", &key);
             if let Some(ver) = ver {
@@ -55,7 +65,14 @@ fn run(client: &Client, command: Task) -> Result<(), Failure> {
             let start = after.map_or(start, |after| format!("{after}\0"));
             list(client, &prefix, &start, limit)
         }
-        Task::Status { table } if table || io::stdout().is_terminal() => status::table(client),
+        Task::List { prefix, revision, print_revision } => {
+            return records::list(store, &prefix, revision, print_revision);
+        }
+        Task::Txn { file, base64 } => return records::txn(client, &file, base64),
+        Task::Compact { revision } => return records::compact(store, revision),
+        Task::Lease { task } => return lease::run(store, task),
+        Task::Lock(task) => return lock::run(store, &task),
+        Task::Status { table, wide } if table || wide || io::stdout().is_terminal() => status::table(client, wide),
         Task::Status { .. } => status::lines(client),
         Task::Backup { file, force } => {
             let summary = backup::backup(client, &file, force)?.to_string();
@@ -70,7 +87,12 @@ fn run(client: &Client, command: Task) -> Result<(), Failure> {
             output::print_written(&restore::restore(client, &file, resume)?);
             Ok(())
         }
-        Task::Watch { key } => watch::watch(client, &key),
+        Task::Import(task) => return import::run(client, &task),
+        Task::Watch { key: Some(key), revision: None, previous: false, .. } => watch::watch(client, &key),
+        Task::Watch { key, prefix, revision, previous } => {
+            let keys = key.map_or_else(|| Keys::prefix(prefix.unwrap_or_default()), Keys::from);
+            return watch::events(store, &keys, revision.unwrap_or(0), previous);
+        }
         Task::Config { task: ConfigTask::Get } => cluster::settings(client),
         Task::Config { task: ConfigTask::Set { settings } } => cluster::set(client, settings),
         Task::Upgrade { task: UpgradeTask::Status } => cluster::versions(client),
@@ -78,35 +100,76 @@ fn run(client: &Client, command: Task) -> Result<(), Failure> {
         Task::Member { task } => member::run(client, task),
         Task::User { task } => user::run(client, task),
         Task::Leader { task: LeaderTask::Move { node } } => cluster::move_leader(client, node),
-    }
+    };
+    Ok(done?)
+}
+
+/// A request for one key whose value is base64 in the request and in the answer.
+fn binary_request(client: &Client, method: &'static str, key: &str) -> Request {
+    let path = format!("/kvstore/?key={}&encoding=base64", encode(&to_base64(key.as_bytes())));
+    client.request(method, &path, answer::is_entry)
+}
+
+/// The entry in the answer to a [`binary_request`], as it is printed.
+fn decoded(key: &str, mut entry: Value) -> Value {
+    let val = entry.as_object_mut().and_then(|fields| fields.remove("val")).unwrap_or_default();
+    entry["key"] = key.into();
+    records::set_bytes(&mut entry, "val", &from_base64(&val).unwrap_or_default());
+    entry
 }
 
 fn get(client: &Client, key: &str, local: bool, raw: bool) -> Result<(), Failure> {
-    let mut request = client.key_request("GET", key);
-    if local {
-        request.add_parameter("consistency=local");
+    let read = |mut request: Request, codes| {
+        if local {
+            request.add_parameter("consistency=local");
+        }
+        client.read_or_error(request, codes)
+    };
+    // Nodes below feature level 2 have only text, and those of a release know no other encoding.
+    let mut entry = read(client.key_request("GET", key), &["not_text"])?;
+    if !answer::is_entry(&entry) {
+        entry = decoded(key, read(binary_request(client, "GET", key), &[])?);
     }
-    let entry = client.read(request)?;
     if raw {
-        output::print_raw(entry["val"].as_str().unwrap_or_default())?;
+        let text = || entry["val"].as_str().unwrap_or_default().into();
+        output::print_raw(&from_base64(&entry["val_base64"]).unwrap_or_else(text))?;
     } else {
         output::print(&entry.to_string())?;
     }
     Ok(())
 }
 
-fn put(client: &Client, key: &str, val: Option<String>, file: Option<&Path>, ver: Option<u64>) -> Result<(), Failure> {
+fn put(
+    client: &Client,
+    key: &str,
+    val: Option<String>,
+    file: Option<&Path>,
+    ver: Option<u64>,
+    options: &PutOptions,
+) -> Result<(), Failure> {
     let val = match file {
+        Some(file) if options.binary => to_base64(&value::read_bytes(file)?),
         Some(file) => value::read(file)?,
         None => val.unwrap_or_default(),
     };
-    let mut request = client.key_request("PUT", key);
+    let mut request = if options.binary { binary_request(client, "PUT", key) } else { client.key_request("PUT", key) };
+    if let Some(ttl) = options.ttl {
+        request.add_parameter(&format!("ttl={ttl}"));
+    }
+    if let Some(lease) = options.lease {
+        request.add_parameter(&format!("lease={lease}"));
+    }
     let body = match ver {
         Some(ver) => json!({"val": val, "ver": ver}),
         None => json!({"val": val}),
     };
     request.body = body.to_string();
-    output::print_written(&client.write(request)?);
+    let shown = |entry| if options.binary { decoded(key, entry) } else { entry };
+    match client.write(request) {
+        Ok(entry) => output::print_written(&shown(entry)),
+        Err(Failure::Conflict(entry)) => return Err(Failure::Conflict(shown(entry))),
+        Err(failure) => return Err(failure),
+    }
     Ok(())
 }
 

@@ -5,6 +5,7 @@
 
 use paxos::join_command::as_installed;
 use paxos_client::answer::Failure;
+use paxos_client::{Error, HistoryError};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde_json::Value;
 use std::borrow::Cow;
@@ -46,19 +47,65 @@ pub(crate) fn line(text: &str) -> io::Result<()> {
     write_lines([text])
 }
 
-/// Prints why a command failed, and returns the exit status for it.
-pub(crate) fn report(failure: Failure) -> ExitCode {
-    let (status, why) = match failure {
-        Failure::Refused(why) | Failure::Declined(why) => (1, why),
-        Failure::Usage(why) => (2, why),
-        Failure::Conflict(entry) => {
-            let _ = line(&entry.to_string());
-            (3, "the version is not greater than the present one".into())
+/// How a command ends if not with status 0.
+pub(crate) struct Exit {
+    pub(crate) status: u8,
+    /// The message for the standard error.
+    pub(crate) why: Option<String>,
+}
+
+impl Exit {
+    pub(crate) fn new(status: u8, why: impl Into<String>) -> Exit {
+        Exit { status, why: Some(why.into()) }
+    }
+
+    /// Prints why the command failed, and returns its exit status.
+    pub(crate) fn report(self) -> ExitCode {
+        if let Some(why) = &self.why {
+            note(why);
         }
-        Failure::Unknown(why) | Failure::SessionLost(why) => (4, why),
-    };
-    note(&why);
-    ExitCode::from(status)
+        ExitCode::from(self.status)
+    }
+}
+
+const NOT_TEXT: &str =
+    "a key or a value is not UTF-8. `kv list`, `kv get`, `kv watch --prefix` and `kv txn --base64` show any bytes";
+
+impl From<Failure> for Exit {
+    /// Prints the present entry of a conflict.
+    fn from(failure: Failure) -> Exit {
+        match failure {
+            Failure::Refused(why) | Failure::Declined(why) => Exit::new(1, why),
+            // The node's advice is for clients of HTTP.
+            Failure::Usage(why) if why.contains("?encoding=base64") => Exit::new(2, NOT_TEXT),
+            Failure::Usage(why) => Exit::new(2, why),
+            Failure::Conflict(entry) => {
+                let _ = line(&entry.to_string());
+                Exit::new(3, "the version is not greater than the present one")
+            }
+            Failure::Unknown(why) | Failure::SessionLost(why) => Exit::new(4, why),
+        }
+    }
+}
+
+impl From<Error> for Exit {
+    fn from(error: Error) -> Exit {
+        match error {
+            Error::NotDone(why) => Exit::new(1, why),
+            Error::Wrong(why) => Exit::new(2, why),
+            Error::Conflict(_) => Exit::new(3, error.to_string()),
+            Error::Unknown(why) => Exit::new(4, why),
+        }
+    }
+}
+
+impl From<HistoryError> for Exit {
+    fn from(error: HistoryError) -> Exit {
+        match error {
+            HistoryError::Failed(error) => error.into(),
+            gone => Exit::new(5, gone.to_string()),
+        }
+    }
 }
 
 /// The outcome of printing a result. `NobodyReads` means that the reader has closed the pipe, as
@@ -95,8 +142,8 @@ pub(crate) fn print_lines<'a>(lines: impl IntoIterator<Item = &'a str>) -> Resul
 }
 
 /// Prints exactly these bytes.
-pub(crate) fn print_raw(text: &str) -> Result<Printed, Failure> {
-    printed(write(text.as_bytes()))
+pub(crate) fn print_raw(bytes: &[u8]) -> Result<Printed, Failure> {
+    printed(write(bytes))
 }
 
 /// Prints the result of a write to the store. If printing fails, the store has still carried out

@@ -1,17 +1,21 @@
 //! `kv restore`: writes a backup to an empty cluster.
 
-#![allow(clippy::disallowed_types, reason = "this is where files are")]
-
-use super::saved;
+use super::saved::Saved;
+use super::{backup, output};
 use paxos::RESTORE_MAX;
-use paxos::backup::{Entries, Head};
-use paxos::model::kv::Entry;
+use paxos::backup::Head;
+use paxos::backup::format2::{Line, Reader, State, Users};
+use paxos::model::mvcc;
+use paxos::model::mvcc::limits::{LEASE_BATCH_MAX, RESTORE_BATCH_MAX};
 use paxos_client::answer::{self, Failure};
 use paxos_client::nodes::Client;
 use serde_json::{Value, json};
-use std::fs::File;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::BufReader;
+use std::panic::resume_unwind;
 use std::path::Path;
+use std::sync::mpsc;
+use std::thread;
 use std::time::Duration;
 
 /// Entries are collected until they have about this many bytes, and then sent as one request.
@@ -21,82 +25,210 @@ const ROUNDS: u64 = 10;
 /// The pause between two such rounds.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Writes all entries of the backup in `path` with their versions, and then restores the version
-/// floor, which is the version reported for keys without an entry. Returns a summary.
-///
-/// Values are written before tombstones (entries of deleted keys). Once the cluster has tombstones,
-/// it may garbage-collect them, even during the restore. That raises the floor, and the cluster
-/// then rejects entries with older versions. A rejected value would be lost. A rejected tombstone
-/// is harmless: the key reads as deleted, just as if its tombstone had been collected.
+/// The kinds of lines, in the order in which they are restored. The version floor, the settings and
+/// the users follow.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Stage {
+    Values,
+    /// They come late, since their time runs from then on.
+    Leases,
+    LeasedValues,
+    /// Once the cluster has tombstones, it may garbage-collect them, even during the restore. That
+    /// raises the floor, and the cluster then rejects entries with older versions. A rejected value
+    /// would be lost. A rejected tombstone is harmless: the key reads as deleted, just as if its
+    /// tombstone had been collected.
+    Tombstones,
+}
+
+/// When a line is restored, and about how many bytes it takes. `None` for a user.
+fn stage_of(line: &Line) -> Option<(Stage, usize)> {
+    let (exists, lease, bytes) = match line {
+        Line::Entry(entry) => (!entry.val.is_empty(), 0, entry.key.len() + entry.val.len()),
+        Line::Key(key) => (key.record().exists(), key.record().lease, key.record().size()),
+        Line::Lease(_) => return Some((Stage::Leases, 0)),
+        _ => return None,
+    };
+    match (exists, lease) {
+        (true, 0) => Some((Stage::Values, bytes)),
+        (true, _) => Some((Stage::LeasedValues, bytes)),
+        (false, _) => Some((Stage::Tombstones, bytes)),
+    }
+}
+
+/// What the first reading of a file has found.
+struct Contents {
+    head: Head,
+    /// `None` in format 1.
+    state: Option<State>,
+    users: Vec<Line>,
+    stages: BTreeSet<Stage>,
+}
+
+/// Restores the backup in `path`, and returns a summary.
 pub(crate) fn restore(client: &Client, path: &Path, resume: bool) -> Result<Value, Failure> {
     let bad_file = |why: String| Failure::Refused(format!("nothing was written, since {} {why}", path.display()));
-    let mut input = saved::open(path).map_err(|error| bad_file(format!("cannot be read: {error}")))?;
-    let head = read_all(&mut input, |_| Ok(())).map_err(|stopped| stopped.into_failure(bad_file))?;
+    load(client, Saved::open(path).map_err(bad_file)?, bad_file, resume, &mut |_| ())
+}
+
+/// Restores `input`, and returns a summary. `progress` is told how many keys are done.
+pub(super) fn load(
+    client: &Client,
+    mut input: Saved,
+    bad_file: impl Fn(String) -> Failure,
+    resume: bool,
+    progress: &mut dyn FnMut(u64),
+) -> Result<Value, Failure> {
+    let (mut users, mut stages) = (Vec::new(), BTreeSet::new());
+    let (head, state) = read_all(&mut input, bad_file, |line| {
+        match stage_of(&line) {
+            Some((stage, _)) => drop(stages.insert(stage)),
+            None => users.push(line),
+        }
+        Ok(())
+    })?;
+    let contents = Contents { head, state, users, stages };
+    let summary = write(client, &mut input, &contents, resume, progress).map_err(|failure| match failure {
+        Failure::Usage(why) => Failure::Usage(why + &about_users(client, &contents)),
+        Failure::Unknown(why) => Failure::Unknown(why + &about_users(client, &contents)),
+        other => other,
+    })?;
+    warn_of_users(client, contents.state.map(|state| state.users));
+    Ok(summary)
+}
+
+fn write(
+    client: &Client,
+    input: &mut Saved,
+    contents: &Contents,
+    resume: bool,
+    progress: &mut dyn FnMut(u64),
+) -> Result<Value, Failure> {
     if !resume {
         refuse_unless_empty(client)?;
     }
-    let mut restore = Restore { client, session: client.open_session()?, sequence: 0, restored: 0, present: 0 };
-    let floor = restore.run(&mut input, &head);
+    let session = client.open_session()?;
+    let mut restore = Restore { client, session, sequence: 0, has_written: false, restored: 0, present: 0, progress };
+    let floor = restore.run(input, contents);
     client.end_session(&restore.session);
-    let Restore { restored, present, sequence, .. } = restore;
+    let Restore { restored, present, has_written, .. } = restore;
     let floor = floor.map_err(|failure| match failure {
         Failure::Conflict(entry) => Failure::Conflict(entry),
+        Failure::Usage(_) if !has_written && contents.state.is_some() && is_below_level_2(client) => Failure::Refused(
+            "nothing was written: a backup of format 2 needs feature level 2. Upgrade all nodes, and run \
+             `kv upgrade finish`"
+                .into(),
+        ),
         Failure::Usage(why) => Failure::Usage(format!(
             "{restored} entries were restored; the cluster refuses the next ones for good: {why}"
         )),
-        Failure::Refused(why) | Failure::Declined(why) if sequence == 1 => {
+        Failure::Refused(why) | Failure::Declined(why) if !has_written => {
             Failure::Refused(format!("nothing was written: {why}"))
         }
         Failure::Refused(why) | Failure::Declined(why) | Failure::Unknown(why) | Failure::SessionLost(why) => {
             Failure::Unknown(format!("{restored} entries were restored; go on with --resume: {why}"))
         }
     })?;
-    Ok(json!({"cluster": head.cluster, "restored": restored, "present": present, "floor": floor}))
+    Ok(json!({"cluster": contents.head.cluster, "restored": restored, "present": present, "floor": floor}))
 }
 
-/// Why [`read_all`] stopped before the end of the file.
-enum Stopped {
-    /// The file cannot be read, or is damaged.
-    File(String),
-    /// The function that was called for an entry failed.
-    Entry(Failure),
+pub(super) fn is_below_level_2(client: &Client) -> bool {
+    let status = client.read(client.request("GET", "/status", answer::is_status));
+    // The first release has no feature levels.
+    status.is_ok_and(|status| status["level"]["present"].as_u64().unwrap_or(0) < mvcc::LEVEL.into())
 }
 
-impl Stopped {
-    fn into_failure(self, bad_file: impl FnOnce(String) -> Failure) -> Failure {
-        match self {
-            Stopped::File(why) => bad_file(why),
-            Stopped::Entry(failure) => failure,
+/// The answer to `GET /users`. [`Failure::Usage`] says that the caller is no administrator.
+fn users_of(client: &Client) -> Result<Value, Failure> {
+    client.read(client.request("GET", "/users", |body| body["needs_rights"].is_boolean()))
+}
+
+/// What a failure must add if the backup's own users may be its cause.
+fn about_users(client: &Client, contents: &Contents) -> String {
+    if contents.users.is_empty() || !matches!(users_of(client), Err(Failure::Usage(_))) {
+        return String::new();
+    }
+    ". The cluster has users, and you are none of its administrators. If this backup has brought them, its restore is \
+     complete, since they come last: use the tokens of the old cluster"
+        .into()
+}
+
+/// Warns after a restore if the cluster is not protected as the old one may have been.
+fn warn_of_users(client: &Client, users: Option<Users>) {
+    match users {
+        // This one is protected if the old one was.
+        Some(Users::None | Users::Prepared | Users::Enforced) => return,
+        Some(_) => output::note("warning: the users were left out of this backup, since no administrator took it"),
+        None => {}
+    }
+    warn_if_open(client, "the backup has no users");
+}
+
+/// Warns if the cluster lets everybody in. `cause` says why it got no users.
+pub(super) fn warn_if_open(client: &Client, cause: &str) {
+    let remedy = "`node token` makes the first user";
+    match users_of(client) {
+        Ok(users) if users["needs_rights"] == true => {}
+        Err(Failure::Usage(_)) => {}
+        Ok(_) => output::note(&format!("warning: {cause}, and the cluster is open to everybody. {remedy}")),
+        Err(_) => {
+            output::note(&format!("warning: {cause}, so the cluster may be open to everybody. {remedy}"));
         }
     }
 }
 
-/// Reads the whole file from its beginning and calls `each` for every entry.
-fn read_all(input: &mut File, mut each: impl FnMut(Entry) -> Result<(), Failure>) -> Result<Head, Stopped> {
-    let text = saved::from_beginning(input).map_err(|error| Stopped::File(format!("cannot be read: {error}")))?;
-    let mut entries = Entries::new(text).map_err(Stopped::File)?;
-    for entry in &mut entries {
-        each(entry.map_err(Stopped::File)?).map_err(Stopped::Entry)?;
-    }
-    Ok(entries.head)
+/// Reads the whole file from its beginning and calls `each` for every line.
+fn read_all(
+    input: &mut Saved,
+    bad_file: impl Fn(String) -> Failure,
+    mut each: impl FnMut(Line) -> Result<(), Failure>,
+) -> Result<(Head, Option<State>), Failure> {
+    let mut reader = input.text().and_then(Reader::new).map_err(&bad_file)?;
+    reader.by_ref().try_for_each(|line| each(line.map_err(&bad_file)?))?;
+    Ok((reader.head, reader.state))
+}
+
+/// Reads the whole file again, and calls `each` for every batch of the lines of `stage`.
+fn read_stage(
+    input: &mut Saved,
+    stage: Stage,
+    count_max: usize,
+    mut each: impl FnMut(&[Line]) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let changed = |why| Failure::Refused(format!("the file changed during the restore: it {why}"));
+    let (mut batch, mut bytes) = (Vec::new(), 0);
+    read_all(input, changed, |line| {
+        let Some((_, size)) = stage_of(&line).filter(|(of_line, _)| *of_line == stage) else { return Ok(()) };
+        if batch.len() >= count_max || !batch.is_empty() && bytes + size > REQUEST_BYTES {
+            each(&batch)?;
+            batch.clear();
+            bytes = 0;
+        }
+        bytes += size;
+        batch.push(line);
+        Ok(())
+    })?;
+    each(&batch)
 }
 
 /// Fails unless the cluster is empty, meaning that no key was ever written or deleted. To find out,
 /// it starts a backup of the cluster: the backup must have no entries, and its version floor must
 /// be 0.
-fn refuse_unless_empty(client: &Client) -> Result<(), Failure> {
+pub(super) fn refuse_unless_empty(client: &Client) -> Result<(), Failure> {
     let failed = |why| Failure::Refused(format!("nothing was written; the backup of the cluster {why}"));
-    let mut entries = Entries::new(BufReader::new(client.stream("/backup")?)).map_err(failed)?;
-    let floor = entries.head.floor;
-    match entries.next().transpose().map_err(failed)? {
-        None if floor == 0 => Ok(()),
-        None => Err(Failure::Refused("nothing was written: the cluster has had keys, which were deleted".into())),
-        Some(entry) => {
-            let kind = if entry.val.is_empty() { "a deleted key" } else { "a key" };
-            let why = format!("nothing was written: the cluster is not empty, it has {kind}, {:?}", entry.key);
-            Err(Failure::Refused(why))
-        }
+    let mut reader = Reader::new(BufReader::new(backup::begin(client)?)).map_err(failed)?;
+    for line in &mut reader {
+        let (key, exists) = match line.map_err(failed)? {
+            Line::Entry(entry) => (entry.key.into(), !entry.val.is_empty()),
+            Line::Key(key) => (key.record().key.clone(), key.record().exists()),
+            _ => continue,
+        };
+        let kind = if exists { "a key" } else { "a deleted key" };
+        return Err(Failure::Refused(format!("nothing was written: the cluster is not empty, it has {kind}, {key:?}")));
     }
+    if reader.head.floor > 0 {
+        return Err(Failure::Refused("nothing was written: the cluster has had keys, which were deleted".into()));
+    }
+    Ok(())
 }
 
 /// A restore that is under way. All its requests are operations of one session.
@@ -105,66 +237,133 @@ struct Restore<'a> {
     session: String,
     /// The number of the latest operation.
     sequence: u64,
+    /// Whether any operation was done.
+    has_written: bool,
     /// Entries that were written.
     restored: u64,
     /// Entries that the cluster had already.
     present: u64,
+    progress: &'a mut dyn FnMut(u64),
 }
 
 impl Restore<'_> {
-    /// Restores the entries that have a value, then the tombstones, and then the version floor.
-    /// Returns the cluster's resulting floor.
-    fn run(&mut self, input: &mut File, head: &Head) -> Result<u64, Failure> {
-        for deleted in [false, true] {
-            let (mut batch, mut bytes) = (Vec::new(), 0);
-            let read = read_all(input, |entry| {
-                if entry.val.is_empty() != deleted {
-                    return Ok(());
-                }
-                let size = entry.key.len() + entry.val.len();
-                if batch.len() >= RESTORE_MAX || !batch.is_empty() && bytes + size > REQUEST_BYTES {
-                    self.write(&std::mem::take(&mut batch))?;
-                    bytes = 0;
-                }
-                bytes += size;
-                batch.push(entry);
-                Ok(())
-            });
-            read.map_err(|stopped| {
-                stopped.into_failure(|why| Failure::Refused(format!("the file changed during the restore: it {why}")))
-            })?;
-            if !batch.is_empty() {
-                self.write(&batch)?;
-            }
+    /// Restores everything, and returns the cluster's resulting floor. The users come last, so
+    /// that the credentials with which the restore has begun count until its end.
+    fn run(&mut self, input: &mut Saved, Contents { head, state, users, stages }: &Contents) -> Result<u64, Failure> {
+        let begin = json!({"begin": {"revision": state.as_ref().map_or(0, |state| state.revision)}});
+        let has_revisions = match self.send_part(begin, |body| body["revision"].is_i64()) {
+            Ok(_) => true,
+            // Below feature level 2 there is no revision to raise. Other causes stop the rest.
+            Err(Failure::Usage(_)) if state.is_none() => false,
+            Err(failure) => return Err(failure),
+        };
+        for stage in stages {
+            let (name, count_max) = match (stage, state) {
+                (Stage::Leases, _) => ("leases", LEASE_BATCH_MAX),
+                (_, Some(_)) => ("records", RESTORE_BATCH_MAX),
+                (_, None) if has_revisions => ("entries", RESTORE_BATCH_MAX),
+                (_, None) => ("entries", RESTORE_MAX),
+            };
+            self.write_stage(input, *stage, name, count_max)?;
         }
-        let answer = self.send(&json!({"floor": head.floor}))?;
-        answer["floor"].as_u64().ok_or_else(|| Failure::Unknown(format!("the floor was answered with {answer}")))
+        let floor = self.send_part(json!({"floor": head.floor}), |body| body["floor"].is_u64())?;
+        if let Some(state) = state {
+            self.write_settings(&state.settings)?;
+        }
+        if has_revisions {
+            self.end(users, state.as_ref().is_some_and(|state| state.users == Users::Enforced))?;
+        }
+        Ok(floor["floor"].as_u64().unwrap_or_default())
     }
 
-    fn write(&mut self, batch: &[Entry]) -> Result<(), Failure> {
-        let answer = self.send(&json!({"entries": batch}))?;
+    /// Sends the lines of one stage, in lists that have this `name` and up to `count_max` elements.
+    /// A thread reads the next list while the cluster writes one.
+    fn write_stage(&mut self, input: &mut Saved, stage: Stage, name: &str, count_max: usize) -> Result<(), Failure> {
+        thread::scope(|scope| {
+            let (sender, bodies) = mpsc::sync_channel(0);
+            let read = move || {
+                read_stage(input, stage, count_max, |batch| {
+                    // A detour through `Value` would take longer than reading the lines.
+                    let body = serde_json::to_string(&BTreeMap::from([(name, batch)]));
+                    let sent = sender.send(body.expect("every line has a form in JSON"));
+                    sent.map_err(|_| Failure::Refused("a write has failed".into()))
+                })
+            };
+            let reader = thread::Builder::new().spawn_scoped(scope, read);
+            let reader = reader.map_err(|error| Failure::Refused(format!("no thread can read the file: {error}")))?;
+            // A failure drops the receiver, which ends the reader.
+            bodies.into_iter().try_for_each(|body| self.write_batch(&body))?;
+            reader.join().unwrap_or_else(|panic| resume_unwind(panic))
+        })
+    }
+
+    fn write_batch(&mut self, body: &str) -> Result<(), Failure> {
+        let answer = self.send_part(body, |body| answer::is_restored(body) || body["leases"].is_u64())?;
         self.restored += answer["restored"].as_u64().unwrap_or_default();
         self.present += answer["present"].as_u64().unwrap_or_default();
+        (self.progress)(self.restored + self.present);
         Ok(())
     }
 
+    /// Sets what differs. A setting may not suit this cluster, as a `snapshot_every` for which its
+    /// stores lack the space. That must not keep the other settings and the users out.
+    fn write_settings(&mut self, settings: &BTreeMap<String, u64>) -> Result<(), Failure> {
+        let is_config = |body: &Value| body["settings"].is_object();
+        let present = self.client.read(self.client.request("GET", "/config", is_config)).unwrap_or_default();
+        for (name, value) in settings.iter().filter(|(name, value)| present["settings"][name] != **value) {
+            match self.send("PUT", "/config", json!({name: value}), is_config) {
+                Err(Failure::Usage(why)) => output::note(&format!("warning: {name}={value} was not restored: {why}")),
+                done => drop(done?),
+            }
+        }
+        Ok(())
+    }
+
+    fn end(&mut self, users: &[Line], enforced: bool) -> Result<(), Failure> {
+        let body = json!({"end": {"users": users, "enforced": enforced}});
+        let answer = self.send_part(body, |body| body["kept"].is_array()).map_err(|failure| match failure {
+            Failure::Usage(why) if !users.is_empty() => Failure::Refused(format!(
+                "only the users are refused, which is no loss if an earlier run has brought them. They need the \
+                 token of an administrator of this cluster, which `node token` makes: {why}"
+            )),
+            other => other,
+        })?;
+        for name in answer["kept"].as_array().into_iter().flatten() {
+            output::note(&format!("warning: the user {name} keeps the tokens and permissions that it has here"));
+        }
+        Ok(())
+    }
+
+    fn send_part(&mut self, body: impl ToString, expected: fn(&Value) -> bool) -> Result<Value, Failure> {
+        self.send("POST", "/restore", body, expected)
+    }
+
     /// Sends the next operation of the session, again and again until it is done.
-    fn send(&mut self, body: &Value) -> Result<Value, Failure> {
+    fn send(
+        &mut self,
+        method: &'static str,
+        path: &str,
+        body: impl ToString,
+        expected: fn(&Value) -> bool,
+    ) -> Result<Value, Failure> {
         self.sequence += 1;
         let body = body.to_string();
         let mut round = 1;
         // Why an earlier attempt may have been done.
         let mut unknown = None;
         loop {
-            let mut request = self.client.request("POST", "/restore", answer::is_restored);
+            let mut request = self.client.request(method, path, expected);
             request.body.clone_from(&body);
             match self.client.write_in(&self.session, self.sequence, request) {
                 Err(Failure::Refused(_)) if round < ROUNDS => {}
                 Err(Failure::Unknown(why)) if round < ROUNDS => unknown = Some(why),
-                done => return done.map_err(|failure| failure.after_unknown(unknown.as_deref())),
+                done => {
+                    self.has_written |= done.is_ok();
+                    return done.map_err(|failure| failure.after_unknown(unknown.as_deref()));
+                }
             }
             round += 1;
-            std::thread::park_timeout(PAUSE);
+            thread::park_timeout(PAUSE);
         }
     }
 }

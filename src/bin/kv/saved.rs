@@ -1,15 +1,80 @@
-//! The file that `kv restore` reads: as `kv backup` wrote it, or as a person saved it again.
+//! The file that `kv restore` reads: as `kv backup` wrote it, as a person saved it again, or as
+//! `etcdctl snapshot save` got it from a node.
+//!
+//! Such a snapshot is a backup, then line breaks up to a multiple of 512 bytes, then the SHA-256 of
+//! all that.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
 use paxos::text_file::Utf8Reader;
+use sha2::{Digest, Sha256};
 use std::fs::File;
-use std::io::{self, BufReader, Read, Seek};
+use std::io::{self, BufRead, BufReader, Read, Seek};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-/// Opens a backup so that it can be read repeatedly. Standard input (`-`) and pipes are first
-/// copied to an anonymous temporary file.
-pub(crate) fn open(path: &Path) -> io::Result<File> {
+/// A snapshot is padded to a multiple of this many bytes.
+const BLOCK_BYTES: u64 = 512;
+const HASH_BYTES: usize = 32;
+/// What a bbolt file, and so a snapshot of etcd itself, has from its byte 16 on.
+const BBOLT_MAGIC: [u8; 4] = 0xED0C_DAED_u32.to_le_bytes();
+
+/// A backup that can be read repeatedly.
+pub(crate) struct Saved {
+    file: File,
+    /// The bytes of the file that are text, at most.
+    text_bytes: u64,
+}
+
+impl From<File> for Saved {
+    /// A file that has nothing but a backup.
+    fn from(file: File) -> Saved {
+        Saved { file, text_bytes: u64::MAX }
+    }
+}
+
+impl Saved {
+    /// Opens a backup, and verifies the hash of a snapshot. An error goes on after the file's name.
+    pub(crate) fn open(path: &Path) -> Result<Saved, String> {
+        let file = rereadable(path).map_err(unreadable)?;
+        let mut beginning = Vec::new();
+        (&file).take(20).read_to_end(&mut beginning).map_err(unreadable)?;
+        if beginning.get(16..) == Some(&BBOLT_MAGIC) {
+            return Err("is a snapshot or a database of etcd itself. Start an etcd from it (`etcdutl snapshot \
+                        restore`), and copy that with `kv import --from-etcd ENDPOINT`"
+                .into());
+        }
+        let length = file.metadata().map_err(unreadable)?.len();
+        if length % BLOCK_BYTES != HASH_BYTES as u64 || !beginning.starts_with(b"{\"") {
+            return Ok(file.into());
+        }
+        let (text_bytes, mut end) = (length - HASH_BYTES as u64, [0; HASH_BYTES]);
+        file.read_exact_at(&mut end, text_bytes).map_err(unreadable)?;
+        if hash(&file, text_bytes).map_err(unreadable)? == end {
+            Ok(Saved { file, text_bytes })
+        } else if str::from_utf8(&end).is_ok() {
+            // A plain backup may have this length by chance. Its own checksum decides.
+            Ok(file.into())
+        } else {
+            Err("is damaged: it ends like a snapshot, but not with the SHA-256 of its contents".into())
+        }
+    }
+
+    /// Reads the backup from its beginning, and undoes changes that editors and shells on Windows
+    /// make. The reader yields the bytes as `kv backup` wrote them: UTF-8, with no byte order mark
+    /// and no carriage returns.
+    pub(crate) fn text(&mut self) -> Result<impl BufRead, String> {
+        self.file.rewind().map_err(unreadable)?;
+        Ok(BufReader::new(PlainLineBreaks(Utf8Reader::new((&self.file).take(self.text_bytes)))))
+    }
+}
+
+fn unreadable(error: io::Error) -> String {
+    format!("cannot be read: {error}")
+}
+
+/// Standard input (`-`) and pipes are first copied to an anonymous temporary file.
+fn rereadable(path: &Path) -> io::Result<File> {
     if path == Path::new("-") {
         return keep(io::stdin());
     }
@@ -24,12 +89,16 @@ fn keep(mut input: impl Read) -> io::Result<File> {
     Ok(kept)
 }
 
-/// Reads a backup from its beginning, and undoes changes that editors and shells on Windows make.
-/// The reader yields the bytes as `kv backup` wrote them: UTF-8, with no byte order mark and no
-/// carriage returns.
-pub(crate) fn from_beginning(file: &mut File) -> io::Result<impl io::BufRead> {
+/// The SHA-256 of the first `length` bytes.
+fn hash(mut file: &File, length: u64) -> io::Result<[u8; HASH_BYTES]> {
     file.rewind()?;
-    Ok(BufReader::new(PlainLineBreaks(Utf8Reader::new(file))))
+    let (mut input, mut hasher, mut buffer) = (file.take(length), Sha256::new(), vec![0; 64 << 10]);
+    loop {
+        match input.read(&mut buffer)? {
+            0 => return Ok(hasher.finalize().into()),
+            count => hasher.update(&buffer[..count]),
+        }
+    }
 }
 
 /// Leaves out carriage returns. A backup has none, since JSON escapes those of a value.

@@ -10,6 +10,8 @@ use std::thread;
 const STATUS_MS: u32 = 2000;
 /// The columns of the table. Those from the third to the sixth are fields of `/status`.
 const COLUMNS: [&str; 8] = ["node", "address", "role", "leader", "decided", "applied", "ready", "error"];
+/// The columns that `--wide` puts before the last one.
+const WIDE_COLUMNS: [&str; 3] = ["level", "revision", "compacted"];
 
 /// Sends `GET path` to one node.
 fn ask(client: &Client, endpoint: &Endpoint, path: &str, expected: fn(&Value) -> bool) -> Result<Value, String> {
@@ -87,7 +89,7 @@ impl Node {
         [number, self.endpoint.address.split("://").last().unwrap_or_default().to_owned()]
     }
 
-    fn cells(&self, ready: &Result<(), String>) -> Vec<String> {
+    fn cells(&self, ready: &Result<(), String>, wide: bool) -> Vec<String> {
         let text = |value: &Value| match value {
             Value::Null => "-".to_owned(),
             Value::String(text) => text.clone(),
@@ -97,6 +99,10 @@ impl Node {
         let mut cells = self.name().to_vec();
         cells.extend(COLUMNS[2..6].iter().map(field));
         cells.push(if ready.is_ok() { "yes" } else { "no" }.to_owned());
+        if wide {
+            cells.push(text(self.status.as_ref().map_or(&Value::Null, |status| &status["level"]["present"])));
+            cells.extend(WIDE_COLUMNS[1..].iter().map(field));
+        }
         cells.push(self.notes(ready));
         cells
     }
@@ -140,13 +146,14 @@ pub(crate) fn every_node(client: &Client) -> Vec<Node> {
 }
 
 /// Prints a table with a row for each node.
-pub(crate) fn table(client: &Client) -> Result<(), Failure> {
+pub(crate) fn table(client: &Client, wide: bool) -> Result<(), Failure> {
     let nodes = every_node(client);
-    let mut rows = vec![COLUMNS.map(str::to_owned).to_vec()];
+    let more: &[&str] = if wide { &WIDE_COLUMNS } else { &[] };
+    let mut rows = vec![[&COLUMNS[..7], more, &COLUMNS[7..]].concat().into_iter().map(str::to_owned).collect()];
     let ready = ask_all(&nodes, |node| node.ready(client));
     // Asked again, so that a node that is ready also shows what it had caught up with.
     let nodes = ask_all(&nodes, |node| Node::ask(client, &node.endpoint, node.number));
-    rows.extend(nodes.iter().zip(&ready).map(|(node, ready)| node.cells(ready)));
+    rows.extend(nodes.iter().zip(&ready).map(|(node, ready)| node.cells(ready, wide)));
     output::print_lines(output::table(&rows).iter().map(String::as_str))?;
     every_one_answered(&nodes)
 }

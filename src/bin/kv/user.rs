@@ -25,11 +25,18 @@ pub(crate) fn run(client: &Client, task: UserTask) -> Result<(), Failure> {
             let token = if certificate_only { "none" } else { "keep" };
             set(client, &name, &json!({"rights": rights, "token": token}))?
         }
-        UserTask::Token { name } => {
+        UserTask::Token { name, add: true, .. } => set(client, &name, &json!({"token": "add"}))?,
+        UserTask::Token { name, drop_old: true, .. } => set(client, &name, &json!({"token": "drop_old"}))?,
+        UserTask::Token { name, .. } => {
             let users = client.read(client.request("GET", "/users", is_users))?;
             let user = users["users"].as_array().into_iter().flatten().find(|user| user["user"] == *name);
             let user = user.ok_or_else(|| Failure::Usage(format!("there is no user {name:?}")))?;
             set(client, &name, &json!({"rights": user["rights"], "token": "new"}))?
+        }
+        UserTask::Enforce { off } => {
+            let mut request = client.request("PUT", "/users", |body| body["needs_rights"].is_boolean());
+            request.body = json!({"enforce": !off}).to_string();
+            client.once(request)?
         }
         UserTask::Remove { name } => {
             client.once(client.request("DELETE", &format!("/users/{}", encode(&name)), is_user))?
@@ -51,12 +58,20 @@ fn set(client: &Client, name: &str, body: &Value) -> Result<Value, Failure> {
 fn list(client: &Client) -> Result<(), Failure> {
     let told = client.read(client.request("GET", "/users", is_users))?;
     if told["needs_rights"] == false {
-        output::note("there are no users: whoever reaches a node may do everything");
+        output::note(if told["users"] == json!([]) {
+            "there are no users: whoever reaches a node may do everything"
+        } else {
+            "permissions are not enforced: whoever reaches a node may read and write. `kv user enforce` ends that"
+        });
     }
     let mut rows = vec![["user", "token", "rights"].map(str::to_owned).to_vec()];
     for user in told["users"].as_array().into_iter().flatten() {
         let rights: Vec<&str> = user["rights"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-        let token = if user["has_token"] == true { "yes" } else { "no" };
+        let token = match (user["has_token"] == true, user["tokens"] == 2) {
+            (_, true) => "two",
+            (true, false) => "yes",
+            (false, false) => "no",
+        };
         rows.push(vec![user["user"].as_str().unwrap_or_default().into(), token.into(), rights.join(" ")]);
     }
     output::print_lines(output::table(&rows).iter().map(String::as_str))

@@ -9,8 +9,8 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-/// Reads a value, byte for byte. `-` is the standard input.
-pub(crate) fn read(path: &Path) -> Result<String, Failure> {
+/// The name of a file for messages, and its first `limit` + 1 bytes. `-` is the standard input.
+pub(crate) fn input(path: &Path, limit: usize) -> Result<(String, Vec<u8>), Failure> {
     let (name, input): (_, Box<dyn Read>) = if path == Path::new("-") {
         ("the standard input".to_owned(), Box::new(io::stdin()))
     } else {
@@ -19,8 +19,14 @@ pub(crate) fn read(path: &Path) -> Result<String, Failure> {
         (name.clone(), Box::new(file.map_err(|error| Failure::Refused(format!("{name} cannot be read: {error}")))?))
     };
     let mut bytes = Vec::new();
-    let read = input.take(VALUE_MAX as u64 + 1).read_to_end(&mut bytes);
+    let read = input.take(limit as u64 + 1).read_to_end(&mut bytes);
     read.map_err(|error| Failure::Refused(format!("{name} cannot be read: {error}")))?;
+    Ok((name, bytes))
+}
+
+/// Reads a value that is text, byte for byte.
+pub(crate) fn read(path: &Path) -> Result<String, Failure> {
+    let (name, bytes) = input(path, VALUE_MAX)?;
     let text = text(bytes).map_err(|why| Failure::Usage(format!("{name} {why}")))?;
     if text.starts_with('\u{feff}') {
         output::note(&format!("{name} begins with a byte order mark, which is now part of the value"));
@@ -28,18 +34,30 @@ pub(crate) fn read(path: &Path) -> Result<String, Failure> {
     Ok(text)
 }
 
-/// The value that a file with these bytes has.
-fn text(bytes: Vec<u8>) -> Result<String, String> {
+/// Reads a value that may have any bytes.
+pub(crate) fn read_bytes(path: &Path) -> Result<Vec<u8>, Failure> {
+    let (name, bytes) = input(path, VALUE_MAX)?;
+    check_length(&bytes).map_err(|why| Failure::Usage(format!("{name} {why}")))?;
+    Ok(bytes)
+}
+
+fn check_length(bytes: &[u8]) -> Result<(), String> {
     if bytes.is_empty() {
         return Err("is empty, and an empty value would delete the key: use `kv delete` for that".into());
     }
     if bytes.len() > VALUE_MAX {
         return Err(format!("is longer than {VALUE_MAX} bytes, the longest value"));
     }
+    Ok(())
+}
+
+/// The value that a file with these bytes has.
+fn text(bytes: Vec<u8>) -> Result<String, String> {
+    check_length(&bytes)?;
     let is_utf16 = bytes.starts_with(&[0xff, 0xfe]) || bytes.starts_with(&[0xfe, 0xff]);
     String::from_utf8(bytes).map_err(|error| {
         let cause = if is_utf16 { "is text in UTF-16".into() } else { format!("is not text: {}", error.utf8_error()) };
-        format!("{cause}. Values are text in UTF-8; encode other bytes, for example with base64")
+        format!("{cause}. Values are text in UTF-8; --binary stores other bytes")
     })
 }
 

@@ -1,9 +1,11 @@
-//! `kv watch`: prints an entry whenever it changes, for as long as it runs.
+//! `kv watch`: prints an entry whenever it changes, or every event of some keys.
 
-use super::output::{self, Printed};
+use super::output::{self, Exit, Printed};
+use super::records;
 use paxos_client::answer::Failure;
 use paxos_client::nodes::Client;
 use paxos_client::watch::{Polled, Poller};
+use paxos_client::{Error, HistoryError, Keys, Store};
 use std::thread;
 use std::time::Duration;
 
@@ -50,4 +52,28 @@ pub(crate) fn watch(client: &Client, key: &str) -> Result<(), Failure> {
         thread::park_timeout(pause);
         polled = poller.poll(client);
     }
+}
+
+/// Prints every event from `revision` on. Returns when the reader of the standard output has closed
+/// it.
+pub(crate) fn events(store: &Store, keys: &Keys, revision: i64, previous: bool) -> Result<(), Exit> {
+    let mut changes = store.watch_keys(keys, revision, previous)?;
+    let mut is_waiting = false;
+    while !output::nobody_reads() {
+        match changes.poll() {
+            Ok(change) => {
+                is_waiting = false;
+                let events = change.iter().flat_map(|change| &change.events);
+                let lines: Vec<String> = events.map(|event| records::event(event).to_string()).collect();
+                output::print_lines(lines.iter().map(String::as_str))?;
+            }
+            Err(HistoryError::Failed(Error::NotDone(why))) => {
+                if !std::mem::replace(&mut is_waiting, true) {
+                    output::note(&format!("no node answers, trying on: {why}"));
+                }
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(())
 }

@@ -25,13 +25,14 @@ mod token;
 use clap::error::ErrorKind;
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use paxos::checked_build;
-use paxos::config::{Config, Listen, NodeConfig};
-use paxos::model::replica::settings::LEVEL;
+use paxos::config::{Config, Listen, NodeConfig, WATCH_PROGRESS};
+use paxos::model::mvcc::LEVEL;
 use paxos::storage::process_limits;
 use serve::Seat;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 /// Runs a node of a replicated key-value store.
 ///
@@ -63,6 +64,9 @@ struct Cli {
     /// certificates that name only hosts. Repeat the option for each such member.
     #[arg(long, value_name = "N=HOST", value_parser = peer)]
     peer_host: Vec<(u64, String)>,
+    /// How often a watch of etcd's API is told its progress, if it asks for that and has no events.
+    #[arg(long, global = true, value_name = "MS", default_value_t = WATCH_PROGRESS.as_millis() as u64, value_parser = clap::value_parser!(u64).range(10..=86_400_000))]
+    watch_progress_ms: u64,
     #[command(flatten)]
     allowed: Allowed,
 }
@@ -146,6 +150,10 @@ enum Task {
         /// The user.
         #[arg(long, value_name = "NAME", default_value = "admin")]
         user: String,
+        /// Does not begin to enforce permissions, so that all users can get their tokens first.
+        /// This needs feature level 2.
+        #[arg(long)]
+        prepare: bool,
     },
     /// Lets a node accept a peer that comes with a new store. Run this while the node is stopped.
     /// At feature level 0, run it for every node that refuses the peer.
@@ -272,6 +280,7 @@ fn run(cli: Cli) -> Result<(), String> {
     } else {
         tracing::warn!("{}", checked_build::TOLD);
     }
+    let progress = Duration::from_millis(cli.watch_progress_ms);
     match cli.command {
         Some(Task::Init { config, index, force }) => init::init(&config, index, force, cli.allowed),
         Some(Task::Replace { from, index, peer, accept_lost_writes, config }) => {
@@ -300,18 +309,19 @@ fn run(cli: Cli) -> Result<(), String> {
             let config = options.and_then(|options| {
                 options.of_joining(cluster, own, listen)?.with_peers(peer)?.with_peer_hosts(peer_host)
             });
-            let config = (config.map_err(|error| error.to_string())?, file.as_deref());
+            let config = (config.map_err(|error| error.to_string())?.with_watch_progress(progress), file.as_deref());
             serve::block_on(serve::one_node(config, Seat::Joins(node, cluster_id), false, &cli.trace, cli.allowed))
         }
         Some(Task::Dev { nodes, data, tls, initial_feature_level }) => {
-            serve::block_on(serve::dev_cluster(nodes, data, tls, initial_feature_level, &cli.trace, cli.allowed))
+            let options = (initial_feature_level, progress);
+            serve::block_on(serve::dev_cluster(nodes, data, tls, options, &cli.trace, cli.allowed))
         }
         Some(Task::Certs(certs)) => certs.run(),
-        Some(Task::Token { from, index, user }) => token::token(&from, index, &user),
+        Some(Task::Token { from, index, user, prepare }) => token::token(&from, index, &user, prepare),
         None => match (cli.config, cli.index) {
             (Some(file), Some(index)) => {
                 let config = Config::read(&file).and_then(|config| config.with_peer_hosts(cli.peer_host));
-                let config = (config.map_err(|error| error.to_string())?, Some(&*file));
+                let config = (config.map_err(|error| error.to_string())?.with_watch_progress(progress), Some(&*file));
                 serve::block_on(serve::one_node(config, Seat::InFile(index), cli.require_init, &cli.trace, cli.allowed))
             }
             _ => unreachable!("the command line requires both"),

@@ -5,18 +5,19 @@
 
 use super::output::print_line;
 use super::started_with::{StartedWith, absolute};
-use paxos::Machine;
 use paxos::config::{Config, Listen, split};
 use paxos::join_command::{is_loopback, join_command, option};
 use paxos::storage::disk::DiskStore;
 use paxos::storage::{Store, identity_in};
 use paxos::tls::names;
 use paxos::transport::pins::{Pins, has_joined_in};
+use paxos_model::mvcc::Mvcc;
 use paxos_model::replica::Replica;
 use paxos_model::replica::configuration::Configuration;
 use stateright::actor::{Actor, Id, Out};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 /// What the command line says.
 pub(crate) struct Recovery {
@@ -64,7 +65,7 @@ impl Recovery {
         let (cluster, node) = (&identity.cluster, identity.node);
         let bytes_max = config.store_max_mib << 20;
         let open = |path: &Path, cluster: &str| {
-            DiskStore::open(path, cluster, node, bytes_max).map_err(|error| error.to_string())
+            DiskStore::<Mvcc>::of_machine(path, cluster, node, bytes_max).map_err(|error| error.to_string())
         };
         let mut old = open(&data, cluster)?;
         let stored = old.load().map_err(|error| in_data(error.to_string()))?;
@@ -84,7 +85,7 @@ impl Recovery {
              even if it was answered with a conflict or was refused"
         ));
         let configuration = Configuration::of_voters(config.nodes.len());
-        let (id, replica) = (Id::from(node as usize), Replica::<Machine>::new(configuration, config.options()));
+        let (id, replica) = (Id::from(node as usize), Replica::<Mvcc>::new(configuration, config.options()));
         if replica.on_start(id, &Some(stored.clone()), &mut Out::new()).has_left(id)
             || paxos::transport::pins::fence_in(&data)?.is_some()
         {
@@ -106,6 +107,8 @@ impl Recovery {
                 if let Some(settings) = &mut recovered.snapshot.settings {
                     Arc::make_mut(settings).cluster_id = rand::random::<u64>().max(1);
                 }
+                let store = &mut recovered.snapshot.machine;
+                store.leave_revisions_behind(store.revision(), clock_us());
                 recovered
             }
         };
@@ -147,6 +150,12 @@ impl Recovery {
         print_line(format_args!("{command}"));
         Ok(())
     }
+}
+
+/// The time in microseconds since 1970.
+#[allow(clippy::disallowed_methods, reason = "only the time tells two recoveries from the same data apart")]
+fn clock_us() -> i64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_micros().try_into().unwrap_or(i64::MAX))
 }
 
 /// The options of `node join` with which a node at these `addresses` runs as it did before.

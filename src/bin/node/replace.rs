@@ -82,6 +82,11 @@ pub(crate) fn replace(
     if let Some(known) = pins.known(peer as u64)
         && !accept_lost_writes
     {
+        // The command may be run at each peer in turn, and the log may bring the new store first.
+        if pins.is_successor(peer as u64) && node.status_on(peer, known)?.is_some() {
+            print_line(format_args!("node {index} has already admitted the new store that node {peer} runs on"));
+            return Ok(());
+        }
         node.check_is_lost(peer, known).map_err(|why| format!("node {peer} is not replaced: {why}"))?;
         let checked = match pins.expected().find(|other| *other != peer as u64 && node.is_member(*other)) {
             Some(other) => {

@@ -11,6 +11,7 @@ use paxos::config::{Config, NodeConfig, TlsMode, TlsOptions};
 use paxos::first_token;
 use paxos::join_command::word;
 use paxos::metrics;
+use paxos::model::mvcc::Mvcc;
 use paxos::node::Status;
 use paxos::private_files::create_directory;
 use paxos::server::{self, Server, Sockets, limit_store};
@@ -110,7 +111,7 @@ pub(crate) async fn dev_cluster(
     count: usize,
     data: Option<PathBuf>,
     encrypts: bool,
-    initial_level: u32,
+    (initial_level, watch_progress): (u32, Duration),
     trace: &TraceFlags,
     allowed: Allowed,
 ) -> Result<(), String> {
@@ -133,7 +134,8 @@ pub(crate) async fn dev_cluster(
         nodes.push(NodeConfig { data, rpc: address(&bound.tcp)?, store: address(&bound.http)?, transport: None });
         sockets.push(bound);
     }
-    let mut config = Config::of_nodes(nodes).with_initial_feature_level(initial_level);
+    let mut config =
+        Config::of_nodes(nodes).with_initial_feature_level(initial_level).with_watch_progress(watch_progress);
     limit_connections(&mut config, count)?;
     limit_store(&mut config, count)?;
     let token = if encrypts { Some(secure(&mut config, &root)?) } else { None };
@@ -220,8 +222,8 @@ fn limit_connections(config: &mut Config, nodes: usize) -> Result<(), String> {
 }
 
 /// The trace of a node, if the command line asks for one.
-fn open_trace(flags: &TraceFlags, config: &Config, seat: Seat) -> Result<Option<Trace>, String> {
-    let create = |directory: &PathBuf| Trace::create(directory, &config.cluster, seat.number(), flags.trace_mib);
+fn open_trace(flags: &TraceFlags, config: &Config, seat: Seat) -> Result<Option<Trace<Mvcc>>, String> {
+    let create = |directory: &PathBuf| Trace::of_machine(directory, &config.cluster, seat.number(), flags.trace_mib);
     flags.trace.as_ref().map(create).transpose()
 }
 
@@ -229,21 +231,26 @@ fn open_trace(flags: &TraceFlags, config: &Config, seat: Seat) -> Result<Option<
 fn start(
     config: &Config,
     seat: Seat,
-    (store, pins): (DiskStore, Pins),
+    (store, pins): (DiskStore<Mvcc>, Pins),
     sockets: impl Into<NodeSockets>,
     metrics: PrometheusHandle,
-    trace: Option<Trace>,
+    trace: Option<Trace<Mvcc>>,
 ) -> Result<Server, String> {
+    let (store, sockets) = (Box::new(store), sockets.into());
     match seat {
-        Seat::InFile(index) => Server::start(config, index, store, pins, sockets, metrics, trace),
+        Seat::InFile(index) => Server::start_mvcc(config, index, store, pins, sockets, metrics, trace),
         Seat::Joins(number, cluster_id) => {
-            Server::join(config, (number, cluster_id), store, pins, sockets, metrics, trace)
+            Server::join_mvcc(config, (number, cluster_id), store, pins, sockets, metrics, trace)
         }
     }
 }
 
 /// Opens the store of a node, and the file beside it that names the stores of the peers.
-pub(crate) fn open_store(config: &Config, seat: Seat, allow_network_disk: bool) -> Result<(DiskStore, Pins), String> {
+pub(crate) fn open_store(
+    config: &Config,
+    seat: Seat,
+    allow_network_disk: bool,
+) -> Result<(DiskStore<Mvcc>, Pins), String> {
     let joins = matches!(seat, Seat::Joins(..));
     server::open_store(config, seat.index(), (seat.number(), joins), allow_network_disk)
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 /// Makes a token for `user` at one node. With an `index`, `from` is a configuration file and
 /// `index` selects the node. Without one, `from` is the node's data directory.
-pub(crate) fn token(from: &Path, index: Option<usize>, user: &str) -> Result<(), String> {
+pub(crate) fn token(from: &Path, index: Option<usize>, user: &str, prepare: bool) -> Result<(), String> {
     let data: PathBuf = match index {
         Some(index) => {
             let config = Config::read(from).map_err(|error| error.to_string())?;
@@ -24,11 +24,14 @@ pub(crate) fn token(from: &Path, index: Option<usize>, user: &str) -> Result<(),
             ));
         }
     };
-    let token = first_token::make(&data, user)?;
+    let token = if prepare { first_token::prepare(&data, user) } else { first_token::make(&data, user) }?;
     // The token alone, so that a script can take it.
     print_line(format_args!("{token}"));
-    tracing::info!(
-        "{user:?} may administer the cluster with this token a few seconds after the node runs. From then on, everybody needs one"
-    );
+    let then = if prepare {
+        "This does not begin to enforce permissions: `kv user enforce` does"
+    } else {
+        "From then on, everybody needs one"
+    };
+    tracing::info!("{user:?} may administer the cluster with this token a few seconds after the node runs. {then}");
     Ok(())
 }

@@ -1,28 +1,34 @@
 //! The messages that a node sent, for tests and measurements that deliver them by themselves.
 
-use paxos::Msg;
+use paxos::machine::Hosted;
 use paxos::node::Peers;
+use paxos::{Machine, MessageOf};
 use stateright::actor::Id;
 use std::sync::{Mutex, PoisonError};
 
 /// Collects the messages that a node sends to others.
-#[derive(Default)]
-pub struct Outbox(Mutex<Vec<(Id, Msg)>>);
+pub struct Outbox<M: Hosted = Machine>(Mutex<Vec<(Id, MessageOf<M>)>>);
 
-impl Outbox {
+impl<M: Hosted> Default for Outbox<M> {
+    fn default() -> Self {
+        Outbox(Mutex::default())
+    }
+}
+
+impl<M: Hosted> Outbox<M> {
     /// Whether no message was sent since the last call of [`Outbox::take`].
     pub fn is_empty(&self) -> bool {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
     }
 
     /// Removes and returns the messages sent since the last call, in the order of sending.
-    pub fn take(&self) -> Vec<(Id, Msg)> {
+    pub fn take(&self) -> Vec<(Id, MessageOf<M>)> {
         std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
-impl Peers for Outbox {
-    fn send(&self, dst: Id, message: Msg) {
+impl<M: Hosted> Peers<M> for Outbox<M> {
+    fn send(&self, dst: Id, message: MessageOf<M>) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).push((dst, message));
     }
 }

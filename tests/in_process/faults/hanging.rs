@@ -1,13 +1,14 @@
 //! Tests nodes whose disk never finishes a commit, and nodes that stop. Every request must be
 //! answered once and in time, and every queue must stay bounded.
 
-use super::network::{Network, Node, TIMEOUT_MS, answered, get, put, quick, still};
+use super::network::{Network, Node, Sent, TIMEOUT_MS, answered, get, put, quick, still};
 use super::order::ballot;
 use super::store::{Full, GateStore};
 use paxos::Outcome;
 use paxos::node::{ClientAnswer, Overloaded};
 use paxos_harness::until;
-use paxos_model::replica::message::{Message, Refusal};
+use paxos_model::replica::Options;
+use paxos_model::replica::message::{Entry, Message, Refusal};
 use stateright::actor::Id;
 use std::time::{Duration, Instant};
 
@@ -92,6 +93,27 @@ fn messages_that_come_while_the_disk_hangs_are_bounded() {
 }
 
 #[test]
+fn a_node_that_writes_a_snapshot_repeats_its_last_acknowledgement_and_sends_nothing_new() {
+    let options = Options { resend: Duration::from_millis(10), snapshot_every: 1, ..still() };
+    let (node, ballot) = (Network::default().start(0, 3, options, GateStore::new(0)), ballot(1, 1));
+    let is_vote = |sent: &Sent, of| matches!(sent.message, Message::Accepted { slot, .. } if slot == of);
+    let is_acknowledgement = |sent: &Sent| matches!(sent.message, Message::HeartbeatAck { .. });
+    let acknowledgements = || node.sent().into_iter().filter(is_acknowledgement).count();
+    node.take(1, Message::Accept { ballot, slot: 0, entry: Entry::Noop });
+    node.sends("a vote", |sent| is_vote(sent, 0));
+    node.control.allow(node.control.done_now());
+    node.take(1, Message::Heartbeat { ballot, decided: 1, round: 0 });
+    node.sends("an acknowledgement", is_acknowledgement);
+    // The snapshot of slot 1 is saved with this vote.
+    node.take(1, Message::Accept { ballot, slot: 1, entry: Entry::Noop });
+    until("the commit", || node.control.holds_one().then_some(()));
+    let before = acknowledgements();
+    until("repetitions", || (acknowledgements() >= before + 3).then_some(()));
+    assert!(!node.sent().iter().any(|sent| is_vote(sent, 1)));
+    unhang(node);
+}
+
+#[test]
 fn a_node_whose_disk_hangs_can_be_stopped() {
     let node = hanging();
     let waiting = node.ask(put("k", "b"), 600_000);
@@ -107,7 +129,7 @@ fn a_node_whose_disk_hangs_can_be_stopped() {
 #[test]
 fn more_large_writes_at_once_than_fit_into_a_message_are_all_done() {
     let network = Network::default();
-    let start = |id| network.start(id, 3, paxos_model::replica::Options::default(), GateStore::new(id as u64));
+    let start = |id| network.start(id, 3, Options::default(), GateStore::new(id as u64));
     let nodes = [start(0), start(1), start(2)];
     // There is no leader yet. All requests that arrive before there is one are proposed together.
     let value = "v".repeat(1 << 20);

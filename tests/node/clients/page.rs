@@ -10,6 +10,9 @@ use std::process::{Command, Stdio};
 const PAGE: &str = include_str!("../../../docs/clients.md");
 /// The address of the second cluster on the page, into which a backup is restored.
 const OTHER: &str = "http://10.0.1.1:4000";
+/// The addresses of the etcd on the page, and of the cluster into which it is imported.
+const ETCD: &str = "10.0.0.9:2379";
+const IMPORTING: &str = "http://10.0.2.1:4000";
 
 /// The blocks of code in `language`.
 fn blocks(language: &str) -> impl Iterator<Item = &'static str> {
@@ -25,14 +28,19 @@ fn without_slot(line: &str) -> String {
 #[test]
 fn the_commands_print_what_the_page_says() {
     let (cluster, other) = (Cluster::started(3, &[]), Cluster::started(1, &[]));
+    let importing = Cluster::started(1, &[]);
     until_registered(&cluster);
-    until("a leader", || other.get(0, "k").filter(|answer| answer.status == 200));
+    for empty in [&other, &importing] {
+        until("a leader", || empty.get(0, "k").filter(|answer| answer.status == 200));
+    }
+    let etcd = crate::kv::import::etcd(&importing);
     let programs = program("kv").parent().expect("a directory").display().to_string();
     let path = format!("{programs}:{}", std::env::var("PATH").unwrap_or_default());
     let examples = blocks("console").flat_map(|block| block.strip_prefix("$ ").expect("a command").split("\n$ "));
     let mut tried = String::new();
     for example in examples {
         let (command, expected) = example.split_once('\n').unwrap_or((example, ""));
+        let command = &command.replace(IMPORTING, &urls(&importing)[0]).replace(ETCD, &etcd);
         let is_endless = command.starts_with("kv watch");
         let replace = if is_endless { "exec " } else { "" };
         let mut shell = Command::new("sh");

@@ -5,6 +5,7 @@ use super::attacked::{Attacked, closes, datagram, framed, hello, introduce, is_a
 use super::mutation::altered;
 use super::seed;
 use paxos::model::kv::{self, Put, Versioned};
+use paxos::model::mvcc::Mvcc;
 use paxos::model::replica::ballot::Ballot;
 use paxos::model::replica::message::{
     Act, Arrived, Done, Entry, Message, Operation, OperationId, ReadId, SessionId, Vote,
@@ -171,8 +172,8 @@ fn life(wild: &mut Wild) {
         assert!(answer.is_ok(), "the introduction is accepted");
         for _ in 0..60 {
             let bytes = codec::encode(&wild.message()).expect("the message is small enough");
-            // A message that the codec refuses would end the connection.
-            if codec::decode(&bytes).is_some() {
+            // A message that the node's machine refuses would end the connection.
+            if codec::decode_for::<Mvcc>(&bytes).is_some() {
                 stream.write_all(&framed(seal, &bytes)).expect("the connection takes all bytes");
             }
             let bytes = codec::encode(&wild.message()).expect("the message is small enough");

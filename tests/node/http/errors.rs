@@ -1,7 +1,6 @@
 //! Requests that the node refuses, and what it says about them.
 
-use super::{VALUE_MAX, ask, error, one, refused, send};
-use paxos::http::ErrorCode;
+use super::{VALUE_MAX, ask, codes, error, one, refused, send};
 use paxos_harness::raw;
 use serde_json::json;
 
@@ -9,11 +8,13 @@ const HTTP_PAGE: &str = include_str!("../../../docs/http.md");
 
 #[test]
 fn the_table_of_codes_in_the_documentation_is_that_of_the_node() {
-    let table = HTTP_PAGE.lines().skip_while(|line| *line != "| code | status | cause |").skip(2);
+    let rows = |head: &'static str| {
+        HTTP_PAGE.lines().skip_while(move |line| *line != head).skip(2).take_while(|line| line.starts_with('|'))
+    };
+    let tables = ["| code | status | cause |", "| code of level 2 | status | cause |"];
     let documented: Vec<String> =
-        table.take_while(|line| line.starts_with('|')).map(|row| row.split('|').take(3).collect()).collect();
-    let codes: Vec<String> =
-        ErrorCode::ALL.iter().map(|code| format!(" `{}`  {} ", code.name(), code.status())).collect();
+        tables.into_iter().flat_map(rows).map(|row| row.split('|').take(3).collect()).collect();
+    let codes: Vec<String> = codes().map(|(name, status)| format!(" `{name}`  {status} ")).collect();
     assert_eq!(documented, codes);
 }
 

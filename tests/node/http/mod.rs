@@ -2,30 +2,65 @@
 
 #![allow(clippy::disallowed_methods, reason = "how long an answer takes is tested")]
 
+mod bytes;
 mod conditions;
 mod connections;
 mod entries;
 mod errors;
+mod leases;
+mod ranges;
 mod repeating;
 mod stopping;
+mod transactions;
 mod waiting;
+mod watches;
 
-use paxos::http::ErrorCode;
+use paxos::http::{ErrorCode, StoreCode};
 use paxos_harness::{Answer, Cluster, PATIENCE, answer, until};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
 const VALUE_MAX: usize = 1 << 20;
 
 fn one() -> Cluster {
-    let cluster = Cluster::started(1, &[]);
+    one_at(paxos_model::mvcc::LEVEL)
+}
+
+/// A ready node at this feature level.
+fn one_at(level: u32) -> Cluster {
+    let cluster = Cluster::started(1, &[("initial_feature_level", level.into())]);
     until("a leader", || cluster.ask(0, "GET", "/readyz", None).filter(|answer| answer.status == 200));
     cluster
 }
 
 fn ask(cluster: &Cluster, method: &str, path: &str, body: Option<Value>) -> Answer {
     cluster.ask(0, method, path, body).unwrap_or_else(|| panic!("{method} {path} is not answered"))
+}
+
+/// The body of the 200 that a request gets, however slow the machine is.
+fn done(cluster: &Cluster, method: &str, path: &str, body: Option<Value>) -> Value {
+    let path = format!("{path}{}timeout_ms=20000", if path.contains('?') { '&' } else { '?' });
+    let answer = ask(cluster, method, &path, body);
+    assert_eq!(answer.status, 200, "{method} {path}: {}", answer.body);
+    answer.body
+}
+
+/// Writes keys with their values in one transaction, and returns its revision.
+fn put_all(cluster: &Cluster, entries: &[(&str, &str)]) -> i64 {
+    let puts: Vec<Value> = entries.iter().map(|(key, val)| json!({"put": {"key": key, "val": val}})).collect();
+    done(cluster, "POST", "/txn", Some(json!({"success": puts})))["revision"].as_i64().expect("a revision")
+}
+
+/// One field of each element of an array.
+fn each(array: &Value, field: &str) -> Value {
+    array.as_array().unwrap_or_else(|| panic!("{array} is no array")).iter().map(|it| it[field].clone()).collect()
+}
+
+/// The code of an error.
+fn code(answer: &Answer) -> &str {
+    error(answer);
+    answer.body["code"].as_str().unwrap_or_default()
 }
 
 /// Sends a request with `headers`, each of which ends with a line break. Returns the head of the
@@ -46,10 +81,16 @@ fn send(cluster: &Cluster, node: usize, request: &str, headers: &str, body: &str
     (head, answer)
 }
 
+/// The name and the status of every code.
+fn codes() -> impl Iterator<Item = (&'static str, u16)> {
+    let of_store = StoreCode::ALL.iter().map(|code| (code.name(), code.status()));
+    ErrorCode::ALL.iter().map(|code| (code.name(), code.status())).chain(of_store)
+}
+
 /// The status and the message of an error. Its code must belong to the status.
 fn error(answer: &Answer) -> (u16, &str) {
-    let code = ErrorCode::ALL.iter().find(|code| answer.body["code"] == code.name());
-    assert_eq!(code.map(|code| code.status()), Some(answer.status), "{answer:?}");
+    let code = codes().find(|(name, _)| answer.body["code"] == *name);
+    assert_eq!(code.map(|(_, status)| status), Some(answer.status), "{answer:?}");
     let why = answer.body["error"].as_str();
     (answer.status, why.unwrap_or_else(|| panic!("an error says what was wrong: {answer:?}")))
 }

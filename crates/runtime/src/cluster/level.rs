@@ -5,19 +5,20 @@
 //! node only marks the store that it creates.
 //!
 //! An existing cluster is raised automatically if `raise_level_after_ms` is set. The leader waits
-//! until all peers are connected and support the new level. Once that has been true for
+//! until all peers are connected and support the next level. Once that has been true for
 //! `raise_level_after_ms` without interruption, it requests the change. Its replica then asks every
 //! member to confirm its support, and only then proposes the change.
 
 use crate::cluster::maintenance::submit_apart;
 use crate::machine::Hosted;
-use crate::node::NodeHandle;
+use crate::node::{Common, NodeHandle};
 use crate::storage::Store;
 use crate::transport::PeerVersions;
 use crate::transport::pins;
+use paxos_model::replica::configuration::Configurations;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::Act;
-use paxos_model::replica::settings::{LEVEL, Settings};
+use paxos_model::replica::settings::Settings;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,21 +38,28 @@ pub(crate) fn prepare_store<M: Hosted>(store: &mut impl Store<M>, data: &Path, l
     if file.try_exists().map_err(|error| format!("{} cannot be read: {error}", file.display()))? {
         return Ok(false);
     }
-    let marked = Arc::new(Durable::of_founder(store.identity().store.0 as u64));
+    let number = store.identity().store.0 as u64;
+    let marked = |level: u32| Arc::new(Durable::of_founder_at(number, level.min(M::highest_level())));
     match store.load().map_err(|error| error.to_string())? {
-        Some(stored) => return Ok(stored == marked),
-        None if level > 0 => store.commit(&marked).map_err(|error| format!("the store cannot be written: {error}"))?,
+        Some(stored) => return Ok(stored == marked(1) || stored == marked(2)),
+        None if level > 0 => {
+            store.commit(&marked(level)).map_err(|error| format!("the store cannot be written: {error}"))?
+        }
         None => {}
     }
     Ok(true)
 }
 
-/// Returns the peers that are not connected, or do not support this program's feature level. The
-/// nodes are numbered `0..members`, and `this_node` is skipped.
+/// Returns the peers that are not connected, or do not support feature level 1. The nodes are
+/// numbered `0..members`, and `this_node` is skipped.
 pub fn behind(versions: &PeerVersions, members: u64, this_node: u64) -> Vec<u64> {
+    lacking(1, versions, 0..members, this_node)
+}
+
+fn lacking(level: u32, versions: &PeerVersions, members: impl Iterator<Item = u64>, this_node: u64) -> Vec<u64> {
     let levels = versions.levels();
-    let supports = |peer: &u64| levels.get(peer).is_some_and(|level| *level >= LEVEL);
-    (0..members).filter(|peer| *peer != this_node && !supports(peer)).collect()
+    let supports = |peer: &u64| levels.get(peer).is_some_and(|supported| *supported >= level);
+    members.filter(|peer| *peer != this_node && !supports(peer)).collect()
 }
 
 /// Builds the initial cluster-wide settings from `file`, the settings in this node's configuration
@@ -64,33 +72,85 @@ pub fn first_settings(file: &Settings, versions: &PeerVersions) -> Arc<Settings>
     Arc::new(Settings { snapshot_every, cluster_id, ..file.clone() })
 }
 
-/// Raises the feature level once all nodes have supported the new level for `time`, if this node
-/// leads. Runs until the level is raised or the task is aborted. `settings` come from this node's
-/// configuration file.
+/// What raising the feature level by one takes.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Next {
+    /// The cluster has the highest level that this node supports.
+    Reached,
+    /// These members are not connected, or do not support the next level.
+    Behind(Vec<u64>),
+    /// [`Act::RaiseLevel`] with these settings raises it.
+    Ready(Arc<Settings>),
+}
+
+/// The next step for a cluster with the settings in `log`. At level 0, those in `file` count.
+pub fn next(log: &Common, versions: &PeerVersions, file: &Settings, this_node: u64) -> Next {
+    let settings = match log.settings.as_deref() {
+        None => first_settings(file, versions),
+        Some(present) if present.level >= versions.own().level => return Next::Reached,
+        Some(present) => {
+            let mut raised = Settings { level: present.level + 1, ..present.clone() };
+            // The leader waits for every node that the settings name, and a removed one is gone.
+            if log.is_complete {
+                raised.configurations = Configurations::new(present.latest().clone());
+            }
+            Arc::new(raised)
+        }
+    };
+    let members = settings.members_from(0).into_iter().map(|member| usize::from(member) as u64);
+    match lacking(settings.level, versions, members, this_node) {
+        behind if behind.is_empty() => Next::Ready(settings),
+        behind => Next::Behind(behind),
+    }
+}
+
+/// Raises the feature level by one whenever all members have supported the next level for `time`,
+/// if this node leads. Runs until the highest level is reached or the task is aborted. `file` has
+/// the settings of this node's configuration file.
 pub(crate) async fn run<M: Hosted>(
     node: NodeHandle<M>,
     versions: Arc<PeerVersions>,
-    (members, this_node): (u64, u64),
-    settings: Arc<Settings>,
+    this_node: u64,
+    file: Arc<Settings>,
     time: Duration,
 ) {
-    let mut since = None;
+    // The next level, and since when all members support it.
+    let mut supported: Option<(u32, Instant)> = None;
     loop {
         sleep(time.min(INTERVAL)).await;
-        let (leads, level) = {
-            let status = node.status();
-            let status = status.borrow();
-            (status.role == "leader", status.level)
-        };
-        if level >= LEVEL {
-            return;
+        let leads = node.status().borrow().role == "leader";
+        let log = node.common().borrow().clone();
+        match next(&log, &versions, &file, this_node) {
+            Next::Reached => return,
+            Next::Ready(settings) if leads => {
+                supported.take_if(|(level, _)| *level != settings.level);
+                if supported.get_or_insert_with(|| (settings.level, Instant::now())).1.elapsed() >= time {
+                    submit_apart(&node, Act::RaiseLevel(settings)).await;
+                }
+            }
+            Next::Ready(_) | Next::Behind(_) => supported = None,
         }
-        if !leads || !behind(&versions, members, this_node).is_empty() {
-            since = None;
-            continue;
-        }
-        if since.get_or_insert_with(Instant::now).elapsed() >= time {
-            submit_apart(&node, Act::RaiseLevel(first_settings(&settings, &versions))).await;
-        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use paxos_model::replica::Options;
+    use paxos_model::replica::configuration::Configuration;
+
+    #[test]
+    fn the_level_rises_by_one_up_to_that_of_the_machine_if_the_members_in_the_log_support_it() {
+        let of = |members| Settings::of_file(&Configuration::of_voters(members), &Options::default());
+        let log =
+            |level, members| Common { settings: Some(Arc::new(Settings { level, ..of(members) })), is_complete: true };
+        let (released, versions) = (PeerVersions::default(), PeerVersions::default());
+        versions.set_supported(2);
+        let level = |next| if let Next::Ready(settings) = next { Some(settings.level) } else { None };
+        assert_eq!(level(next(&Common::default(), &versions, &of(1), 0)), Some(1));
+        assert_eq!(level(next(&log(1, 1), &versions, &of(3), 0)), Some(2));
+        assert_eq!(next(&log(1, 3), &versions, &of(1), 0), Next::Behind(vec![1, 2]));
+        assert_eq!(next(&log(2, 1), &versions, &of(1), 0), Next::Reached);
+        assert_eq!(next(&log(1, 1), &released, &of(1), 0), Next::Reached);
     }
 }

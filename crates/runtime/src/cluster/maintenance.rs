@@ -48,11 +48,27 @@ const FILL_AGAIN: Duration = Duration::from_secs(20);
 /// The time that one command may take, in milliseconds.
 const TIMEOUT_MS: u32 = 5000;
 
-/// Samples of this node's progress: at each instant, everything below the slot was applied.
+/// Samples of a number that tells how far this node has applied the log, such as a slot.
 #[derive(Debug, Default)]
-struct Samples(VecDeque<(Instant, Slot)>);
+pub(super) struct Samples(VecDeque<(Instant, Slot)>);
 
 impl Samples {
+    fn step(timeout: Duration) -> Duration {
+        (timeout / STEPS).max(STEP_MIN)
+    }
+
+    /// The time between two looks for work.
+    pub(super) fn pause(limits: &Limits) -> Duration {
+        limits.session_timeout.map_or(INTERVAL, |time| Samples::step(time).min(INTERVAL))
+    }
+
+    /// Notes the `present` number, and returns what it was a session timeout ago.
+    pub(super) fn timed_out(&mut self, now: Instant, present: u64, limits: &Limits) -> Option<u64> {
+        let time = limits.session_timeout?;
+        self.note(now, present, Samples::step(time));
+        self.ago(now, time)
+    }
+
     /// Adds a sample if the latest one is at least a `step` old.
     fn note(&mut self, now: Instant, applied: Slot, step: Duration) {
         if self.0.back().is_none_or(|(at, _)| now.duration_since(*at) >= step) {
@@ -73,12 +89,10 @@ impl Samples {
 
 /// Runs maintenance until the task is aborted.
 pub async fn run<M: Hosted>(node: NodeHandle<M>, limits: Limits) {
-    let step = limits.session_timeout.map(|time| (time / STEPS).max(STEP_MIN));
-    let pause = step.map_or(INTERVAL, |step| step.min(INTERVAL));
     let mut samples = Samples::default();
     let mut filled = None;
     loop {
-        sleep(pause).await;
+        sleep(Samples::pause(&limits)).await;
         let (applied, leads, tombstones, full) = {
             let status = node.status();
             let status = status.borrow();
@@ -86,10 +100,7 @@ pub async fn run<M: Hosted>(node: NodeHandle<M>, limits: Limits) {
         };
         let now = Instant::now();
         // Followers collect samples, too, since each of them may lead next.
-        let unused = limits.session_timeout.zip(step).and_then(|(time, step)| {
-            samples.note(now, applied, step);
-            samples.ago(now, time)
-        });
+        let unused = samples.timed_out(now, applied, &limits);
         if !leads {
             continue;
         }
@@ -151,7 +162,7 @@ async fn collect<M: Hosted>(node: &NodeHandle<M>, most: usize) {
 /// the store long before the log reaches the next snapshot slot.
 ///
 /// Returns the first unapplied slot, or `None` if a command failed.
-async fn fill<M: Hosted>(node: &NodeHandle<M>, every: Slot) -> Option<Slot> {
+pub(super) async fn fill<M: Hosted>(node: &NodeHandle<M>, every: Slot) -> Option<Slot> {
     let settings = node.applied().await.ok()?.settings;
     let every = settings.map_or(every, |settings| settings.snapshot_every).max(1);
     let applied = || node.status().borrow().applied;

@@ -5,6 +5,8 @@
 //! in [`paxos_model::replica::members`].
 
 pub mod desired;
+mod history;
+pub mod leases;
 pub mod level;
 pub mod maintenance;
 mod members;

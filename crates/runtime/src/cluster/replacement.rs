@@ -12,7 +12,7 @@ use crate::storage::identity::StoreId;
 use crate::telemetry::log_throttle;
 use crate::tls::{self, Tls};
 use crate::transport::pins::Pins;
-use crate::{Machine, Stored};
+use crate::{Machine, Stored, StoredOf};
 use paxos_client::no_answer;
 use paxos_model::identity::{self, Step};
 use paxos_model::replica::ballot::Slot;
@@ -172,21 +172,21 @@ pub fn check(
 
 /// What a stopped node knows of its cluster, from a replay of its stored log.
 #[doc(hidden)]
-pub struct StoppedNode<'a> {
+pub struct StoppedNode<'a, M: Hosted = Machine> {
     config: &'a Config,
     /// The members of the configuration file; none if the node has joined.
     file: &'a [NodeConfig],
     number: usize,
     /// The store holds the decision of every slot below this one.
     decided: Slot,
-    replica: Replica<Machine>,
-    state: State<Machine>,
+    replica: Replica<M>,
+    state: State<M>,
 }
 
-impl<'a> StoppedNode<'a> {
+impl<'a, M: Hosted> StoppedNode<'a, M> {
     /// Replays `stored`, the durable state of node `number`. For a node that `has_joined`, the
     /// nodes of `config` do not count.
-    pub fn new(config: &'a Config, (number, has_joined): (usize, bool), stored: Option<&Stored>) -> Self {
+    pub fn new(config: &'a Config, (number, has_joined): (usize, bool), stored: Option<&StoredOf<M>>) -> Self {
         let file = if has_joined { &[] } else { &config.nodes[..] };
         let replica = Replica::new(Configuration::of_voters(file.len()), config.options());
         let state = replica.on_start(Id::from(number), &stored.cloned(), &mut Out::new());
@@ -236,10 +236,16 @@ impl<'a> StoppedNode<'a> {
         Ok(Asker { tls, token: self.state.executor.machine.token_of_nodes() })
     }
 
+    /// The status of `peer`, if it runs on the store `known`.
+    pub fn status_on(&self, peer: usize, known: StoreId) -> Result<Option<Value>, String> {
+        let status = self.find(peer, &self.asker()?).ok().map(|(_, status)| status);
+        Ok(status.filter(|status| status["store"] == known.to_string()))
+    }
+
     /// Fails if `peer` runs on the store `known`, so that there is nothing to replace.
     pub fn check_is_lost(&self, peer: usize, known: StoreId) -> Result<(), String> {
-        match self.find(peer, &self.asker()?) {
-            Ok((_, status)) if status["store"] == known.to_string() && status["fenced"].is_null() => {
+        match self.status_on(peer, known)? {
+            Some(status) if status["fenced"].is_null() => {
                 Err(format!("node {peer} runs, and still has the store that it always had"))
             }
             _ => Ok(()),

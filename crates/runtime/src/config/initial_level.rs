@@ -2,12 +2,12 @@
 //! is stored in the first element of [`Config::details`].
 
 use super::{Config, NodeDetails};
-use paxos_model::replica::settings::LEVEL;
+use paxos_model::mvcc::LEVEL;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 impl Config {
     /// The feature level at which a new cluster starts: by default the newest. A node reads it only
-    /// when it creates its store.
+    /// when it creates its store, and goes no higher than its state machine does.
     pub fn initial_feature_level(&self) -> u32 {
         of(&self.details).unwrap_or(LEVEL)
     }

@@ -13,12 +13,14 @@ mod json;
 mod node;
 mod tls;
 mod transport;
+mod watch_progress;
 
 #[doc(hidden)]
 pub use address::{check as check_address, split};
 pub use node::{Listen, NodeConfig, NodeDetails};
 pub use tls::{TlsMode, TlsOptions};
 pub use transport::Kind;
+pub use watch_progress::WATCH_PROGRESS;
 
 use crate::TIMEOUT_MS_MAX;
 use crate::storage::STORE_MIB_MAX;
@@ -350,7 +352,7 @@ impl Config {
     /// Checks all options.
     pub fn validate(&self) -> Result<(), ConfigError> {
         self.check_options()?;
-        between(0..=settings::LEVEL, self.initial_feature_level())
+        between(0..=paxos_model::mvcc::LEVEL, self.initial_feature_level())
             .or_else(|why| error(format!("initial_feature_level: {why}")))?;
         node::check_nodes(self)?;
         // The replica checks what is derived from the options for it.

@@ -40,6 +40,8 @@ pub struct NodeDetails {
     spelling: Spelling,
     /// See [`Config::initial_feature_level`].
     pub(super) initial_level: Option<u32>,
+    /// See [`Config::watch_progress`].
+    pub(super) watch_progress: Option<std::time::Duration>,
 }
 
 impl NodeDetails {

@@ -22,6 +22,10 @@ fn is_entry(key: &str, val: &str) -> bool {
     val.len() <= VALUE_MAX && key.len() <= KEY_MAX && (!key.is_empty() || are_users(val))
 }
 
+pub(super) fn key_on_disk(key: &str) -> &[u8] {
+    if key.is_empty() { EMPTY_KEY } else { key.as_bytes() }
+}
+
 impl Hosted for Kv {
     const NAME: &'static str = "kv";
 
@@ -91,8 +95,7 @@ impl Hosted for Kv {
     fn key(place: &StoreKey) -> Option<Cow<'_, [u8]>> {
         match place {
             StoreKey::Floor => None,
-            StoreKey::Key(key) if key.is_empty() => Some(EMPTY_KEY.into()),
-            StoreKey::Key(key) => Some(key.as_bytes().into()),
+            StoreKey::Key(key) => Some(key_on_disk(key).into()),
         }
     }
 

@@ -33,6 +33,7 @@
 
 mod kv;
 mod laws;
+pub(crate) mod mvcc;
 mod serials;
 #[doc(hidden)]
 pub mod users;
@@ -62,6 +63,11 @@ pub type PermissionsRecord = (u64, Arc<str>);
 pub trait Hosted: StateMachine {
     /// The name of the machine. A node refuses the stores of another machine, and its nodes.
     const NAME: &'static str;
+
+    /// How deeply the parts of a message may be nested: fields, elements and the contents of
+    /// variants count. Set it if a type of the machine is recursive, or a peer can overflow the
+    /// decoder's stack. The replica's own types take fewer than 16 levels.
+    const NESTING_MAX: usize = usize::MAX;
 
     /// Any query that is answered quickly. Nodes ask it to find out whether the cluster answers.
     fn probe() -> Self::Query;
@@ -129,6 +135,12 @@ pub trait Hosted: StateMachine {
         None
     }
 
+    /// The size of the items that the node frees by itself, with a command, when space is short.
+    #[doc(hidden)]
+    fn history_bytes(&self) -> u64 {
+        0
+    }
+
     /// The number of deleted items that the machine remembers.
     fn tombstones(&self) -> usize {
         0
@@ -154,13 +166,7 @@ pub trait Hosted: StateMachine {
     /// if the item is stored through [`Hosted::floor`] instead. Different places must have
     /// different keys, and a key may be at most 511 bytes long.
     fn key(place: &Self::Place) -> Option<Cow<'_, [u8]>> {
-        let mut key = in_bytes(place, vec![0]);
-        if key.len() > KEY_BYTES_MAX {
-            let hash = Sha256::digest(&key);
-            key.truncate(KEY_BYTES_MAX - hash.len());
-            key.extend(hash);
-        }
-        Some(key.into())
+        Some(shortened(in_bytes(place, vec![0])).into())
     }
 
     /// Appends the record of an item to `to`.
@@ -174,9 +180,19 @@ pub trait Hosted: StateMachine {
     }
 }
 
+/// Replaces the end of a key that is too long for a table by a hash.
+fn shortened(mut key: Vec<u8>) -> Vec<u8> {
+    if key.len() > KEY_BYTES_MAX {
+        let hash = Sha256::digest(&key);
+        key.truncate(KEY_BYTES_MAX - hash.len());
+        key.extend(hash);
+    }
+    key
+}
+
 /// Appends the form of `value` in bytes to `to`.
 pub(crate) fn in_bytes<T: Serialize + ?Sized>(value: &T, to: Vec<u8>) -> Vec<u8> {
-    postcard::to_extend(value, to).expect("every saved value has a form in bytes")
+    postcard::to_io(value, to).expect("every saved value has a form in bytes")
 }
 
 /// Reads a value that takes all of `bytes`. An error says what is wrong with them.

@@ -1,17 +1,16 @@
 //! The users of the key-value store, with their permissions and tokens.
 //!
-//! They are replicated as the value of a key that clients cannot name. This file has the format of
-//! that value. What a permission allows is left to the service above the runtime.
+//! Below feature level 2 they are replicated as the value of a key that clients cannot name. This
+//! file has the format of that value. [`paxos_model::mvcc`] says what a permission allows.
 
 use super::PermissionsRecord;
 use super::serials::Serials;
-use crate::KEY_MAX;
 use paxos_model::kv::Entry;
+use paxos_model::mvcc::Permission;
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
-use std::str::FromStr;
 
 /// The key of the users in the store. Clients cannot name it, since theirs are not empty.
 pub const USERS_KEY: &str = "";
@@ -29,59 +28,6 @@ const MARK_BYTES: usize = 16;
 pub const NODES: &str = "nodes/";
 /// The first characters of each token, by which programs that look for secrets recognise it.
 const TOKEN: &str = "pxs_";
-
-/// What a user may do.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(into = "String", try_from = "String")]
-pub enum Permission {
-    /// Read the keys that begin with this.
-    Read(String),
-    /// Read and write them. A write that its version forbids is answered with the present value.
-    Write(String),
-    /// Look at the state and the metrics of nodes.
-    Health,
-    /// Everything.
-    Admin,
-}
-
-impl From<Permission> for String {
-    fn from(right: Permission) -> String {
-        match right {
-            Permission::Read(prefix) => format!("read:{prefix}"),
-            Permission::Write(prefix) => format!("write:{prefix}"),
-            Permission::Health => "health".into(),
-            Permission::Admin => "admin".into(),
-        }
-    }
-}
-
-impl TryFrom<String> for Permission {
-    type Error = String;
-
-    fn try_from(text: String) -> Result<Permission, String> {
-        text.parse()
-    }
-}
-
-impl FromStr for Permission {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Permission, String> {
-        let right = match text.split_once(':') {
-            Some(("read", prefix)) => Permission::Read(prefix.into()),
-            Some(("write", prefix)) => Permission::Write(prefix.into()),
-            None if text == "health" => Permission::Health,
-            None if text == "admin" => Permission::Admin,
-            _ => return Err(format!("{text:?} is no permission: write admin, health, read:PREFIX or write:PREFIX")),
-        };
-        match &right {
-            Permission::Read(prefix) | Permission::Write(prefix) if prefix.len() > KEY_MAX => {
-                Err(format!("{text:?} names more than a key can have, which is {KEY_MAX} bytes"))
-            }
-            _ => Ok(right),
-        }
-    }
-}
 
 /// A user as the log has it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -137,40 +83,21 @@ impl Users {
         !self.users.is_empty()
     }
 
-    /// The user with this token.
-    pub fn by_token(&self, token: &str) -> Option<(&String, &User)> {
-        let hash = hash(token);
-        self.users.iter().find(|(_, user)| user.token.as_ref() == Some(&hash))
-    }
-
     /// The owner of the sessions and idempotency keys of the user `name`: the name with its serial
     /// number. No other user has had it, or will.
     pub fn owner(&self, name: &str) -> String {
         self.serials.owner(name)
     }
 
-    /// The owner that this token stood for when all users were removed.
-    pub fn former_owner_of_token(&self, token: &str) -> Option<&str> {
-        let hash = hash(token);
-        self.serials.former.iter().find(|(_, token)| token.as_ref() == Some(&hash)).map(|(owner, _)| &**owner)
-    }
-
-    /// The owner that this name stood for when all users were removed.
-    pub fn former_owner_of_name(&self, name: &str) -> Option<&str> {
-        self.serials.former.iter().map(|(owner, _)| &**owner).find(|owner| owner.split('/').next() == Some(name))
-    }
-
     /// The mark in the names of sessions that `owner` has opened. Nobody can guess that of another.
     pub fn mark(&self, owner: &str, session: &str) -> String {
-        let key = hmac::Key::new(hmac::HMAC_SHA256, self.secret.as_bytes());
-        let tag = hmac::sign(&key, format!("{session} {owner}").as_bytes());
-        hex(&tag.as_ref()[..MARK_BYTES])
+        mark(&self.secret, owner, session)
     }
 
     /// The token that authenticates HTTP requests between nodes. Each node derives it from its
     /// applied state. It only permits reading node status.
     pub fn token_of_nodes(&self) -> Option<String> {
-        self.are_enforced().then(|| format!("{TOKEN}node_{}", self.mark(NODES, "")))
+        self.are_enforced().then(|| token_of_nodes(&self.secret))
     }
 
     /// Adds or changes a user. An error says what is wrong.
@@ -239,6 +166,18 @@ pub fn record_of(entry: Entry) -> PermissionsRecord {
     (if entry.val.is_empty() { 0 } else { entry.ver }, entry.val)
 }
 
+/// [`Users::mark`] in a cluster with this secret.
+pub fn mark(secret: &str, owner: &str, session: &str) -> String {
+    let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
+    let tag = hmac::sign(&key, format!("{session} {owner}").as_bytes());
+    hex(&tag.as_ref()[..MARK_BYTES])
+}
+
+/// [`Users::token_of_nodes`] in a cluster with this secret.
+pub fn token_of_nodes(secret: &str) -> String {
+    format!("{TOKEN}node_{}", mark(secret, NODES, ""))
+}
+
 /// Whether `text` has the form of a mark.
 pub fn is_mark(text: &str) -> bool {
     text.len() == 2 * MARK_BYTES && text.bytes().all(|byte| byte.is_ascii_hexdigit())
@@ -260,7 +199,7 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 /// 32 random bytes, as text.
-fn random_text() -> String {
+pub fn random_text() -> String {
     hex(&rand::random::<[u8; 32]>())
 }
 
@@ -277,6 +216,7 @@ pub fn hash(token: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::KEY_MAX;
 
     fn rights(of: &[&str]) -> Vec<Permission> {
         of.iter().map(|right| right.parse().expect("a permission")).collect()
@@ -293,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn users_are_known_by_their_tokens_and_one_can_always_administer() {
+    fn one_user_can_always_administer() {
         let mut users = Users::default();
         let user = |right: &str, token: &str| User { rights: rights(&[right]), token: Some(hash(token)) };
         users.set("a", user("read:", "x")).expect("a reader");
@@ -302,8 +242,6 @@ mod tests {
         assert!(users.must_have_admin(true).is_ok() && users.must_have_admin(false).is_err());
         users.set("root", user("admin", "y")).expect("an administrator");
         assert_eq!(users.must_have_admin(false), Ok(()));
-        assert_eq!(users.by_token("x").map(|(name, _)| &**name), Some("a"));
-        assert!(users.by_token(&hash("x")).is_none() && users.by_token("").is_none());
         let before = users.clone();
         assert!(users.remove("a") && users.revoke_any_of(&before) && !before.revoke_any_of(&users));
         assert_ne!(users.owner("a"), before.owner("a"));

@@ -14,7 +14,7 @@ use super::output_router::OutputRouter;
 use super::pending_requests::ClientAnswer;
 use super::timers::Timers;
 use crate::machine::Hosted;
-use crate::storage::Usage;
+use crate::storage::{self, Usage};
 use crate::telemetry::log_throttle::dropped;
 use crate::{Machine, MessageOf, StoredOf};
 use paxos_model::identity::{self, Participation};
@@ -136,6 +136,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// Starts the replica from the value `stored`.
     fn start_replica(&mut self, stored: &Option<StoredOf<M>>, now: Instant) {
         self.timers.clear();
+        self.router.keepalive().follow(None);
         self.stored = stored.clone().unwrap_or_default();
         self.has_progressed = true;
         let mut out = Out::new();
@@ -198,6 +199,9 @@ impl<M: Hosted> ReplicaDriver<M> {
         // Until a slot is applied, the view also tells whether the replica has voted.
         self.has_progressed |= applied == 0 || state.executor.applied != applied;
         let waits = !state.gateway.writes.is_empty() || !state.gateway.reads.is_empty();
+        if state.following != followed {
+            self.router.keepalive().follow(state.following);
+        }
         let asks_again = waits && state.following.is_some() && state.following != followed;
         self.state = Some(state);
         self.carry_out(out, now);
@@ -369,7 +373,8 @@ impl<M: Hosted> ReplicaDriver<M> {
         // disk look for room.
         let order = if self.space.next_probe().is_some_and(|at| at <= now) {
             Order::Probe
-        } else if self.batch.save.is_some() {
+        } else if let Some(value) = &self.batch.save {
+            self.router.keepalive().set_writes_snapshot(storage::changes_snapshots(&self.stored, value));
             if let Some(trace) = self.router.trace() {
                 trace.hands_over();
             }
@@ -390,6 +395,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     pub fn take_report(&mut self, report: Report<M>, now: Instant) -> Result<(), String> {
         assert_eq!(self.disk, Disk::Busy, "there is one report for each order");
         self.disk = Disk::Idle;
+        self.router.keepalive().set_writes_snapshot(false);
         match report {
             Report::Committed(to_self, stored, usage) => {
                 self.to_self.extend(to_self);

@@ -41,6 +41,7 @@ pub mod fake;
 #[doc(hidden)]
 pub mod gauges;
 mod handle;
+mod keepalive;
 mod leadership;
 mod output_router;
 mod peer_contact;
@@ -56,8 +57,8 @@ pub(crate) use handle::Admission;
 pub use handle::{Common, NodeHandle, NumberedRequest, Status};
 pub use output_router::{OutputRouter, Peers};
 pub use pending_requests::{ClientAnswer, Overloaded, PendingRequests};
-pub(crate) use run::start_boxed;
 pub use run::{Ended, start};
+pub(crate) use run::{no_thread, start_boxed};
 
 // The names that these types have in the first release.
 pub use {

@@ -3,6 +3,7 @@
 //! A message may be sent only after all state saved before it is synced to disk. This file does not
 //! check that: `batch.rs` and `disk.rs` hold each message back until then.
 
+use super::keepalive::Keepalive;
 use super::pending_requests::{ClientAnswer, PendingRequests};
 use super::round_trips::RoundTrips;
 use crate::machine::Hosted;
@@ -33,18 +34,35 @@ pub struct OutputRouter<M: Hosted = Machine> {
     clients: Arc<PendingRequests<M>>,
     trace: Option<Trace<M>>,
     round_trips: RoundTrips,
+    keepalive: Keepalive<M>,
 }
 
 impl<M: Hosted> OutputRouter<M> {
     /// Creates a router for node `id` that reaches other nodes through `peers`. If `trace` is
     /// given, the node's actions are recorded in it.
     pub fn new(id: Id, peers: Arc<dyn Peers<M>>, trace: Option<Trace<M>>) -> Self {
-        OutputRouter { id, peers, clients: Arc::default(), trace, round_trips: RoundTrips::new(id) }
+        OutputRouter {
+            id,
+            peers,
+            clients: Arc::default(),
+            trace,
+            round_trips: RoundTrips::new(id),
+            keepalive: Keepalive::default(),
+        }
     }
 
     /// How long peers take to answer.
     pub(super) fn round_trips(&self) -> &RoundTrips {
         &self.round_trips
+    }
+
+    pub(super) fn keepalive(&self) -> &Keepalive<M> {
+        &self.keepalive
+    }
+
+    /// Sends messages that were released before.
+    pub(super) fn repeat(&self, messages: Vec<(Vec<Id>, MessageOf<M>)>) {
+        self.peers.send_all(messages);
     }
 
     /// The trace, if the node writes one.
@@ -71,6 +89,7 @@ impl<M: Hosted> OutputRouter<M> {
                 message if dst == self.id => mine.push(message),
                 message => {
                     self.round_trips.sent::<M>(dst, &message);
+                    self.keepalive.sent(dst, &message);
                     match others.last_mut() {
                         Some((to, same)) if *same == message => to.push(dst),
                         _ => others.push((vec![dst], message)),

@@ -1,13 +1,14 @@
-//! The two threads of a running node.
+//! The threads of the node loop.
 //!
 //! The *actor* thread takes inputs from the queues of [`NodeHandle`] and hands them to the
 //! [`ReplicaDriver`]. The *disk* thread does the driver's storage work: mainly, it commits the
 //! replica's state changes in batches. While the disk thread commits one batch, the actor thread
-//! fills the next.
+//! fills the next. A third thread speaks for them while either is busy: see `keepalive.rs`.
 
 use super::disk::{self, Order, Report};
 use super::driver::{ReplicaDriver, Settings};
 use super::handle::{Admission, Common, Delivered, NodeHandle, NumberedRequest, StateRequest, Status};
+use super::keepalive;
 use super::leadership::Leadership;
 use super::output_router::{OutputRouter, Peers};
 use super::peer_contact::PeerContact;
@@ -46,7 +47,7 @@ const STOP_TIME: Duration = Duration::from_secs(5);
 /// How a node ended: an error says why it had to stop.
 pub type Ended = Result<(), String>;
 
-/// Starts a node on `store`, with two threads. The node runs until it is told to stop, or fails.
+/// Starts a node on `store`, with its threads. The node runs until it is told to stop, or fails.
 /// Join the returned thread to learn how it ended.
 pub fn start<M: Hosted, S: Store<M>>(
     settings: Settings,
@@ -83,6 +84,10 @@ pub(crate) fn start_boxed<M: Hosted>(
     let disk = thread::Builder::new().name("disk".into());
     let disk = disk.spawn(move || disk::work(&mut store, &disk_router, &for_disk, &done));
     let disk = disk.map_err(|error| no_thread(&error))?;
+    let (keeps_alive, ended) = bounded(0);
+    let (keepalive_router, pause) = (router.clone(), settings.options.resend);
+    let keepalive = thread::Builder::new().name("keepalive".into());
+    keepalive.spawn(move || keepalive::work(&keepalive_router, pause, &ended)).map_err(|error| no_thread(&error))?;
     let (peer_sender, peers) = bounded(settings.inputs_max);
     let (request_sender, requests) = bounded(settings.inputs_max);
     let (local_read_sender, local_reads) = bounded(settings.inputs_max);
@@ -117,9 +122,12 @@ pub(crate) fn start_boxed<M: Hosted>(
     let actor = thread::Builder::new().name("actor".into());
     let actor = actor.spawn(move || {
         let _closing = CloseOnDrop(clients.clone());
-        let driver = ReplicaDriver::new(&settings, stored, usage, router, rand::random(), now());
+        let driver = ReplicaDriver::new(&settings, stored, usage, router.clone(), rand::random(), now());
         let mut running = ActorThread {
             driver,
+            router,
+            _keeps_alive: keeps_alive,
+            turns: 0,
             clients,
             orders,
             reports,
@@ -183,7 +191,7 @@ impl<M: Hosted> Store<M> for Begun<M> {
     }
 }
 
-fn no_thread(error: &std::io::Error) -> String {
+pub(crate) fn no_thread(error: &std::io::Error) -> String {
     format!(
         "cannot start a thread: {error}. Allow this user more processes (`ulimit -u`, or `TasksMax` of systemd), or this \
          process more address space (`ulimit -v`)"
@@ -201,6 +209,11 @@ impl<M: Hosted> Drop for CloseOnDrop<M> {
 
 struct ActorThread<M: Hosted> {
     driver: ReplicaDriver<M>,
+    router: Arc<OutputRouter<M>>,
+    /// The keepalive thread ends when this is dropped.
+    _keeps_alive: Sender<()>,
+    /// The number of turns of the loop so far.
+    turns: u64,
     clients: Arc<PendingRequests<M>>,
     orders: Sender<Order<M>>,
     reports: Receiver<Report<M>>,
@@ -230,6 +243,7 @@ impl<M: Hosted> ActorThread<M> {
     fn run(&mut self) -> Ended {
         self.follow_admission();
         loop {
+            self.begin_turn();
             if self.admission.has_changed().unwrap_or(false) {
                 self.follow_admission();
             }
@@ -259,6 +273,11 @@ impl<M: Hosted> ActorThread<M> {
                 return self.finish();
             }
         }
+    }
+
+    fn begin_turn(&mut self) {
+        self.turns += 1;
+        self.router.keepalive().begin_turn(self.turns);
     }
 
     fn follow_admission(&mut self) {
@@ -348,12 +367,17 @@ impl<M: Hosted> ActorThread<M> {
         let (no_peers, no_wake) = (never(), never());
         let peers = if stalled { &no_peers } else { &self.peers };
         let woken = if stalled { &no_wake } else { &self.woken };
+        self.router.keepalive().begin_turn(0);
         select! {
             recv(self.reports) -> report => match report {
-                Ok(report) => self.take_report(report)?,
+                Ok(report) => {
+                    self.begin_turn();
+                    self.take_report(report)?;
+                }
                 Err(_) => return Err("the disk thread ended".into()),
             },
             recv(peers) -> delivered => if let Ok(delivered) = delivered {
+                self.begin_turn();
                 self.take_delivered(delivered);
             },
             recv(woken) -> _ => {}
@@ -372,6 +396,7 @@ impl<M: Hosted> ActorThread<M> {
     /// Commits and releases the outputs of all steps so far, and ends.
     fn finish(&mut self) -> Ended {
         let end = now() + STOP_TIME;
+        self.router.keepalive().begin_turn(0);
         loop {
             self.order_disk();
             self.driver.drop_own();

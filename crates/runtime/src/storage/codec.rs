@@ -5,6 +5,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 const CHECKSUM_BYTES: usize = 4;
+/// Most records fit into this many bytes, so their memory need not grow.
+const USUAL_BYTES: usize = 256;
 
 fn checksum(key: &[u8], value: &[u8]) -> [u8; CHECKSUM_BYTES] {
     let mut hasher = crc32fast::Hasher::new();
@@ -20,7 +22,9 @@ pub(super) fn encode<T: Serialize>(key: &[u8], value: &T) -> Vec<u8> {
 
 /// The record of `key` whose value is what `append` appends.
 pub(super) fn encode_by(key: &[u8], append: impl FnOnce(Vec<u8>) -> Vec<u8>) -> Vec<u8> {
-    let mut record = append(vec![0; CHECKSUM_BYTES]);
+    let mut record = Vec::with_capacity(USUAL_BYTES);
+    record.resize(CHECKSUM_BYTES, 0);
+    let mut record = append(record);
     let sum = checksum(key, &record[CHECKSUM_BYTES..]);
     record[..CHECKSUM_BYTES].copy_from_slice(&sum);
     record

@@ -7,11 +7,14 @@
 use crate::machine::{Hosted, in_bytes, of_bytes};
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
-use paxos_model::machine::Value;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::Entry;
+use paxos_model::replica::operation::entry_level;
 use serde::{Deserialize, Serialize};
+
+/// Most journal records fit into this many bytes, so their memory need not grow.
+const USUAL_BYTES: usize = 8 << 10;
 
 /// The difference between two durable values whose current and incoming snapshots are the same.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,14 +54,14 @@ impl<M: Hosted> Delta<M> {
         self.log.iter().any(|(_, entry)| entry.is_some())
     }
 
-    /// Whether an entry has an operation that came with feature level 1.
-    pub(super) fn is_of_level_1(&self) -> bool {
-        self.log.iter().any(|(_, entry)| entry.as_ref().is_some_and(is_of_level_1))
+    /// The highest feature level of the new entries.
+    pub(super) fn level(&self) -> u32 {
+        level_of::<M>(&self.log)
     }
 
     /// The change as bytes of a journal record.
     pub(super) fn encode(&self) -> Vec<u8> {
-        in_bytes(self, Vec::new())
+        in_bytes(self, Vec::with_capacity(USUAL_BYTES))
     }
 
     /// Reads the change from a journal record. An error says what is wrong with the record.
@@ -68,7 +71,7 @@ impl<M: Hosted> Delta<M> {
 }
 
 /// Whether two values have different snapshots, or different parts of an arriving one.
-pub(super) fn changes_snapshots<M: Hosted>(before: &Durable<M>, after: &Durable<M>) -> bool {
+pub(crate) fn changes_snapshots<M: Hosted>(before: &Durable<M>, after: &Durable<M>) -> bool {
     before.snapshot.applied != after.snapshot.applied || changes_arriving(before, after)
 }
 
@@ -101,7 +104,8 @@ fn change<V: Clone>(values: &mut OrdMap<Slot, V>, changes: Vec<(Slot, Option<V>)
     }
 }
 
-/// Whether an entry has an operation that came with feature level 1.
-pub(super) fn is_of_level_1<C: Value>(entry: &Entry<C>) -> bool {
-    entry.operations().iter().any(|operation| operation.level() > 0)
+/// The highest feature level of the new entries among these [`changes`] of a log.
+pub(super) fn level_of<M: Hosted>(changes: &[(Slot, Option<Entry<M::Command>>)]) -> u32 {
+    let level = changes.iter().filter_map(|(_, entry)| entry.as_ref()).map(entry_level::<M>).max();
+    level.unwrap_or(0).min(M::highest_level())
 }

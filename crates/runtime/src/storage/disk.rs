@@ -23,7 +23,7 @@
 use super::compaction::{Compaction, Pace};
 use super::delta::Delta;
 use super::full_disk::is_full;
-use super::identity::{FORMAT_AT_LEVEL_1, Identity};
+use super::identity::{Identity, format_at};
 use super::journal::{self, AppendError, Journal};
 use super::journal_replay::{read_journal, replay};
 use super::lmdb::LmdbStore;
@@ -151,7 +151,7 @@ impl<M: Hosted> DiskStore<M> {
     fn record_of(&self, value: &Durable<M>) -> Option<Vec<u8>> {
         let delta = Delta::of(self.committed.as_ref()?, value)?;
         // LMDB raises the format of the store, before any record has such an entry.
-        if self.lmdb.format() < FORMAT_AT_LEVEL_1 && delta.is_of_level_1() {
+        if self.lmdb.format() < format_at(delta.level()) {
             return None;
         }
         let record = delta.encode();
@@ -386,6 +386,11 @@ fn open_journal<M: Hosted>(
 /// Another process may have the store open. A commit during the call may be missing from the
 /// answer.
 pub fn peek(path: &Path) -> Result<(Identity, Option<Stored>), OpenError> {
+    peek_of(path)
+}
+
+/// The same for any state machine.
+pub fn peek_of<M: Hosted>(path: &Path) -> Result<(Identity, Option<StoredOf<M>>), OpenError> {
     let (identity, stored, records) = lmdb_peek::peek(path, |identity, transaction, has_writer| {
         if identity.format < journal::SINCE_FORMAT {
             return Ok(Vec::new());

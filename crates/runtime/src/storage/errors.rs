@@ -96,6 +96,11 @@ impl fmt::Display for OpenError {
                 "the data directory {} is in use by another process: stop that first, or name another directory",
                 path.display()
             ),
+            OpenError::Newer { path, found } if *found <= identity::FORMAT => write!(
+                f,
+                "{} is in format {found}, of a feature level that this program's state machine lacks: run the program that wrote it",
+                path.display()
+            ),
             OpenError::Newer { path, found } => write!(
                 f,
                 "{} is in format {found}, and this binary reads up to {}: run the version that wrote it, or a later one",

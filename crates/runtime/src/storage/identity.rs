@@ -11,14 +11,22 @@ use std::fmt;
 
 /// The latest disk format. This program also reads all earlier ones except format 5, which was
 /// never released. Format 2 added snapshots, format 3 the journal, and format 4 the splitting of
-/// long records. Formats up to 4 do not store the cluster's settings.
-pub const FORMAT: u32 = 6;
-/// The format that feature level 1 requires. It stays fixed when [`FORMAT`] is raised.
-pub(super) const FORMAT_AT_LEVEL_1: u32 = 6;
+/// long records. Formats up to 4 do not store the cluster's settings. Format 7 has the tables of
+/// format 6, with entries and items of feature level 2.
+pub const FORMAT: u32 = 7;
 /// Versions between two releases wrote this format. Its settings have another layout.
 pub(super) const FORMAT_UNRELEASED: u32 = 5;
 /// The format of a store until the feature level is raised. Programs of the first release read it.
 pub const FORMAT_AT_LEVEL_0: u32 = 4;
+
+/// The format of a store that holds something of this feature level.
+pub(super) fn format_at(level: u32) -> u32 {
+    match level {
+        0 => FORMAT_AT_LEVEL_0,
+        1 => 6,
+        2.. => 7,
+    }
+}
 
 /// A random number that a store gets when it is created. If a node's disk is wiped or swapped, the
 /// number changes, which tells its peers that the node has lost its votes.

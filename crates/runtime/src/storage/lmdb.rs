@@ -9,13 +9,13 @@
 //! LMDB has options to skip these syncs, and the store uses none of them.
 
 use super::directory::{self, Lock};
-use super::identity::{FORMAT, FORMAT_AT_LEVEL_0, FORMAT_AT_LEVEL_1, Identity};
+use super::identity::{FORMAT, FORMAT_AT_LEVEL_0, Identity, format_at};
 use super::lmdb_create::create;
 use super::lmdb_files::FILE;
 use super::lmdb_map::{allocate_reader_table, environment};
 use super::open_check::{complete, find_unnumbered, sync_before_use, verify};
 use super::reserve::{self, with_reserve};
-use super::schema::{Tables, needs_settings};
+use super::schema::{Tables, level_of_change};
 use super::space_budget::{Shortage, SpaceBudget};
 use super::upgrade::upgrade;
 use super::{CommitError, OpenError, SpaceClass};
@@ -249,15 +249,18 @@ impl<M: Hosted> LmdbStore<M> {
         let mut txn = env.write_txn()?;
         let empty = Durable::default();
         let before = self.committed.as_deref().unwrap_or(&empty);
-        // Until the store needs the next format, programs of the first release can open it.
-        let raised = (self.identity.format < FORMAT_AT_LEVEL_1 && needs_settings(before, value))
-            .then(|| Identity { format: FORMAT_AT_LEVEL_1, ..self.identity.clone() });
+        // Until the store needs the next format, the programs of earlier releases can open it.
+        let raised = (self.identity.format < format_at(M::highest_level()))
+            .then(|| format_at(level_of_change(before, value)))
+            .filter(|format| *format > self.identity.format)
+            .map(|format| Identity { format, ..self.identity.clone() });
         if let Some(identity) = &raised {
             tables.write_identity(&mut txn, identity)?;
         }
         let in_second;
         (in_second, *bytes) = tables.write(&mut txn, (before, self.snapshot_in_second), value)?;
         let used = tables.used(&txn)?;
+        self.budget.set_history(value.snapshot.machine.history_bytes());
         let limit = self.budget.limit(class);
         if used > limit {
             return Err(Failure::Limit(
@@ -322,6 +325,7 @@ fn open_verified<M: Hosted>(
     with_reserve(path, || sync_before_use(path).map_err(unusable))?;
     let (mut identity, newest) = verify_or_complete(path, cluster, node)?;
     identity.check(path, cluster, node)?;
+    identity.check_format::<M>(path)?;
     allocate_reader_table(path).map_err(unusable)?;
     let env = environment(path, Some(bytes_max))?;
     check_transaction_number(path, &env, newest)?;

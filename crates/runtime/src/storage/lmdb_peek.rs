@@ -2,7 +2,7 @@
 
 use super::OpenError;
 use super::directory::is_in_use;
-use super::identity::{FORMAT, Identity};
+use super::identity::Identity;
 use super::lmdb_files::FILE;
 use super::lmdb_map::{allocate_reader_table, map_beside_writer};
 use super::open_check::{decode_identity, find_unnumbered, verify_beside_writer};
@@ -32,9 +32,9 @@ pub(super) fn peek<M: Hosted, T>(
         return Err(OpenError::Directory(path.into(), "there is no store in it".into()));
     }
     match verify_beside_writer(path) {
-        Ok(verified) => verified.map_or(Ok(()), |(identity, _)| refuse_newer(path, &identity))?,
+        Ok(verified) => verified.map_or(Ok(()), |(identity, _)| identity.check_format::<M>(path))?,
         // LMDB shows the value before a commit that has no number.
-        Err(error) => refuse_newer(path, &find_unnumbered(path).ok_or(error)?.1)?,
+        Err(error) => find_unnumbered(path).ok_or(error)?.1.check_format::<M>(path)?,
     }
     match allocate_reader_table(path) {
         // LMDB does without the table on a read-only file system.
@@ -62,7 +62,7 @@ fn read_once<M: Hosted, T>(
     // A node may start during this read and upgrade the store's format. The identity names the
     // format, so read it in the same transaction as the durable state.
     let identity = decode_identity(path, schema::identity_record(&env, &txn).map_err(damaged)?)?;
-    refuse_newer(path, &identity)?;
+    identity.check_format::<M>(path)?;
     let has_writer = is_in_use(path);
     let records = match read_journal(&identity, txn.id() as u64, has_writer) {
         Ok(records) => records,
@@ -72,12 +72,4 @@ fn read_once<M: Hosted, T>(
     let tables = Tables::open(&env, &txn, identity.format).map_err(damaged)?;
     let stored = tables.read(&txn).map_err(damaged)?.map(|(value, _)| Arc::new(value));
     Ok(Some((identity, stored, records)))
-}
-
-/// Fails if a later version of this program wrote the store.
-fn refuse_newer(path: &Path, identity: &Identity) -> Result<(), OpenError> {
-    match identity.format {
-        found if found > FORMAT => Err(OpenError::Newer { path: path.into(), found }),
-        _ => Ok(()),
-    }
 }

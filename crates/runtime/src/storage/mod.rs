@@ -52,6 +52,7 @@ mod upgrade;
 
 use crate::machine::Hosted;
 use crate::{Machine, StoredOf};
+pub(crate) use delta::changes_snapshots;
 #[doc(hidden)]
 pub use directory::NEW_TOKEN_FILE;
 pub use errors::{CommitError, OpenError};

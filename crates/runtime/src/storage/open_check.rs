@@ -5,11 +5,12 @@
 
 use super::OpenError;
 use super::codec::decode;
-use super::identity::{FORMAT, FORMAT_UNRELEASED, Identity};
+use super::identity::{FORMAT, FORMAT_UNRELEASED, Identity, format_at};
 use super::lmdb_files::FILE;
 use super::lmdb_layout;
 use super::lmdb_verify::{self, CommitSummary, UnnumberedCommit};
 use super::schema::{self, IDENTITY, MARKS, SETTINGS, STAMP};
+use crate::machine::Hosted;
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -126,6 +127,14 @@ pub(super) fn decode_identity(path: &Path, record: Option<&[u8]>) -> Result<Iden
 }
 
 impl Identity {
+    /// Fails if the store may hold something of a feature level that `M` lacks.
+    pub(super) fn check_format<M: Hosted>(&self, path: &Path) -> Result<(), OpenError> {
+        match self.format {
+            found if found > format_at(M::highest_level()) => Err(OpenError::Newer { path: path.into(), found }),
+            _ => Ok(()),
+        }
+    }
+
     /// Fails unless node `node` of `cluster` may open the store with this identity. `path` is the
     /// directory of the store, for the error.
     pub fn check(&self, path: &Path, cluster: &str, node: u64) -> Result<(), OpenError> {

@@ -23,7 +23,7 @@
 //! settings.
 
 use super::codec::{decode, encode};
-use super::delta::{changes, is_of_level_1};
+use super::delta::{changes, level_of};
 use super::identity::Identity;
 use super::split_table::{SplitTable, Table, write_changes};
 use super::state_tables::{StateHeader, StateTables};
@@ -340,12 +340,12 @@ fn settings_of<M: Hosted>(value: &Durable<M>) -> SettingsRecord {
     [value.snapshot.settings.clone(), arriving]
 }
 
-/// Whether changing the stored state from `before` to `value` requires disk format 6. It does if a
-/// snapshot in `value` holds cluster settings, or if a new log entry has an operation that was
-/// introduced with feature level 1.
-pub(super) fn needs_settings<M: Hosted>(before: &Durable<M>, value: &Durable<M>) -> bool {
-    settings_of(value) != SettingsRecord::default()
-        || changes(&before.log, &value.log).iter().any(|(_, entry)| entry.as_ref().is_some_and(is_of_level_1))
+/// The highest feature level of what a change from `before` to `value` stores: of the new log
+/// entries, and of both snapshots. An arriving one has the items of its level before its settings.
+pub(super) fn level_of_change<M: Hosted>(before: &Durable<M>, value: &Durable<M>) -> u32 {
+    let snapshots = [&value.snapshot].into_iter().chain(value.arriving.as_ref().map(|arriving| &arriving.executor));
+    let levels = snapshots.map(|snapshot| snapshot.level().max(snapshot.machine.level()));
+    levels.fold(level_of::<M>(&changes(&before.log, &value.log)), u32::max).min(M::highest_level())
 }
 
 /// The two pairs of state tables, the one with the snapshot first.

@@ -10,6 +10,9 @@
 //! | a snapshot, or entries without values | twice its limit |
 //! | only ballots, slot numbers and counters | the map of LMDB, which is four times the limit |
 //!
+//! The history of old revisions does not count towards the first row. Only a later entry of the log
+//! frees it, and that cannot be decided while an earlier one finds no room.
+//!
 //! A disk's *capacity* is the size of the data file plus the free space. It is measured before each
 //! LMDB transaction, which is cheap because most commits go to the journal.
 //!
@@ -49,6 +52,8 @@ pub(super) struct SpaceBudget {
     path: PathBuf,
     /// How many bytes the store holds.
     used: u64,
+    /// How many of them are the history of old revisions.
+    history: u64,
     /// The configured limit for these bytes.
     limit: u64,
     /// The bytes that the data file takes, and those that the disk has free for it.
@@ -84,6 +89,7 @@ impl SpaceBudget {
         SpaceBudget {
             path: path.into(),
             used,
+            history: 0,
             limit,
             capacity: u64::MAX,
             small_disk: SMALL_DISK,
@@ -152,11 +158,22 @@ impl SpaceBudget {
         match class {
             SpaceClass::Values => {
                 let configured = Usage { used: self.used, limit: self.limit }.limit_of_values();
-                configured.min(self.capacity - self.margin() / REQUESTS_PART)
+                self.for_values(configured)
             }
             SpaceClass::Snapshot | SpaceClass::Entries => self.limit * FACTOR_WITHOUT_VALUES,
             SpaceClass::Marks => u64::MAX,
         }
+    }
+
+    /// How far values may fill the store, if they may fill it up to `bytes` beside the history.
+    fn for_values(&self, bytes: u64) -> u64 {
+        // Half of what commits without values may add stays theirs.
+        (bytes + self.history.min(self.limit / 2)).min(self.capacity - self.margin() / REQUESTS_PART)
+    }
+
+    /// Notes the size of the history in the snapshot that is being committed.
+    pub(super) fn set_history(&mut self, bytes: u64) {
+        self.history = bytes;
     }
 
     /// Notes that the store holds `used` bytes after a commit.
@@ -200,7 +217,7 @@ impl SpaceBudget {
             // again, but waiting for more would also hold back the commits that free space.
             Some(Shortage::Values) => {
                 let little = (SMALL_COMMIT_BYTES as u64).min(self.limit / 40);
-                self.used + little <= self.limit.min(self.capacity - self.margin() / REQUESTS_PART)
+                self.used + little <= self.for_values(self.limit)
             }
             // There is room if the data file has gained enough free pages for the failed commit, or
             // if the disk can hold both that commit and a new reserve file.

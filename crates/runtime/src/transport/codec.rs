@@ -5,10 +5,11 @@
 
 use super::{client_limits, element_limit};
 use crate::machine::Hosted;
+use crate::machine::mvcc::COMMAND_BYTES_MAX;
 use crate::storage::identity::StoreId;
 use crate::{Machine, Msg};
-use paxos_model::replica::message::{MessageOf, Operation, Vote};
-use paxos_model::replica::snapshot_items::{SnapshotItemOf, SnapshotKeyOf};
+use paxos_model::replica::message::MessageOf;
+use paxos_model::replica::settings::WINDOW_MAX;
 use serde::{Deserialize, Serialize};
 
 /// The protocol version that a node states in its handshake (`Hello`). It stays fixed, because
@@ -17,33 +18,16 @@ use serde::{Deserialize, Serialize};
 pub const PROTOCOL: u16 = 3;
 /// The largest message, in bytes. This is enough for the largest possible promise, which reports a
 /// vote for an entry of maximum size in every slot in which an acceptor may vote.
-pub const MESSAGE_MAX: usize = 72 << 20;
-/// The most elements that all sequences in a message may have together. A valid message of
-/// [`MESSAGE_MAX`] bytes stays within this limit, because log entries are limited by their computed
-/// size, and each write in an entry (an element of a sequence) adds more than 16 bytes to that
-/// size.
-pub const ELEMENTS_MAX: usize = MESSAGE_MAX / 16;
-/// The most bytes of memory that one element of a sequence takes in a decoded message of the
-/// key-value store, not counting its heap data. Together with the limit on the number of elements,
-/// this bounds a decoded message to a few hundred MiB.
-const ELEMENT_MAX: usize = 80;
-const _: () = assert!(elements_max::<Machine>() == ELEMENTS_MAX);
-
-/// How many elements a message may have for this machine: fewer if they take more memory.
-const fn elements_max<M: Hosted>() -> usize {
-    let sizes = [
-        ELEMENT_MAX,
-        size_of::<Operation<M::Command>>(),
-        size_of::<Vote<M::Command>>(),
-        size_of::<(SnapshotKeyOf<M>, SnapshotItemOf<M>)>(),
-    ];
-    let (mut largest, mut index) = (0, 0);
-    while index < sizes.len() {
-        largest = if sizes[index] > largest { sizes[index] } else { largest };
-        index += 1;
-    }
-    ELEMENTS_MAX / largest * ELEMENT_MAX + ELEMENTS_MAX % largest * ELEMENT_MAX / largest
-}
+pub const MESSAGE_MAX: usize = 104 << 20;
+const _: () = assert!(2 * WINDOW_MAX as usize * (COMMAND_BYTES_MAX + 4096) < MESSAGE_MAX);
+/// The most bytes of entries in a promise that consist of many small parts. Only a single request
+/// of few parts makes an entry larger than 1 MiB.
+const BATCHED_MAX: usize = 72 << 20;
+/// The most elements that all sequences in a message may have together. A valid message stays
+/// within this limit, because log entries are limited by their computed size, and each write in an
+/// entry (an element of a sequence) adds more than 16 bytes to that size. An element that is large
+/// in memory counts as several, so a decoded message takes a few hundred MiB at most.
+pub const ELEMENTS_MAX: usize = BATCHED_MAX / 16;
 
 /// The size of a frame's header, in bytes. The header has the length of the body, a checksum of
 /// that length, and a checksum of the body. The length has its own checksum so that the receiver
@@ -73,7 +57,8 @@ pub fn encode(message: &Msg) -> Option<Vec<u8>> {
 }
 
 /// The same for a machine of one's own.
-pub(super) fn encode_for<M: Hosted>(message: &MessageOf<M>) -> Option<Vec<u8>> {
+#[doc(hidden)]
+pub fn encode_for<M: Hosted>(message: &MessageOf<M>) -> Option<Vec<u8>> {
     let bytes = postcard::to_stdvec(message).expect("every message has a form in bytes");
     (bytes.len() <= MESSAGE_MAX).then_some(bytes)
 }
@@ -85,9 +70,10 @@ pub fn decode(bytes: &[u8]) -> Option<Msg> {
 }
 
 /// The same for a machine of one's own.
-pub(super) fn decode_for<M: Hosted>(bytes: &[u8]) -> Option<MessageOf<M>> {
+#[doc(hidden)]
+pub fn decode_for<M: Hosted>(bytes: &[u8]) -> Option<MessageOf<M>> {
     let mut bytes = postcard::Deserializer::from_bytes(bytes);
-    let message = element_limit::deserialize(&mut bytes, const { elements_max::<M>() }).ok()?;
+    let message = element_limit::deserialize(&mut bytes, ELEMENTS_MAX, M::NESTING_MAX).ok()?;
     (bytes.finalize().ok()?.is_empty() && client_limits::lets_in::<M>(&message)).then_some(message)
 }
 
@@ -133,5 +119,7 @@ pub fn header(seal: Seal, bytes: [u8; HEADER]) -> Option<(usize, u32)> {
     sound.then(|| (u32::from_le_bytes(length) as usize, u32::from_le_bytes([i, j, k, l])))
 }
 
+#[cfg(test)]
+mod mvcc_tests;
 #[cfg(test)]
 mod tests;

@@ -69,11 +69,12 @@ impl StreamOwner {
                 return Written::Nothing;
             }
         };
-        if messages.iter().map(|message| message.len()).sum::<usize>() > DIRECT_MAX {
+        let length: usize = messages.iter().map(|message| message.len()).sum();
+        if length > DIRECT_MAX {
             *self = StreamOwner::Returned(stream, Vec::new());
             return Written::Nothing;
         }
-        let mut bytes = Vec::new();
+        let mut bytes = Vec::with_capacity(length + messages.len() * codec::HEADER);
         messages.iter().for_each(|message| codec::frame(&mut bytes, seal, message));
         // If this fails, the queue task will see the same error, and connect again.
         let (count, has_left) = stream.try_write(&bytes);

@@ -1,8 +1,8 @@
-//! Decoding that stops when a message has too many elements.
+//! Decoding that stops when a message has too many elements, or is nested too deeply.
 //!
 //! One byte can stand for an element that takes a hundred bytes in memory. So a frame of the
 //! largest size could fill gigabytes of memory before the decoder notices that the frame holds no
-//! message.
+//! message. And each level of a recursive type takes a few bytes of the frame, but stack as well.
 //!
 //! [`Counted`] wraps each deserializer, visitor and accessor of serde, and passes every call on. So
 //! it sees all sequences, however deep they are nested, and counts their elements.
@@ -11,20 +11,25 @@ use serde::de::{Deserialize, DeserializeSeed, Deserializer, EnumAccess, Error, S
 use std::cell::Cell;
 use std::fmt;
 
+/// An element counts once for each this many bytes that it takes in memory, without its heap data.
+const ELEMENT_BYTES: usize = 80;
+
 /// Decodes a value from `from`. Fails if its sequences have more than `elements_max` elements
-/// together.
+/// together, or if a part lies within more than `nesting_max` others.
 pub(super) fn deserialize<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
     from: D,
     elements_max: usize,
+    nesting_max: usize,
 ) -> Result<T, D::Error> {
     let left = Cell::new(elements_max);
-    T::deserialize(Counted { inner: from, left: &left, counts: false })
+    T::deserialize(Counted { inner: from, left: &left, nesting_left: nesting_max, counts: false })
 }
 
 /// One of serde's objects, and the number of elements that may still come.
 struct Counted<'a, T> {
     inner: T,
     left: &'a Cell<usize>,
+    nesting_left: usize,
     /// Whether this object reads the elements of a sequence. The fields of structs and tuples are
     /// read in the same way, but are not counted: their number is fixed.
     counts: bool,
@@ -32,7 +37,13 @@ struct Counted<'a, T> {
 
 impl<'a, T> Counted<'a, T> {
     fn with<U>(&self, inner: U) -> Counted<'a, U> {
-        Counted { inner, left: self.left, counts: false }
+        Counted { inner, left: self.left, nesting_left: self.nesting_left, counts: false }
+    }
+
+    /// Wraps the deserializer of a part: a field, an element, or the content of a variant.
+    fn part<'de, D: Deserializer<'de>>(&self, from: D) -> Result<Counted<'a, D>, D::Error> {
+        let nesting_left = self.nesting_left.checked_sub(1).ok_or_else(|| D::Error::custom("nested too deeply"))?;
+        Ok(Counted { nesting_left, ..self.with(from) })
     }
 }
 
@@ -142,12 +153,12 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Counted<'_, V> {
     }
 
     fn visit_some<D: Deserializer<'de>>(self, from: D) -> Result<Self::Value, D::Error> {
-        let from = self.with(from);
+        let from = self.part(from)?;
         self.inner.visit_some(from)
     }
 
     fn visit_newtype_struct<D: Deserializer<'de>>(self, from: D) -> Result<Self::Value, D::Error> {
-        let from = self.with(from);
+        let from = self.part(from)?;
         self.inner.visit_newtype_struct(from)
     }
 
@@ -166,9 +177,11 @@ impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Counted<'_, A> {
     type Error = A::Error;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, A::Error> {
-        let element = self.inner.next_element_seed(Counted { inner: seed, left: self.left, counts: false })?;
+        let seed = self.with(seed);
+        let element = self.inner.next_element_seed(seed)?;
         if self.counts && element.is_some() {
-            let left = self.left.get().checked_sub(1).ok_or_else(|| A::Error::custom("too many elements"))?;
+            let weight = size_of::<T::Value>().div_ceil(ELEMENT_BYTES).max(1);
+            let left = self.left.get().checked_sub(weight).ok_or_else(|| A::Error::custom("too many elements"))?;
             self.left.set(left);
         }
         Ok(element)
@@ -183,7 +196,7 @@ impl<'de, T: DeserializeSeed<'de>> DeserializeSeed<'de> for Counted<'_, T> {
     type Value = T::Value;
 
     fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<T::Value, D::Error> {
-        let from = self.with(from);
+        let from = self.part(from)?;
         self.inner.deserialize(from)
     }
 }
@@ -193,9 +206,9 @@ impl<'a, 'de, A: EnumAccess<'de>> EnumAccess<'de> for Counted<'a, A> {
     type Variant = Counted<'a, A::Variant>;
 
     fn variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<(T::Value, Self::Variant), A::Error> {
-        let left = self.left;
-        let (value, variant) = self.inner.variant_seed(Counted { inner: seed, left, counts: false })?;
-        Ok((value, Counted { inner: variant, left, counts: false }))
+        let limits = self.with(());
+        let (value, variant) = self.inner.variant_seed(limits.with(seed))?;
+        Ok((value, limits.with(variant)))
     }
 }
 

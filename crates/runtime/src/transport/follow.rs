@@ -33,8 +33,9 @@ pub(crate) async fn follow_log(
     let mut known = pins.roster.known.subscribe();
     loop {
         let present = log.borrow_and_update().clone();
-        if let Some(settings) = &present.settings {
-            pins.versions.set_level(settings.level);
+        if present.settings.as_ref().is_some_and(|settings| pins.versions.set_level(settings.level)) {
+            // A peer that lacks the new level may still be connected.
+            pins.admission.send_modify(|_| ());
         }
         pins.apply(|_, _| ());
         pins.roster.known.send_modify(|known| known.log = present);

@@ -55,7 +55,7 @@ impl AddressBook {
         let abandoned = pins.roster.known.borrow().calling.told();
         Handshake {
             hello: Hello { to: peer, ..self.me.clone() },
-            versions: Versions::OWN,
+            versions: pins.versions.own(),
             told: pins.roster.own(greeting.cluster.unwrap_or(0)),
             addendum: greeting.testimony.map(|testimony| Addendum {
                 testimony,
@@ -138,6 +138,9 @@ impl AddressBook {
         loop {
             if let Err(refused) = self.would_admit(&greeting, pins) {
                 return refused;
+            }
+            if let Err(rejection) = pins.versions.check_level(peer.versions) {
+                return Refused::Outright(rejection);
             }
             // The sender is in `pins`.
             let _ = changes.changed().await;

@@ -39,6 +39,7 @@ mod rejection;
 mod roster;
 pub mod tcp;
 mod tcp_frames;
+pub(crate) mod thread;
 pub mod udp;
 pub mod versions;
 

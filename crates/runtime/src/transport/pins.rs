@@ -393,6 +393,12 @@ impl Pins {
         self.lock().identity.record().pins.get(&id(node))?.holder.store().map(StoreId)
     }
 
+    /// Whether the pinned store of the peer `node` has taken the place of a lost one.
+    #[doc(hidden)]
+    pub fn is_successor(&self, node: u64) -> bool {
+        self.lock().identity.record().pins.get(&id(node)).is_some_and(|pin| pin.floor > 0)
+    }
+
     /// The peers that were replaced and whose new store is not admitted yet.
     pub fn expected(&self) -> impl Iterator<Item = u64> {
         let pins = self.lock().identity.record().pins.clone();

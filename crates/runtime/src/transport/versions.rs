@@ -22,14 +22,15 @@ use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 /// The newest protocol version that this program speaks.
 pub const NEWEST: u16 = 4;
 /// The protocol version that added the messages for feature levels, leadership transfer and state
 /// comparison. It stays fixed when [`NEWEST`] is raised.
 const WITH_FEATURE_LEVELS: u16 = 4;
-/// For each feature level, the first protocol version that has its messages.
+/// For each feature level of the replica, the first protocol version that has its messages. Higher
+/// levels belong to the state machine, and add no kind of message.
 const OF_LEVEL: [u16; LEVEL as usize + 1] = [PROTOCOL, WITH_FEATURE_LEVELS];
 
 /// What a node says about its versions.
@@ -44,7 +45,7 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// What this program supports.
+    /// What this program supports with a state machine that has no feature levels of its own.
     pub const OWN: Versions = Versions { oldest: PROTOCOL, newest: NEWEST, level: LEVEL };
     /// What the programs of the first release support. They say nothing about it.
     pub const RELEASED: Versions = Versions { oldest: PROTOCOL, newest: PROTOCOL, level: 0 };
@@ -60,6 +61,8 @@ impl Versions {
 #[derive(Debug, Default)]
 pub struct PeerVersions {
     level: AtomicU32,
+    /// The highest feature level of this node's state machine.
+    supported: OnceLock<u32>,
     told: Mutex<BTreeMap<u64, Versions>>,
     /// How many connections each peer has to this node.
     connected: Mutex<BTreeMap<u64, usize>>,
@@ -83,9 +86,19 @@ impl PeerVersions {
         self.told.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes the feature level that this node has applied.
-    pub(super) fn set_level(&self, level: u32) {
-        self.level.store(level, Ordering::Relaxed);
+    /// Notes the highest feature level of this node's state machine, before the node starts.
+    pub(crate) fn set_supported(&self, level: u32) {
+        self.supported.get_or_init(|| level);
+    }
+
+    /// What this node supports.
+    pub fn own(&self) -> Versions {
+        Versions { level: self.supported.get().copied().unwrap_or(LEVEL), ..Versions::OWN }
+    }
+
+    /// Notes the feature level that this node has applied. Returns whether it has changed.
+    pub(super) fn set_level(&self, level: u32) -> bool {
+        self.level.swap(level, Ordering::Relaxed) != level
     }
 
     /// Records the versions that `peer` has announced. Refuses the peer if the two nodes have no
@@ -95,6 +108,11 @@ impl PeerVersions {
         if versions.in_common().is_none() {
             return Err(Rejection::Versions(versions.newest < PROTOCOL, env!("CARGO_PKG_VERSION").into()));
         }
+        self.check_level(versions)
+    }
+
+    /// Refuses a peer with these `versions` if it does not support the feature level of the cluster.
+    pub(super) fn check_level(&self, versions: Versions) -> Result<(), Rejection> {
         let level = self.level.load(Ordering::Relaxed);
         if versions.level < level {
             return Err(Rejection::Level(level, env!("CARGO_PKG_VERSION").into()));

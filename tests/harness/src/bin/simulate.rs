@@ -96,7 +96,7 @@ fn main() -> ExitCode {
     );
     // Counters that never rose are printed too.
     let mut counts = total.counts;
-    EFFECTS.into_iter().for_each(|what| *counts.entry(what).or_default() += 0);
+    EFFECTS.iter().for_each(|what| *counts.entry(what).or_default() += 0);
     for (what, count) in &counts {
         println!("{count:10} {what}");
     }

@@ -42,8 +42,7 @@ struct Cli {
     /// privileged user can do this.
     #[arg(long)]
     namespaces: bool,
-    /// Turn voters into learners for a while, and back into voters. Nodes then bypass the proxy, so
-    /// faults of the network links are injected only with --namespaces.
+    /// Turn voters into learners for a while, and back into voters.
     #[arg(long)]
     members: bool,
     /// Only cause faults whose names contain this text. The report lists the names.

@@ -2,6 +2,7 @@
 //! node, and records the answers.
 
 use super::request::{Attempt, Sender, longer};
+use super::revisions::PREFIX;
 use crate::judge::history::{Act, Cut, Entry, History, Listing, NEVER, Operation, Outcome, Time, Val, text_of, val_of};
 use crate::random::Random;
 use serde_json::{Value, json};
@@ -38,6 +39,8 @@ pub(crate) struct Load {
     serving: Mutex<Vec<usize>>,
     pub(crate) began: Instant,
     pub(crate) seed: u64,
+    /// The token of the administrator, if the cluster has users.
+    pub(crate) token: Option<String>,
     stop: AtomicBool,
     /// The number of operations in the histories of all clients.
     operations: AtomicUsize,
@@ -78,7 +81,12 @@ impl Load {
     pub(crate) fn new(stores: Vec<SocketAddr>, seed: u64) -> Load {
         let (stop, operations, gaps, faults) = Default::default();
         let serving = Mutex::new((0..stores.len()).collect());
-        Load { stores, serving, began: Instant::now(), seed, stop, operations, gaps, faults }
+        Load { stores, serving, began: Instant::now(), seed, token: None, stop, operations, gaps, faults }
+    }
+
+    /// A sender who may do everything.
+    pub(crate) fn sender(&self) -> Sender {
+        Sender::with_token(self.token.as_deref())
     }
 
     /// Changes which nodes clients ask.
@@ -104,7 +112,7 @@ impl Load {
         self.stop.store(true, Ordering::Relaxed);
     }
 
-    fn fault(&self, what: String) {
+    pub(crate) fn fault(&self, what: String) {
         let mut faults = self.faults.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
         if faults.len() < 20 {
             faults.push(what);
@@ -117,7 +125,7 @@ impl Load {
         let client = Client {
             load: self,
             number,
-            sender: Sender::default(),
+            sender: self.sender(),
             random,
             history: History::default(),
             written: 0,
@@ -152,7 +160,9 @@ pub(crate) fn backup(load: &Load, sender: &Sender, node: usize, ms: u64) -> Opti
             end = Some(checksum.to_owned());
         } else if line["slot"].is_u64() {
             head = Some((line["slot"].as_u64(), line["floor"].as_u64()));
-        } else if let Some(key) = line["key"].as_str().filter(|key| !key.starts_with(FILLING)) {
+        } else if let Some(key) =
+            line["key"].as_str().filter(|key| ![FILLING, PREFIX].iter().any(|it| key.starts_with(it)))
+        {
             match entry(&line) {
                 Some(entry) => drop(entries.insert(key.to_owned(), entry)),
                 None => load.fault(format!("a backup of node {node} has what nobody wrote: {:.200}", line.to_string())),

@@ -3,7 +3,7 @@
 
 use super::clients::{Load, backup};
 use super::nodes::Nodes;
-use super::request::{Attempt, Sender};
+use super::request::Attempt;
 use crate::judge::history::{Cut, History};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -33,7 +33,7 @@ fn until<T>(what: &str, nodes: &mut Nodes<'_>, mut attempt: impl FnMut() -> Opti
 /// Sends a write to each node in turn, and fails if a node does not acknowledge one in time.
 /// Returns the total duration in microseconds.
 pub(crate) fn progress(load: &Load, nodes: &mut Nodes<'_>) -> Result<u64, String> {
-    let (sender, begin) = (Sender::default(), load.now());
+    let (sender, begin) = (load.sender(), load.now());
     for node in 0..nodes.count() {
         let write = ("PUT", "/kvstore/filling-progress", r#"{"val": "x"}"#);
         until(&format!("node {node} does no write"), nodes, || {
@@ -47,7 +47,7 @@ pub(crate) fn progress(load: &Load, nodes: &mut Nodes<'_>) -> Result<u64, String
 /// be called after all clients have stopped writing. The backups are added to the history as the
 /// last reads.
 pub(crate) fn agreement(load: &Load, nodes: &mut Nodes<'_>, history: &mut History) -> Result<(), String> {
-    let sender = Sender::default();
+    let sender = load.sender();
     let count = nodes.count();
     let cuts = until("the nodes show no common slot", nodes, || {
         let cuts: Vec<Cut> = (0..count).map(|node| backup(load, &sender, node, 5000)).collect::<Option<_>>()?;

@@ -50,6 +50,7 @@ pub(crate) struct Inflictor<'a> {
     pub(crate) deposed: u64,
     /// How many nodes stopped by themselves because their disk failed.
     pub(crate) stopped: usize,
+    pub(crate) disks_were_full: bool,
 }
 
 fn told(error: std::io::Error) -> String {
@@ -59,8 +60,19 @@ fn told(error: std::io::Error) -> String {
 impl<'a> Inflictor<'a> {
     pub(crate) fn new(nodes: Nodes<'a>, network: &'a Network, load: &'a Load) -> Inflictor<'a> {
         let random = Random::new(load.seed, 999);
-        let (done, in_transfer, deposed, stopped) = Default::default();
-        Inflictor { nodes, network, load, sender: Sender::default(), random, done, in_transfer, deposed, stopped }
+        let (done, in_transfer, deposed, stopped, disks_were_full) = Default::default();
+        Inflictor {
+            nodes,
+            network,
+            load,
+            sender: load.sender(),
+            random,
+            done,
+            in_transfer,
+            deposed,
+            stopped,
+            disks_were_full,
+        }
     }
 
     /// Carries out one step of the schedule: its pause, its faults, their end, and the recovery of
@@ -175,6 +187,7 @@ impl<'a> Inflictor<'a> {
     }
 
     fn inflict(&mut self, fault: Fault, leader: usize) -> Result<(), String> {
+        self.disks_were_full |= matches!(fault, Fault::FullDisk(_) | Fault::KillAllAtFullDisks);
         match fault {
             Fault::Kill(who) => {
                 self.of(who, leader).into_iter().try_for_each(|node| self.nodes.kill(node)).map_err(told)

@@ -1,5 +1,6 @@
 //! Runs real nodes under fire: a schedule kills them, stops them, and disturbs their links, disks
-//! and clocks, while clients write and read. Afterwards everything that the clients saw is judged.
+//! and clocks, while clients write, read, watch and hold leases. Afterwards everything that the
+//! clients saw is judged.
 //!
 //! A run has three phases:
 //!
@@ -30,6 +31,7 @@ pub mod nodes;
 pub mod proxy;
 pub mod report;
 pub mod request;
+mod revisions;
 pub(crate) mod schedule;
 pub mod shim;
 
@@ -41,6 +43,7 @@ use network::Network;
 use nodes::Nodes;
 use report::Report;
 use request::Sender;
+use revisions::Workload;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -62,6 +65,8 @@ const TRACE_MIB: u64 = 48;
 const TRACE_MIB_A_SECOND: u64 = 3;
 /// How long the nodes may take until they serve for the first time.
 const BEGINNING: Duration = Duration::from_secs(30);
+/// On a slow machine the clients go on after the faults until they have more operations than this.
+const OPERATIONS_MIN: usize = 1000;
 
 /// The settings of a run.
 #[derive(Clone, Debug)]
@@ -80,9 +85,7 @@ pub struct Settings {
     /// Whether each node gets a network namespace. Otherwise a proxy on the loopback interface
     /// carries all messages.
     pub namespaces: bool,
-    /// Whether the run changes the membership, by turning voters into learners for a while. After
-    /// such a change, nodes take their peers' addresses from the log and so bypass the proxy. Link
-    /// faults then work only with `namespaces`.
+    /// Whether the run changes the membership, by turning voters into learners for a while.
     pub members: bool,
     /// Only faults whose names contain this text take place.
     pub only: String,
@@ -136,7 +139,7 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
     for node in 0..settings.nodes {
         nodes.start(node).map_err(|error| format!("{}: {error}", settings.node.display()))?;
     }
-    let load = Load::new(network.stores(), settings.seed);
+    let mut load = Load::new(network.stores(), settings.seed);
     let sender = Sender::default();
     let end = Instant::now() + BEGINNING;
     while !clients::fill(&sender, load.stores[0], FILLING) {
@@ -145,29 +148,39 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
             return Err("the nodes do not begin".into());
         }
     }
+    // Half of the runs have users.
+    if settings.seed % 2 == 1 {
+        let (config, end) = (directory.join("config0.json"), Instant::now() + BEGINNING);
+        load.token = Some(revisions::enforce(&settings.node, &config, &load.stores, end)?);
+    }
     let steps = schedule::schedule(
         settings.seed,
         settings.nodes,
         settings.seconds * 1000,
         &settings.only,
-        schedule::Possible {
-            links: !settings.members || settings.namespaces,
-            weather: network.has_weather(),
-            members: settings.members,
-        },
+        schedule::Possible { weather: network.has_weather(), members: settings.members },
     );
     if steps.is_empty() {
         return Err(format!("there is no fault {:?}", settings.only));
     }
+    let workload = Workload::new(&load);
     let watching = AtomicBool::new(true);
     let mut inflictor = Inflictor::new(nodes, &network, &load);
     let (history, ballots, inflicted, lasted) = std::thread::scope(|scope| {
         let load = &load;
         let clients: Vec<_> = (0..settings.clients).map(|number| scope.spawn(move || load.client(number))).collect();
         let watch = scope.spawn(|| watch(load, &watching));
-        let inflicted = inflict_all(settings, &steps, &mut inflictor);
-        let lasted = load.now();
-        load.end();
+        let mut lasted = load.now();
+        let inflicted = workload.during(settings.clients.div_ceil(3), || {
+            let inflicted = inflict_all(settings, &steps, &mut inflictor);
+            lasted = load.now() - lasted;
+            let end = Instant::now() + BEGINNING;
+            while inflicted.is_ok() && load.operations() <= OPERATIONS_MIN && Instant::now() < end {
+                std::thread::park_timeout(Duration::from_millis(20));
+            }
+            load.end();
+            inflicted
+        });
         let mut history = History::default();
         let mut lost = 0;
         for client in clients {
@@ -178,13 +191,14 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
         let inflicted = if lost == 0 { inflicted } else { Err(format!("{lost} clients panicked")) };
         (history, ballots, inflicted, lasted)
     });
-    let Inflictor { nodes, done, in_transfer, deposed, stopped, .. } = inflictor;
+    let Inflictor { nodes, done, in_transfer, deposed, stopped, disks_were_full, .. } = inflictor;
     let mut report = Report::new(settings, history, done, ballots, lasted);
     report.in_transfer = in_transfer;
     report.deposed = deposed;
     report.stopped = stopped;
     report.verdict("after every fault somebody is answered again, and no node ends that should not", inflicted);
     report.end(&load, nodes, &network, settings);
+    report.add_revisions(workload.judge(disks_were_full));
     Ok(report)
 }
 
@@ -208,7 +222,7 @@ fn inflict_all(settings: &Settings, steps: &[schedule::Step], inflictor: &mut In
 /// Asks all nodes again and again whether they lead, until `watching` is false. Returns each ballot
 /// in which some node led.
 fn watch(load: &Load, watching: &AtomicBool) -> BTreeSet<String> {
-    let (sender, mut ballots) = (Sender::default(), BTreeSet::new());
+    let (sender, mut ballots) = (load.sender(), BTreeSet::new());
     while watching.load(Ordering::Relaxed) {
         for store in &load.stores {
             let status = sender.get(*store, "/status", 200);

@@ -12,7 +12,9 @@ use super::ending::replay_in;
 use super::in_directory;
 use super::network::own_address;
 use super::request::{Attempt, Sender};
+use super::revisions::{Workload, summary};
 use crate::judge::history::{Cut, History};
+use crate::judge::revisions::Exercised;
 use crate::judge::{self, Verdict, broken};
 use crate::random::Random;
 use serde_json::{Value, json};
@@ -64,6 +66,8 @@ pub struct Report {
     /// The longest time without an answer during a move.
     pub gap: Duration,
     pub operations: usize,
+    /// What the clients of transactions, watches and leases have exercised.
+    pub exercised: Exercised,
     pub verdicts: Vec<Verdict>,
 }
 
@@ -76,9 +80,10 @@ impl Report {
 
 impl std::fmt::Display for Report {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Report { rounds, kills, gap, operations, verdicts } = self;
+        let Report { rounds, kills, gap, operations, exercised, verdicts } = self;
         rounds.iter().try_for_each(|(name, times)| writeln!(f, "{times:>4} times  {name}"))?;
         writeln!(f, "{kills} kills, {operations} operations checked")?;
+        writeln!(f, "revisions: {}", summary(exercised))?;
         writeln!(f, "worst time without an answer: {:.2} s", gap.as_secs_f64())?;
         for (what, verdict) in verdicts {
             match verdict {
@@ -342,11 +347,15 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
     // The time in which a new cluster listens before it founds is no part of a move.
     load.gaps.done(load.now());
     mover.next_kill = Instant::now();
+    let workload = Workload::new(&load);
     let (mut history, moved) = std::thread::scope(|scope| {
         let load = &load;
         let clients: Vec<_> = (0..settings.clients).map(|number| scope.spawn(move || load.client(number))).collect();
-        let moved = mover.run();
-        load.end();
+        let moved = workload.during(settings.clients.div_ceil(3), || {
+            let moved = mover.run();
+            load.end();
+            moved
+        });
         let mut history = History::default();
         let lost =
             clients.into_iter().map(|client| client.join().map(|seen| history.merge(seen))).filter(Result::is_err);
@@ -364,11 +373,13 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
         ("every answer is one that there may be", sound),
     ];
     verdicts.extend(judge::judge(&history, true));
+    let (of_revisions, exercised) = workload.judge(false);
+    verdicts.extend(of_revisions);
     let (kills, rounds) = (mover.kills, std::mem::take(&mut mover.rounds));
     drop(mover);
     if let Some(check) = &settings.check {
         let replayed = replay_in(&directory.join(TRACES), check).map(drop);
         verdicts.push(("all steps, taken again by the checked actor, satisfy its properties", replayed));
     }
-    Ok(Report { rounds, kills, gap, operations: history.operations(), verdicts })
+    Ok(Report { rounds, kills, gap, operations: history.operations(), exercised, verdicts })
 }

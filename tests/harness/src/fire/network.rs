@@ -57,13 +57,29 @@ impl Network {
         Ok(Network::Proxy { proxy, addresses })
     }
 
-    /// The address at which node `from` finds node `to`. If both are the same, it is the address
-    /// where the node listens.
-    pub fn rpc(&self, from: usize, to: usize) -> SocketAddr {
+    /// The address at which `node` listens for its peers.
+    pub fn rpc(&self, node: usize) -> SocketAddr {
         match self {
-            Network::Proxy { proxy, .. } => proxy.address(from, to),
-            Network::Namespaces(spaces) => spaces.addresses(RPC_PORT)[to],
+            Network::Proxy { addresses, .. } => addresses.rpc[node],
+            Network::Namespaces(spaces) => spaces.addresses(RPC_PORT)[node],
         }
+    }
+
+    /// For each peer of node `from`, its address and that of the proxy's link to it.
+    pub fn routes(&self, from: usize) -> Vec<[SocketAddrV4; 2]> {
+        let Network::Proxy { proxy, addresses } = self else { return Vec::new() };
+        let v4 = |address| match address {
+            SocketAddr::V4(address) => address,
+            SocketAddr::V6(_) => unreachable!("all addresses are on 127.0.0.0/8"),
+        };
+        let peers = addresses.rpc.iter().enumerate().filter(|(to, _)| *to != from);
+        peers.map(|(to, rpc)| [v4(*rpc), v4(proxy.address(from, to))]).collect()
+    }
+
+    /// How many packets the proxy has carried. `None` if there is no proxy.
+    pub fn carried(&self) -> Option<u64> {
+        let Network::Proxy { proxy, .. } = self else { return None };
+        Some(proxy.tally.carried.load(Ordering::Relaxed))
     }
 
     /// The addresses at which the nodes serve clients.

@@ -33,8 +33,8 @@ pub struct Nodes<'a> {
 }
 
 impl<'a> Nodes<'a> {
-    /// Configures the nodes without starting them. Each node gets its own configuration file, with
-    /// the peer addresses that `network` assigns to that node, such as those of the proxy.
+    /// Configures the nodes without starting them. Each node gets its own configuration file, and
+    /// the routes that `network` assigns to it.
     pub fn new(
         directory: &Path,
         program: &Path,
@@ -51,7 +51,7 @@ impl<'a> Nodes<'a> {
             let members: Vec<Value> = (0..count)
                 .map(|other| {
                     let data = directory.join(format!("data{other}"));
-                    let rpc = network.rpc(node, other).to_string();
+                    let rpc = network.rpc(other).to_string();
                     json!({"data": data, "rpc": rpc, "store": stores[other].to_string(), "transport": transports[other]})
                 })
                 .collect();
@@ -60,7 +60,8 @@ impl<'a> Nodes<'a> {
                 config[*name] = value.clone();
             }
             fs::write(directory.join(format!("config{node}.json")), config.to_string())?;
-            let shim = Shim::new(&library, &directory.join(format!("shim{node}")))?;
+            let mut shim = Shim::new(&library, &directory.join(format!("shim{node}")))?;
+            shim.route(&network.routes(node))?;
             nodes.push(Node { child: None, hangs: false, may_end: false, shim });
         }
         let encrypts = fields.iter().any(|(name, _)| *name == "tls");

@@ -1,6 +1,6 @@
 //! A proxy that carries all messages between the nodes, so that a test can inject network faults.
 //! It has one *link* for each pair of nodes and each direction, and each link listens on its own
-//! address. Node A's configuration gives the address of the link from A to B as B's address.
+//! address. What node A sends to B's address, `shim.c` leads to the link from A to B.
 //!
 //! A link carries both datagrams and connections. Bytes from A to B always use the link from A to
 //! B, whichever node opened the connection. So while that link is down, B hears nothing from A.

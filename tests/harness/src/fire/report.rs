@@ -7,6 +7,7 @@ use super::inflict::Done;
 use super::network::Network;
 use super::nodes::Nodes;
 use crate::judge::history::{Act, History, Outcome, Time};
+use crate::judge::revisions::Exercised;
 use crate::judge::{self, Verdict, broken};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -33,6 +34,8 @@ pub struct Report {
     disks: (u64, u64),
     /// What `check` says of the traces that it replayed.
     replayed: String,
+    /// What the clients of transactions, watches and leases have exercised.
+    exercised: Exercised,
 }
 
 impl Report {
@@ -62,6 +65,7 @@ impl Report {
             packets,
             disks,
             replayed,
+            exercised: Exercised::new(),
         }
     }
 
@@ -69,10 +73,19 @@ impl Report {
         self.verdicts.push((what, verdict));
     }
 
+    pub(crate) fn add_revisions(&mut self, (verdicts, exercised): (Vec<Verdict>, Exercised)) {
+        self.verdicts.extend(verdicts);
+        self.exercised = exercised;
+    }
+
     /// Requires that the nodes recover and agree, and judges the history of the clients.
     pub(crate) fn end(&mut self, load: &Load, mut nodes: Nodes<'_>, network: &Network, settings: &Settings) {
+        let carried = network.carried();
         match ending::progress(load, &mut nodes) {
             Ok(recovery) => {
+                let is_bypassed = carried.is_some() && network.carried() == carried;
+                let used = if is_bypassed { Err("the proxy carried none of the last writes".into()) } else { Ok(()) };
+                self.verdict("the nodes use the links that have the faults", used);
                 self.recovery = Some(recovery);
                 self.verdict("every node does a write once all faults have ended", Ok(()));
             }
@@ -147,6 +160,7 @@ impl fmt::Display for Report {
             self.judging.as_secs_f64(),
             self.outcomes()
         )?;
+        writeln!(f, "revisions   {}", super::revisions::summary(&self.exercised))?;
         writeln!(f, "packets     {}", self.packets)?;
         let (hits, undone) = self.disks;
         writeln!(

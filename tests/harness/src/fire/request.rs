@@ -29,40 +29,54 @@ pub fn longer(ms: u64) -> Duration {
 
 /// Sends requests, each on a connection of its own. If connections were reused, the HTTP library
 /// would resend some requests without the caller's knowledge.
-pub struct Sender(Agent);
+pub struct Sender {
+    agent: Agent,
+    /// The value of the header `authorization`.
+    authorization: Option<String>,
+}
 
 impl Default for Sender {
     fn default() -> Sender {
-        Sender(Agent::config_builder().http_status_as_error(false).proxy(None).max_idle_connections(0).build().into())
+        Sender::with_token(None)
     }
 }
 
 impl Sender {
+    /// Sends in the name of the user who has `token`.
+    pub fn with_token(token: Option<&str>) -> Sender {
+        let config = Agent::config_builder().http_status_as_error(false).proxy(None).max_idle_connections(0).build();
+        Sender { agent: config.into(), authorization: token.map(|token| format!("Bearer {token}")) }
+    }
+
     /// Sends a request with a server-side timeout of `ms` milliseconds, and waits up to `wait` for
-    /// the answer. `take` reads the answer's body.
+    /// the answer. `take` gets its status and its revision, and reads its body.
     fn run<T>(
         &self,
         to: SocketAddr,
         (method, path, body): (&str, &str, &str),
         headers: &[(&str, String)],
         (ms, wait): (u64, Duration),
-        take: impl FnOnce(u16, &mut dyn BufRead) -> io::Result<T>,
+        take: impl FnOnce(u16, Option<i64>, &mut dyn BufRead) -> io::Result<T>,
     ) -> Result<T, Attempt> {
         let join = if path.contains('?') { '&' } else { '?' };
         let mut request = Request::builder().method(method).uri(format!("http://{to}{path}{join}timeout_ms={ms}"));
         for (name, value) in headers {
             request = request.header(*name, value);
         }
+        if let Some(authorization) = &self.authorization {
+            request = request.header("authorization", authorization);
+        }
         let request = request.body(body.to_owned()).map_err(|_| Attempt::NotSent)?;
-        let request = self.0.configure_request(request).timeout_global(Some(wait)).build();
-        let response = self.0.run(request).map_err(|error| match error {
+        let request = self.agent.configure_request(request).timeout_global(Some(wait)).build();
+        let response = self.agent.run(request).map_err(|error| match error {
             ureq::Error::Io(error) if error.kind() == io::ErrorKind::ConnectionRefused => Attempt::NotSent,
             ureq::Error::ConnectionFailed => Attempt::NotSent,
             _ => Attempt::Lost,
         })?;
         let status = response.status().as_u16();
+        let revision = response.headers().get("paxos-revision").and_then(|value| value.to_str().ok()?.parse().ok());
         let reader = response.into_body().into_with_config().limit(ANSWER_MAX).reader();
-        take(status, &mut BufReader::new(reader)).map_err(|_| Attempt::Lost)
+        take(status, revision, &mut BufReader::new(reader)).map_err(|_| Attempt::Lost)
     }
 
     pub fn send(&self, to: SocketAddr, what: (&str, &str, &str), headers: &[(&str, String)], ms: u64) -> Attempt {
@@ -78,12 +92,36 @@ impl Sender {
         headers: &[(&str, String)],
         times: (u64, Duration),
     ) -> Attempt {
-        let taken = self.run(to, what, headers, times, |status, from| {
+        let answer = self.exchange(to, what, headers, times);
+        answer.map_or_else(|attempt| attempt, |(status, _, body)| Attempt::Answer(status, body))
+    }
+
+    /// Like [`Sender::send_and_wait`]. An answer is its status, its revision and its body.
+    pub(crate) fn exchange(
+        &self,
+        to: SocketAddr,
+        what: (&str, &str, &str),
+        headers: &[(&str, String)],
+        times: (u64, Duration),
+    ) -> Result<(u16, Option<i64>, Value), Attempt> {
+        self.run(to, what, headers, times, |status, revision, from| {
             let mut text = String::new();
             from.read_to_string(&mut text)?;
-            Ok((status, serde_json::from_str(&text).unwrap_or(Value::String(text))))
+            Ok((status, revision, serde_json::from_str(&text).unwrap_or(Value::String(text))))
+        })
+    }
+
+    /// Calls `line` with the status and each line of the answer to a `GET`, until it returns false,
+    /// the answer ends or breaks off, or `wait` has passed.
+    pub(crate) fn stream(&self, to: SocketAddr, path: &str, wait: Duration, mut line: impl FnMut(u16, &str) -> bool) {
+        let _ = self.run(to, ("GET", path, ""), &[], (wait.as_millis() as u64, wait), |status, _, from| {
+            let mut text = String::new();
+            // A stream that breaks off may end within a line.
+            while from.read_line(&mut text)? > 0 && (status != 200 || text.ends_with('\n')) && line(status, &text) {
+                text.clear();
+            }
+            Ok(())
         });
-        taken.map_or_else(|attempt| attempt, |(status, body)| Attempt::Answer(status, body))
     }
 
     pub fn get(&self, to: SocketAddr, path: &str, ms: u64) -> Option<Value> {
@@ -96,7 +134,7 @@ impl Sender {
     /// Calls `line` with each line of the answer to a `GET`. Returns whether the status was 200 and
     /// the whole answer arrived.
     pub fn lines(&self, to: SocketAddr, path: &str, ms: u64, mut line: impl FnMut(&str)) -> bool {
-        let taken = self.run(to, ("GET", path, ""), &[], (ms, longer(ms)), |status, from| {
+        let taken = self.run(to, ("GET", path, ""), &[], (ms, longer(ms)), |status, _, from| {
             let mut text = String::new();
             while status == 200 && from.read_line(&mut text)? > 0 {
                 line(&text);

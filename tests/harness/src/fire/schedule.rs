@@ -68,9 +68,7 @@ pub(crate) enum Fault {
 /// Which faults there can be.
 #[derive(Clone, Copy)]
 pub(crate) struct Possible {
-    /// Whether links can be cut.
-    pub(crate) links: bool,
-    /// Whether they can delay, lose, repeat and alter packets.
+    /// Whether links can delay, lose, repeat and alter packets.
     pub(crate) weather: bool,
     /// Whether nodes can stop voting.
     pub(crate) members: bool,
@@ -79,8 +77,7 @@ pub(crate) struct Possible {
 impl Possible {
     fn has(self, fault: &Fault) -> bool {
         match fault {
-            Fault::Partition(..) | Fault::DeposedLeader => self.links,
-            Fault::Weather(_) | Fault::KillInTransfer(_) => self.links && self.weather,
+            Fault::Weather(_) | Fault::KillInTransfer(_) => self.weather,
             Fault::Demote(_) => self.members,
             _ => true,
         }
@@ -204,7 +201,7 @@ pub(crate) fn schedule(seed: u64, nodes: usize, ms: u64, only: &str, possible: P
             | Fault::DeposedLeader => None,
             _ if possible.members && random.percent(60) => Some(Fault::Demote(who(&mut random, nodes))),
             _ if only.is_empty() && random.percent(25) => {
-                Some(match random.below(if possible.weather && possible.links { 3 } else { 2 }) {
+                Some(match random.below(if possible.weather { 3 } else { 2 }) {
                     0 => Fault::Kill(who(&mut random, nodes)),
                     1 => Fault::Hang(who(&mut random, nodes)),
                     _ => Fault::Weather(Weather { delay_ms: 20, loss: 10, duplication: 10, ..Weather::default() }),

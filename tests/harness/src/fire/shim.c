@@ -1,4 +1,4 @@
-/* Gives a node a faulty disk and a wrong wall clock.
+/* Gives a node a faulty disk and a wrong wall clock, and leads its messages through the proxy.
  *
  * This library is loaded into the process of an unchanged node (LD_PRELOAD) and replaces some
  * functions of the C library. It maps a file, in which shim.rs sets the faults:
@@ -7,6 +7,9 @@
  * - A failing disk answers a sync with an error.
  * - A full disk answers a write with ENOSPC.
  * - The wall clock is ahead or behind by a fixed time. The monotonic clock is always right.
+ *
+ * Connections and datagrams to a peer go to the proxy's link instead. A configuration file cannot
+ * do that, since nodes take their peers' addresses from the log.
  *
  * Writes to the store stay in the memory of the process until they are synced. So killing the
  * process has the effect of a power cut, and a failed sync loses the writes before it, as it does
@@ -34,6 +37,8 @@
 #include <time.h>
 #include <unistd.h>
 
+#define ROUTES 8
+
 /* The content of the shared file. shim.rs knows the positions of these fields. */
 struct words {
     volatile uint32_t delay_us;      /* how long each write and sync waits */
@@ -43,6 +48,9 @@ struct words {
     volatile int64_t wall_ms;        /* how far the wall clock is ahead */
     volatile uint64_t hits;          /* how many calls met a fault */
     volatile uint64_t held, written; /* writes held back, and how many of those were synced */
+    struct {
+        unsigned char peer[6], link[6]; /* a port and a host each, as in a `sockaddr_in` */
+    } routes[ROUTES];
 };
 
 static struct words none, *words = &none;
@@ -277,4 +285,37 @@ time_t time(time_t *to) {
     if (clock_gettime(CLOCK_REALTIME, &now)) return -1;
     if (to) *to = now.tv_sec;
     return now.tv_sec;
+}
+
+/* The first bytes of a `struct sockaddr_in`, and the rest. <sys/socket.h> is not included, since it
+ * declares the functions below with types that differ between C libraries. */
+struct address {
+    uint16_t family;
+    unsigned char port_and_host[6], zero[8];
+};
+
+/* Returns `to`, or `link` filled with the address of the link to that peer. */
+static const void *routed(const void *to, unsigned length, struct address *link) {
+    const uint16_t ipv4 = 2;
+    if (!to || length != sizeof *link) return to;
+    memcpy(link, to, sizeof *link);
+    for (int route = 0; link->family == ipv4 && route < ROUTES && words->routes[route].link[2]; route++) {
+        if (!memcmp(link->port_and_host, words->routes[route].peer, 6)) {
+            memcpy(link->port_and_host, words->routes[route].link, 6);
+            return link;
+        }
+    }
+    return to;
+}
+
+int connect(int socket, const void *to, unsigned length) {
+    REAL(int, "connect", int, const void *, unsigned);
+    struct address link;
+    return real(socket, routed(to, length, &link), length);
+}
+
+ssize_t sendto(int socket, const void *bytes, size_t count, int flags, const void *to, unsigned length) {
+    REAL(ssize_t, "sendto", int, const void *, size_t, int, const void *, unsigned);
+    struct address link;
+    return real(socket, bytes, count, flags, routed(to, length, &link), length);
 }

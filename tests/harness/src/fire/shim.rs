@@ -6,6 +6,7 @@
 
 use std::fs::File;
 use std::io;
+use std::net::SocketAddrV4;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -21,7 +22,8 @@ const WALL_MS: u64 = 16;
 const HITS: u64 = 24;
 const HELD: u64 = 32;
 const WRITTEN: u64 = 40;
-const LENGTH: u64 = 48;
+const ROUTES: u64 = 48;
+const LENGTH: u64 = ROUTES + 8 * 12;
 
 pub struct Shim {
     library: PathBuf,
@@ -49,6 +51,14 @@ impl Shim {
 
     pub fn preload(&self, command: &mut Command) {
         command.env("LD_PRELOAD", &self.library).env("PAXOS_FIRE_SHIM", &self.path);
+    }
+
+    /// Lets what the node sends to the first address of a pair go to the second one.
+    pub fn route(&mut self, routes: &[[SocketAddrV4; 2]]) -> io::Result<()> {
+        let bytes = |address: &SocketAddrV4| address.port().to_be_bytes().into_iter().chain(address.ip().octets());
+        let bytes: Vec<u8> = routes.iter().flatten().flat_map(bytes).collect();
+        assert!(ROUTES + bytes.len() as u64 <= LENGTH, "too many peers");
+        self.file.write_all_at(&bytes, ROUTES)
     }
 
     pub fn delay_us(&mut self, delay: u32) -> io::Result<()> {

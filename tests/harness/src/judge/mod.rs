@@ -4,6 +4,7 @@
 pub mod history;
 pub mod linearizable;
 mod promises;
+pub mod revisions;
 
 use history::{Act, Entry, History, Operation, Outcome};
 use promises::{Keys, Known, judge_cuts, judge_listings, judge_local};

@@ -2,12 +2,12 @@
 //! history.
 
 use super::clients::{Client, Doing, Task};
-use super::{Machine, Time};
+use super::scripts::PREFIX;
+use super::{Outcome, Time, raised};
 use crate::judge::history::{Act as Asked, Cut, Entry, Listing, NEVER, Outcome as Came, val_of};
-use paxos::Outcome;
 use paxos::node::ClientAnswer;
-use paxos_model::kv::{self, Answer, Reply, StoreKey, Written};
-use paxos_model::machine::StateMachine;
+use paxos_model::kv::{self, Written};
+use paxos_model::mvcc::{Answer, Error, KeyRange, Mvcc, Reply};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::{Done, Uncertainty};
@@ -20,6 +20,8 @@ use std::ops::Range;
 pub(crate) enum Attempted {
     /// The node answered the request.
     Answered(Outcome),
+    /// The request had the released form, and came after the raise to feature level 2.
+    Outdated,
     /// The request was not carried out and never will be.
     Refused,
     /// The request was carried out once or not at all.
@@ -29,8 +31,19 @@ pub(crate) enum Attempted {
 }
 
 impl Attempted {
-    pub(crate) fn of(answered: ClientAnswer) -> Attempted {
+    pub(crate) fn of(answered: ClientAnswer<Mvcc>, doing: &Doing) -> Attempted {
         match answered {
+            ClientAnswer::Outcome(
+                Outcome::Done(Done::Applied(Reply::Outdated)) | Outcome::Answer { answer: Answer::Outdated, .. },
+            ) if matches!(doing, Doing::Write { .. } | Doing::Read(_) | Doing::Local(..) | Doing::List(_)) => {
+                Attempted::Outdated
+            }
+            // The node has not applied the raise yet, or has lost it again.
+            ClientAnswer::Outcome(Outcome::Answer { answer: Answer::Returned(returned), .. })
+                if matches!(doing, Doing::Local(..)) && returned.result == Err(Error::LevelTooLow) =>
+            {
+                Attempted::Refused
+            }
             ClientAnswer::Outcome(outcome @ (Outcome::Done(_) | Outcome::Answer { .. })) => {
                 Attempted::Answered(outcome)
             }
@@ -48,13 +61,17 @@ fn entry(entry: &kv::Entry) -> Result<Entry, String> {
 
 impl Client {
     /// Records that `task` ended without an answer.
-    pub(crate) fn ends_unanswered(&mut self, task: &Task, now: Time) {
+    pub(crate) fn ends_unanswered(&mut self, task: &Task, now: Time) -> Result<(), String> {
+        if let (Doing::Script, Some(script)) = (&task.doing, &mut self.script) {
+            return script.ends(task, now, None);
+        }
         if let Doing::Write { keys, val, ver } = &task.doing {
             let (end, came) = if task.maybe { (NEVER, Came::Unknown) } else { (now, Came::Refused) };
             for key in keys {
                 self.record(key, task, end, Asked::Write { val: *val, ver: *ver }, came);
             }
         }
+        Ok(())
     }
 
     /// Records the answer to `task`. `applied` is the applied state of the answering node, if it
@@ -65,10 +82,14 @@ impl Client {
         task: &Task,
         now: Time,
         outcome: &Outcome,
-        applied: Option<&Executor<Machine>>,
+        applied: Option<&Executor<Mvcc>>,
     ) -> Result<Option<Slot>, String> {
         let strange = || format!("every answer is one to what was asked: {:?} and {outcome:?}", task.doing);
-        match (&task.doing, outcome) {
+        if let (Doing::Script, Some(script)) = (&task.doing, &mut self.script) {
+            return script.ends(task, now, Some(outcome)).map(|()| None);
+        }
+        let released = raised::outcome(&task.request, outcome);
+        match (&task.doing, released.as_ref().unwrap_or(outcome)) {
             (Doing::Write { keys, val, ver }, Outcome::Done(Done::Applied(Reply::Written(written)))) => {
                 if written.len() != keys.len() {
                     return Err(strange());
@@ -121,16 +142,12 @@ impl Client {
 }
 
 /// A backup of the whole applied state.
-pub(super) fn cut(node: usize, time: Range<Time>, applied: &Executor<Machine>) -> Result<Cut, String> {
-    let (mut floor, mut entries) = (0, BTreeMap::new());
-    for (place, item) in applied.machine.items(None) {
-        match place {
-            StoreKey::Floor => floor = item.ver,
-            StoreKey::Key(key) => {
-                let shown = entry(&kv::Entry { key: key.clone(), val: item.val, ver: item.ver })?;
-                entries.insert(key.to_string(), shown);
-            }
-        }
+pub(super) fn cut(node: usize, time: Range<Time>, applied: &Executor<Mvcc>) -> Result<Cut, String> {
+    let (floor, mut entries, all) = (applied.machine.floor(), BTreeMap::new(), KeyRange::all());
+    for record in applied.machine.records_with_deleted(&all).filter(|record| !record.key.starts_with(PREFIX.as_bytes()))
+    {
+        let shown = raised::entry(&record).ok_or_else(|| format!("nobody wrote {record:?}"))?;
+        entries.insert(shown.key.to_string(), entry(&shown)?);
     }
     let mut hasher = DefaultHasher::new();
     applied.machine.hash(&mut hasher);

@@ -1,13 +1,14 @@
 //! The clients of a simulated cluster. Each client waits for one request at a time, at any node,
 //! and records what it is answered.
 
-use super::Time;
 use super::plan::MS;
+use super::scripts::Script;
+use super::{Command, Request, Time};
 use crate::judge::history::{Act as Asked, Entry, History, Operation, Outcome as Came, Val, text_of};
 use crate::random::Random;
 use paxos::node::ClientAnswer;
-use paxos::{Command, Request};
-use paxos_model::kv::{Put, Query};
+use paxos_model::kv::Put;
+use paxos_model::mvcc::{Mvcc, Query};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::Role;
 use paxos_model::replica::message::{Act, OperationId, SessionId};
@@ -35,6 +36,9 @@ const AGAIN: Time = 1500 * MS;
 const TIMEOUT_MS: std::ops::Range<u64> = 20..600;
 /// How long a node may take for a write after all faults have ended, in milliseconds.
 const PROBE_MS: u32 = 500;
+
+/// An operation in a session, and the number below which that session is acknowledged.
+pub(crate) type InSession = Option<(OperationId, u64)>;
 
 /// What a client knows of the cluster when it chooses a request.
 #[derive(Default)]
@@ -66,6 +70,8 @@ pub(crate) enum Doing {
     /// A maintenance command, normally issued by a leader or an operator. It forgets deleted keys,
     /// ends unused sessions, raises the feature level, or changes the voters.
     Upkeep,
+    /// A step of the client's script.
+    Script,
 }
 
 /// A request that a node has taken and not answered yet.
@@ -73,7 +79,7 @@ pub(crate) struct Attempt {
     pub(crate) node: usize,
     /// Which process of the node took the request. A node that is started again does not answer it.
     pub(crate) process: u64,
-    pub(crate) answer: oneshot::Receiver<ClientAnswer>,
+    pub(crate) answer: oneshot::Receiver<ClientAnswer<Mvcc>>,
     /// Whether the client goes on before the node has to answer.
     pub(crate) hasty: bool,
 }
@@ -90,6 +96,14 @@ pub(crate) struct Task {
     /// The node of the latest attempt.
     pub(crate) node: usize,
     pub(crate) attempt: Option<Attempt>,
+    /// Whether attempts have the form of feature level 2, although `request` has the released one.
+    pub(crate) is_raised: bool,
+}
+
+impl Task {
+    pub(crate) fn new(doing: Doing, request: Request, now: Time, node: usize) -> Task {
+        Task { doing, request, begin: now, until: now + AGAIN, maybe: false, node, attempt: None, is_raised: false }
+    }
 }
 
 /// One client, with its history.
@@ -102,6 +116,8 @@ pub(crate) struct Client {
     pub(crate) next: Option<Time>,
     /// Only for the client that writes at each node after all faults: the node whose turn it is.
     pub(crate) probes: Option<usize>,
+    /// Only for the clients of feature level 2.
+    pub(crate) script: Option<Script>,
     written: u64,
     /// The latest version of each key that this client knows.
     versions: BTreeMap<String, u64>,
@@ -126,6 +142,7 @@ impl Client {
             task: None,
             next: None,
             probes: None,
+            script: None,
             written: 0,
             versions: BTreeMap::new(),
             session: None,
@@ -189,21 +206,43 @@ impl Client {
             let nothing = (Doing::Upkeep, Request::Write { session: None, act: Act::ExpireUnused(0) });
             (doing, request) = if self.random.percent(70) { self.write_probe() } else { nothing };
         }
-        self.task = Some(Task { doing, request, begin: now, until: now + AGAIN, maybe: false, node, attempt: None });
+        self.task = Some(Task::new(doing, request, now, node));
+    }
+
+    /// Makes it the present request to open a session at `node`.
+    pub(crate) fn open_session(&mut self, now: Time, node: usize) {
+        let request = Request::Write { session: None, act: Act::OpenSession };
+        self.task = Some(Task::new(Doing::OpenSession, request, now, node));
+    }
+
+    pub(crate) fn has_a_session(&self) -> bool {
+        self.session.is_some()
+    }
+
+    /// The next operation of the session, if there is one. No earlier one is applied after it.
+    pub(crate) fn next_acknowledging_all(&mut self) -> InSession {
+        let (session, sequence) = self.session.as_mut()?;
+        *sequence += 1;
+        Some((OperationId { session: *session, sequence: *sequence }, *sequence))
+    }
+
+    /// Often the next operation of the session, if there is one.
+    pub(crate) fn next_in_session(&mut self) -> InSession {
+        let (id, sequence) = self.random.percent(60).then(|| self.next_acknowledging_all())??;
+        // The client could acknowledge all its earlier requests, since they have finished. It
+        // sometimes leaves out the last few, to simulate late acknowledgements.
+        Some((id, sequence.saturating_sub(*self.random.pick(&[0, 0, 1, 5])).max(1)))
     }
 
     /// Turns the present request into one that submits `act`, without repeating it. As in
     /// [`Self::change_members`] that needs a session, which the client opens first.
     pub(crate) fn submit_instead(&mut self, act: Act<Command>) {
+        let session = self.next_acknowledging_all();
         let task = self.task.as_mut().expect("the client has a request");
         task.until = task.begin;
-        (task.doing, task.request) = match &mut self.session {
+        (task.doing, task.request) = match session {
             None => (Doing::OpenSession, Request::Write { session: None, act: Act::OpenSession }),
-            Some((session, sequence)) => {
-                *sequence += 1;
-                let id = OperationId { session: *session, sequence: *sequence };
-                (Doing::Upkeep, Request::Write { session: Some((id, *sequence)), act })
-            }
+            Some(_) => (Doing::Upkeep, Request::Write { session, act }),
         };
     }
 
@@ -215,9 +254,7 @@ impl Client {
     /// session that the node shares among its clients. There it could block their writes, because
     /// the leader delays a membership change or a `RaiseLevel` until other nodes have responded.
     fn change_members(&mut self, seen: &Seen) -> Option<(Doing, Request)> {
-        let (session, sequence) = self.session.as_mut()?;
-        *sequence += 1;
-        let session = Some((OperationId { session: *session, sequence: *sequence }, *sequence));
+        let session = Some(self.next_acknowledging_all()?);
         let act = match &seen.settings {
             None => Act::RaiseLevel(seen.raised_to.clone()?),
             Some(settings) => {
@@ -242,16 +279,7 @@ impl Client {
         let text = text(val, &mut self.random);
         let put = |key: &&str| Put { key: (*key).into(), val: text.as_str().into(), ver };
         let act = Act::Apply(Command::Write { puts: keys.iter().map(put).collect(), atomic: keys.len() > 1 });
-        let mut session = None;
-        if self.random.percent(60)
-            && let Some((id, sequence)) = &mut self.session
-        {
-            *sequence += 1;
-            // The client could acknowledge all its earlier requests, since they have finished. It
-            // sometimes leaves out the last few, to simulate late acknowledgements.
-            let acknowledged_below = sequence.saturating_sub(*self.random.pick(&[0, 0, 1, 5])).max(1);
-            session = Some((OperationId { session: *id, sequence: *sequence }, acknowledged_below));
-        }
+        let session = self.next_in_session();
         let keys = keys.iter().map(|key| (*key).to_owned()).collect();
         (Doing::Write { keys, val, ver }, Request::Write { session, act })
     }

@@ -2,13 +2,14 @@
 //! nearly full, or fail a commit. It also detects outputs that leave a node before the state that
 //! they depend on is saved.
 
+use super::Stored;
 use crate::outbox::Outbox;
-use paxos::Stored;
 use paxos::node::OutputRouter;
 use paxos::storage::disk::DiskStore;
 use paxos::storage::identity::Identity;
 use paxos::storage::memory::MemoryStore;
 use paxos::storage::{CommitError, OpenError, Store, Usage};
+use paxos_model::mvcc::Mvcc;
 use paxos_model::replica::durable::Durable;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -27,17 +28,17 @@ pub(crate) enum Full {
 }
 
 enum Under {
-    Memory(MemoryStore),
+    Memory(MemoryStore<Mvcc>),
     /// An LMDB store, its directory, and the node's number. The store is `None` before it is first
     /// opened and while it is being reopened.
-    Lmdb(Option<Box<DiskStore>>, PathBuf, u64),
+    Lmdb(Option<Box<DiskStore<Mvcc>>>, PathBuf, u64),
 }
 
 /// The store of a node. It outlives the node's processes.
 pub(crate) struct Disk {
     under: Under,
-    /// Whether the store gets the founder's mark when it is first opened.
-    founds: bool,
+    /// The level for which the store gets the founder's mark when it is first opened.
+    founds: Option<u32>,
     /// What the disk has no room for at present.
     pub(crate) full: Option<Full>,
     /// Whether the disk reports that it is nearly full.
@@ -55,15 +56,15 @@ pub(crate) struct Disk {
 
 /// The places where outputs of a node appear: messages to peers, and answers to clients.
 pub(crate) struct Outputs {
-    outbox: Arc<Outbox>,
-    router: Arc<OutputRouter>,
+    outbox: Arc<Outbox<Mvcc>>,
+    router: Arc<OutputRouter<Mvcc>>,
     /// How many requests were unanswered.
     waiting: usize,
 }
 
 impl Outputs {
     /// Remembers the present state of the outputs. The outbox must be empty.
-    pub(crate) fn new(outbox: Arc<Outbox>, router: Arc<OutputRouter>) -> Outputs {
+    pub(crate) fn new(outbox: Arc<Outbox<Mvcc>>, router: Arc<OutputRouter<Mvcc>>) -> Outputs {
         let waiting = router.clients().waiting();
         Outputs { outbox, router, waiting }
     }
@@ -75,11 +76,11 @@ impl Outputs {
 
 impl Disk {
     /// An empty store for node `node`. It lies below `directory` if there is one, and in memory
-    /// otherwise. If `founds`, it is created for a new cluster.
-    pub(crate) fn new(directory: Option<&Path>, node: u64, founds: bool) -> Disk {
+    /// otherwise. With `founds`, it is created for a new cluster at that level.
+    pub(crate) fn new(directory: Option<&Path>, node: u64, founds: Option<u32>) -> Disk {
         let under = match directory {
             Some(directory) => Under::Lmdb(None, directory.join(node.to_string()), node),
-            None => Under::Memory(MemoryStore::new(CLUSTER, node)),
+            None => Under::Memory(MemoryStore::of_machine(CLUSTER, node)),
         };
         Disk {
             under,
@@ -95,7 +96,7 @@ impl Disk {
 
     /// A store in memory that holds `value`.
     pub(crate) fn holding(node: u64, value: &Stored) -> Disk {
-        let mut disk = Disk::new(None, node, false);
+        let mut disk = Disk::new(None, node, None);
         disk.write(value).expect("a store in memory takes any value");
         disk
     }
@@ -105,11 +106,11 @@ impl Disk {
         if let Under::Lmdb(store, path, node) = &mut self.under {
             // A process must not open an LMDB environment twice.
             *store = None;
-            let opened = DiskStore::open(path, CLUSTER, *node, BYTES_MAX);
+            let opened = DiskStore::of_machine(path, CLUSTER, *node, BYTES_MAX);
             *store = Some(Box::new(opened.map_err(|error| error.to_string())?));
         }
-        if std::mem::take(&mut self.founds) {
-            self.write(&Arc::new(Durable::of_founder(0))).map_err(|error| error.to_string())?;
+        if let Some(level) = self.founds.take() {
+            self.write(&Arc::new(Durable::of_founder_at(0, level))).map_err(|error| error.to_string())?;
         }
         Ok(())
     }
@@ -161,7 +162,7 @@ trait Underlying {
     fn has_room(&mut self) -> bool;
 }
 
-impl<S: Store> Underlying for S {
+impl<S: Store<Mvcc>> Underlying for S {
     fn identity(&self) -> Identity {
         Store::identity(self)
     }
@@ -183,7 +184,7 @@ impl<S: Store> Underlying for S {
     }
 }
 
-impl Store for Disk {
+impl Store<Mvcc> for Disk {
     fn identity(&self) -> Identity {
         self.under().identity()
     }

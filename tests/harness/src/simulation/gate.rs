@@ -4,14 +4,13 @@
 //! A handshake takes no time, and a changed record is durable at once. A connection outlives its
 //! sender: frames of a process that has ended still arrive, until the next handshake.
 
-use super::Time;
 use super::life::{Event, Life};
 use super::node::{Health, Up};
 use super::plan::MS;
+use super::{Command, Outcome, Request, Time};
 use paxos::node::ClientAnswer;
-use paxos::{Command, Outcome, Request};
 use paxos_model::identity::{Contact, Greeting, History, Holder, Identity, Refusal, Standing, Step, StoreNumber, View};
-use paxos_model::kv::Query;
+use paxos_model::mvcc::{Mvcc, Query};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::Role;
 use paxos_model::replica::message::Act;
@@ -30,7 +29,7 @@ type End = (u64, Greeting);
 
 /// The read that must precede the admission of a new store.
 enum Barrier {
-    Asked(oneshot::Receiver<ClientAnswer>),
+    Asked(oneshot::Receiver<ClientAnswer<Mvcc>>),
     At(Slot),
 }
 

@@ -8,11 +8,14 @@ use super::clients::Client;
 use super::disk::{Disk, Outputs};
 use super::faults::{self, Fault, Whom, Written};
 use super::gate::Gate;
+use super::level_2::{self, Expirer};
 use super::network::{self, Network};
 use super::node::{Health, Node, Up};
 use super::operator::Operator;
 use super::plan::{MS, Plan};
 use super::record::Record;
+use super::scripts::Script;
+use super::scripts::watchers::Auditor;
 use super::watch::Watch;
 use crate::judge::{self, history::History};
 use crate::outbox::Outbox;
@@ -20,6 +23,7 @@ use crate::random::Random;
 use paxos::node::{OutputRouter, ReplicaDriver, Report, Settings};
 use paxos::storage::Store;
 use paxos_model::identity::Identity;
+use paxos_model::mvcc::LEVEL;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::message::Message;
 use stateright::actor::Id;
@@ -53,6 +57,8 @@ pub(super) enum Event {
     Disk(usize, u64),
     /// The loop of a node hears from its disk. The second number tells the process.
     Report(usize, u64),
+    /// A process looks at its lease timers. The second number tells the process.
+    Tick(usize, u64),
     Client(usize),
     Fault(Fault),
 }
@@ -70,12 +76,15 @@ pub(crate) struct Life {
     pub(super) clients: Vec<Client>,
     pub(super) operator: Operator,
     pub(super) watch: Watch,
+    pub(super) auditor: Auditor,
     /// The highest ballot in which a node was seen to lead.
     led: Option<Ballot>,
     /// The first slot in which the latest members rule.
     ruling: Slot,
     pub(super) record: Record,
     pub(super) ended: bool,
+    /// When every node had done a write after the last fault.
+    pub(super) recovered: Option<Time>,
     _directory: Option<tempfile::TempDir>,
 }
 
@@ -91,8 +100,16 @@ impl Life {
         let directory = plan.on_disk.then(|| tempfile::tempdir().expect("there is room for a temporary directory"));
         let path = directory.as_ref().map(tempfile::TempDir::path);
         // All nodes have stores for a new cluster, or all but node 0, or none.
-        let founds = |id| seed.is_multiple_of(FOUNDED) || seed % FOUNDED == 1 && id > 0;
-        let node = |id| Node::new(Disk::new(path, id, founds(id)));
+        let level = plan.founders_level();
+        let founds = |id| level == LEVEL || seed.is_multiple_of(FOUNDED) || seed % FOUNDED == 1 && id > 0;
+        let node = |id| Node::new(Disk::new(path, id, founds(id).then_some(level)));
+        let scripts = plan.revisions.iter().flat_map(|revisions| Script::all(revisions, plan.clients, seed));
+        let scripts = (0..plan.clients).map(|_| None).chain(scripts.map(Some));
+        let client = |(script, number)| {
+            let mut client = Client::new(number, seed);
+            client.script = script;
+            client
+        };
         Life {
             began: Instant::now(),
             now: 0,
@@ -104,12 +121,14 @@ impl Life {
                 plan.weather.clone(),
                 seed.is_multiple_of(ENCRYPTED) && plan.weather.ordered,
             ),
-            clients: (0..plan.clients).map(|number| Client::new(number, seed)).collect(),
+            clients: scripts.zip(0..).map(client).collect(),
             operator: Operator::default(),
             watch: Watch::new(plan.nodes),
+            auditor: Auditor::default(),
             led: None,
             ruling: 0,
             ended: false,
+            recovered: None,
             plan,
             random,
             record,
@@ -150,7 +169,8 @@ impl Life {
 
     /// The simulated duration, the number of operations, and the record of events.
     pub(crate) fn end(self) -> (Time, u64, Record) {
-        let operations = self.clients.iter().map(|client| client.history.operations() as u64).sum();
+        let of = |client: &Client| client.history.operations() + client.script.as_ref().map_or(0, Script::operations);
+        let operations = self.clients.iter().map(of).sum::<usize>() as u64;
         (self.now, operations, self.record)
     }
 
@@ -165,7 +185,7 @@ impl Life {
         for (name, verdict) in judge::judge(&history, true) {
             verdict.map_err(|why| format!("{name}: {why}"))?;
         }
-        Ok(())
+        self.judge_scripts()
     }
 
     pub(super) fn push(&mut self, at: Time, event: Event) {
@@ -195,6 +215,10 @@ impl Life {
             Event::Turn(node) => self.turn(node),
             Event::Disk(node, process) => self.disk(node, process),
             Event::Report(node, process) => self.report(node, process),
+            Event::Tick(node, process) => {
+                self.tick(node, process);
+                Ok(())
+            }
             Event::Client(client) if self.clients[client].next == Some(self.now) => self.client(client),
             Event::Client(_) => Ok(()),
             Event::Fault(fault) => self.fault(&fault),
@@ -225,12 +249,33 @@ impl Life {
         let (messages, requests, local_reads) = Default::default();
         node.processes += 1;
         if driver.applied().level() < node.level {
-            self.record.count("restarts that go back to level 0");
+            self.record.count(if node.level == LEVEL {
+                level_2::WENT_BACK
+            } else {
+                "restarts that go back to level 0"
+            });
         }
         let gate =
             node.record.clone().map(|record| Gate::new(Identity::start(id.into(), record, Some(seed)), self.now));
         let (order, report, turn) = (None, None, None);
-        node.up = Some(Up { driver, router, outbox, messages, requests, local_reads, order, report, turn, gate });
+        let (expirer, streams, process) = (Expirer::new(now), Default::default(), node.processes);
+        node.up = Some(Up {
+            driver,
+            router,
+            outbox,
+            messages,
+            requests,
+            local_reads,
+            order,
+            report,
+            turn,
+            gate,
+            expirer,
+            streams,
+        });
+        if self.plan.revisions.is_some() {
+            self.push(self.now, Event::Tick(id, process));
+        }
         self.record.event(self.now, ("start", id), || format!("node {id} starts"));
         self.settle(id)?;
         self.wake(id);
@@ -322,7 +367,7 @@ impl Life {
     /// Returns node `id` if it can handle an event that was scheduled for its process number
     /// `process`. Returns `None` if that process has ended or is paused. For a paused process, the
     /// event is rescheduled for the end of the pause.
-    fn awake(&mut self, id: usize, process: u64, event: fn(usize, u64) -> Event) -> Option<&mut Node> {
+    pub(super) fn awake(&mut self, id: usize, process: u64, event: fn(usize, u64) -> Event) -> Option<&mut Node> {
         if self.nodes[id].processes != process || self.nodes[id].up.is_none() {
             return None;
         }
@@ -388,7 +433,7 @@ impl Life {
     /// Puts messages of a node onto the network, and answers to clients into their hands.
     pub(super) fn settle(&mut self, id: usize) -> Result<(), String> {
         self.follow(id)?;
-        let Some(up) = &self.nodes[id].up else { return Ok(()) };
+        let Some(up) = &mut self.nodes[id].up else { return Ok(()) };
         let sent = up.outbox.take();
         let status = up.driver.status();
         if status.role == "leader" && self.led < Some(status.ballot) {
@@ -402,6 +447,13 @@ impl Life {
             self.record.count("changes of the members");
         }
         self.watch.applied(id, up.driver.applied())?;
+        if status.level >= LEVEL && !self.auditor.has_begun() {
+            let is_founded =
+                self.plan.founders_level() == LEVEL && settings.is_some_and(|settings| settings.since == 1);
+            self.record.count(if is_founded { level_2::FOUNDED } else { level_2::RAISED });
+        }
+        self.auditor.look(id, &up.driver.applied().machine, self.now);
+        up.streams.advance(&up.driver.applied().machine);
         for (dst, message) in sent {
             self.watch.sent(id, &message)?;
             match message {
@@ -424,7 +476,7 @@ impl Life {
         // back.
         let node = &mut self.nodes[id];
         if std::mem::replace(&mut node.level, status.level) < status.level
-            && node.record.is_some()
+            && (node.record.is_some() || status.level == LEVEL)
             && self.now < self.plan.faults_until
             && self.random.percent(25)
         {
@@ -435,12 +487,17 @@ impl Life {
 
     /// Whether clients begin no further requests.
     pub(super) fn is_calm(&self) -> bool {
-        self.ended && self.now > self.plan.faults_until + CALM
+        let is_raised = self.plan.revisions.is_none() || self.auditor.has_begun();
+        self.ended && is_raised && self.now > self.plan.faults_until + CALM
     }
 
     fn is_over(&self) -> bool {
         let idle = |client: &Client| client.task.is_none() && client.probes.is_none_or(|node| node >= self.nodes.len());
-        self.is_calm() && self.clients.iter().all(idle) && self.agree().is_ok()
+        let mut scripts = self.clients.iter().filter_map(|client| client.script.as_ref());
+        self.is_calm()
+            && self.clients.iter().all(idle)
+            && scripts.all(|script| script.has_ended)
+            && self.agree().is_ok()
     }
 
     /// Returns an error unless all healthy nodes run and have applied the same log.
@@ -459,7 +516,7 @@ impl Life {
 
     fn why_not_over(&self) -> String {
         let told = |client: &Client| {
-            client.task.as_ref().map(|task| format!("client {} is at {:?}", client.number, task.doing))
+            client.task.as_ref().map(|task| format!("client {} is at {:?}", client.number, task.request))
         };
         let probes =
             self.clients.iter().filter_map(|client| client.probes).map(|node| format!("{node} nodes did a write"));

@@ -9,6 +9,9 @@
 //! In some runs the nodes have identities (`gate.rs`), and an operator wipes, copies and replaces
 //! their disks, and adds and removes nodes (`chores.rs`).
 //!
+//! The nodes run [`Mvcc`]. Some runs reach feature level 2 (`level_2.rs`). There further clients
+//! use transactions, watches, leases and a lock (`scripts/`).
+//!
 //! A life depends only on its seed and on the source code. So the same seed gives the same events
 //! and the same digest every time.
 
@@ -19,32 +22,78 @@ pub(crate) mod disk;
 pub(crate) mod faults;
 pub(crate) mod gate;
 pub(crate) mod inflict;
+pub(crate) mod level_2;
 pub(crate) mod life;
 pub(crate) mod network;
 pub(crate) mod node;
 pub(crate) mod operator;
 pub(crate) mod plan;
+pub(crate) mod raised;
 pub(crate) mod record;
 pub(crate) mod requests;
+pub(crate) mod scripts;
 pub(crate) mod watch;
 
 pub use crate::judge::history::Time;
+use crate::judge::revisions::counts;
 use crate::random::Random;
 use life::Life;
-use paxos::Machine;
+use paxos_model::mvcc::{Command, Mvcc};
 use plan::Plan;
+pub use plan::REVISIONS;
 use record::Record;
+use scripts::{administrator, keeper, lock, watchers};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+type Msg = paxos::MessageOf<Mvcc>;
+type Outcome = paxos::OutcomeOf<Mvcc>;
+type Request = paxos::RequestOf<Mvcc>;
+type Stored = paxos::StoredOf<Mvcc>;
+
 /// The counter of lives whose nodes store their data in LMDB, on a real disk.
 pub const ON_DISK: &str = "runs with stores of LMDB";
-/// Counters that must rise within the 200 simulation runs of a test. If one does not, then either a
+/// Counters that must rise within the simulation runs of a test. If one does not, then either a
 /// fault has no effect, or the runs have become less varied than intended.
-pub const EFFECTS: [&str; 30] = [
+pub const EFFECTS: &[&str] = &[
     ON_DISK,
+    level_2::FOUNDED,
+    level_2::RAISED,
+    level_2::WENT_BACK,
+    level_2::OUTDATED_WRITE,
+    level_2::OUTDATED_READ,
+    level_2::BY_LEADER,
+    level_2::BY_OTHER,
+    counts::WRITES,
+    counts::READS,
+    counts::LOCAL_READS,
+    counts::FAILED_COMPARES,
+    counts::NESTED,
+    counts::OLD_READS,
+    counts::UNKNOWN_BUT_DONE,
+    counts::COMPACTIONS,
+    counts::COMPACTED,
+    counts::EVENTS,
+    counts::PROGRESS,
+    counts::RESUMED,
+    counts::RENEWALS,
+    counts::REVOCATIONS,
+    counts::EXPIRIES,
+    counts::BANS,
+    counts::DENIED,
+    administrator::BY_SIZE,
+    watchers::CUT,
+    watchers::AHEAD,
+    watchers::MOVED,
+    watchers::COMPACTED,
+    watchers::DENIED,
+    keeper::RENEWED,
+    keeper::TOO_LATE,
+    lock::COUNTED,
+    lock::FENCED,
+    lock::PAUSED_TOGETHER,
     chores::GROWN,
     chores::REPLACED_AT_0,
     chores::REPLACED_AT_1,

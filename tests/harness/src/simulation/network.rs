@@ -5,14 +5,14 @@
 //! In some simulation runs the links are encrypted. A lost frame then breaks the connection, and
 //! all later frames on that connection are lost, too. The next message opens a new connection.
 
-use super::Time;
 use super::chores::NODES_MAX;
 use super::plan::{MS, Weather};
 use super::record::Record;
+use super::{Msg, Time};
 use crate::random::Random;
-use paxos::Msg;
 use paxos::tls::simulated::{Link, Nodes};
 use paxos::transport::codec::{self, HEADER, Seal};
+use paxos_model::mvcc::Mvcc;
 use std::borrow::Cow;
 use std::sync::LazyLock;
 
@@ -91,7 +91,7 @@ impl Network {
         random: &mut Random,
         record: &mut Record,
     ) -> Vec<(Time, Vec<u8>)> {
-        let Some(body) = codec::encode(message) else { return Vec::new() };
+        let Some(body) = codec::encode_for::<Mvcc>(message) else { return Vec::new() };
         if self.is_cut(src, dst) {
             record.count("messages cut off");
             return Vec::new();
@@ -142,5 +142,5 @@ impl Network {
 pub(crate) fn open(frame: &[u8]) -> Option<Msg> {
     let (header, body) = frame.split_first_chunk::<HEADER>()?;
     let (length, checksum) = codec::header(Seal::NONE, *header)?;
-    (length == body.len() && Seal::NONE.checksum(body) == checksum).then(|| codec::decode(body))?
+    (length == body.len() && Seal::NONE.checksum(body) == checksum).then(|| codec::decode_for::<Mvcc>(body))?
 }

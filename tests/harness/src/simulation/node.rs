@@ -1,12 +1,14 @@
 //! A simulated node: its running process, and what outlives its processes.
 
-use super::Time;
 use super::disk::Disk;
 use super::gate::Gate;
+use super::level_2::Expirer;
+use super::scripts::watchers::Streams;
+use super::{Msg, Time};
 use crate::outbox::Outbox;
-use paxos::Msg;
 use paxos::node::{NumberedRequest, Order, OutputRouter, ReplicaDriver, Report};
 use paxos_model::identity::Record;
+use paxos_model::mvcc::Mvcc;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::message::Message;
 use stateright::actor::Id;
@@ -16,20 +18,22 @@ use std::time::Instant;
 
 /// A running process of a node.
 pub(super) struct Up {
-    pub(super) driver: ReplicaDriver,
-    pub(super) router: Arc<OutputRouter>,
-    pub(super) outbox: Arc<Outbox>,
+    pub(super) driver: ReplicaDriver<Mvcc>,
+    pub(super) router: Arc<OutputRouter<Mvcc>>,
+    pub(super) outbox: Arc<Outbox<Mvcc>>,
     /// Inputs that wait for the loop: messages of peers, requests, and local reads.
     pub(super) messages: VecDeque<(Id, Msg)>,
-    pub(super) requests: VecDeque<NumberedRequest>,
-    pub(super) local_reads: VecDeque<NumberedRequest>,
+    pub(super) requests: VecDeque<NumberedRequest<Mvcc>>,
+    pub(super) local_reads: VecDeque<NumberedRequest<Mvcc>>,
     /// The work that the disk is doing.
-    pub(super) order: Option<Order>,
-    pub(super) report: Option<Report>,
+    pub(super) order: Option<Order<Mvcc>>,
+    pub(super) report: Option<Report<Mvcc>>,
     /// When the loop runs next.
     pub(super) turn: Option<Time>,
     /// `None` in a run without identities.
     pub(super) gate: Option<Gate>,
+    pub(super) expirer: Expirer,
+    pub(super) streams: Streams,
 }
 
 impl Up {

@@ -9,8 +9,9 @@ use super::faults::Written;
 use super::life::{Event, Life};
 use super::node::{Health, Node};
 use super::plan::MS;
-use paxos::{Command, Machine, Stored};
+use super::{Command, Stored};
 use paxos_model::identity::{Origin, Record, is_pair};
+use paxos_model::mvcc::Mvcc;
 use paxos_model::replica::Replica;
 use paxos_model::replica::configuration::Role;
 use paxos_model::replica::durable::Durable;
@@ -68,7 +69,11 @@ impl Life {
         let is_marked = hosts.founds && !joins;
         let mut record = Record::new(number.into(), origin, is_marked, self.now + 1);
         record.cluster = self.settings().filter(|_| joins).map(|settings| settings.cluster_id);
-        (Arc::new(if is_marked { Durable::of_founder(number) } else { Durable::of_new_store(number) }), record)
+        let level = self.plan.founders_level();
+        (
+            Arc::new(if is_marked { Durable::of_founder_at(number, level) } else { Durable::of_new_store(number) }),
+            record,
+        )
     }
 
     fn mount(&mut self, id: usize, (stored, record): Directory) {
@@ -98,7 +103,7 @@ impl Life {
     }
 
     /// The most advanced state of a healthy node.
-    pub(super) fn foremost(&self) -> Option<&Executor<Machine>> {
+    pub(super) fn foremost(&self) -> Option<&Executor<Mvcc>> {
         self.healthy()
             .filter_map(|(_, node)| Some(node.up.as_ref()?.driver.applied()))
             .max_by_key(|state| state.applied)
@@ -223,7 +228,7 @@ impl Life {
             Chore::DeclareLost(id, lost) => {
                 self.crash(id, Written::Nothing)?;
                 let (stored, mut record) = self.nodes[id].directory();
-                let replica = Replica::<Machine>::new(self.plan.file(id), self.plan.options.clone());
+                let replica = Replica::<Mvcc>::new(self.plan.file(id), self.plan.options.clone());
                 let state = replica.on_start(id.into(), &Some(stored), &mut Out::new());
                 record.declare_lost(lost.into(), is_pair(&replica, &state, id.into(), lost.into()));
                 self.nodes[id].record = Some(record);
@@ -256,7 +261,7 @@ impl Life {
 
     /// One of the acts that the operator and the nodes' own tasks would submit.
     pub(super) fn duty(&mut self) -> Result<Option<Act<Command>>, String> {
-        let mut acts = Vec::from_iter(self.operator.act.clone());
+        let mut acts = Vec::from_iter(self.operator.act.clone().into_iter().chain(self.raise()));
         for id in 0..self.nodes.len() {
             acts.extend(self.acts_of_node(id)?);
         }

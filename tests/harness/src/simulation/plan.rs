@@ -1,8 +1,9 @@
 //! The settings of a life, which are all drawn before it begins.
 
 use super::Time;
-use super::chores::Hosts;
+use super::chores::{Chore, Hosts};
 use crate::random::Random;
+use paxos_model::mvcc::LEVEL;
 use paxos_model::replica::Options;
 use paxos_model::replica::configuration::{Configuration, Role};
 use paxos_model::replica::settings::Settings;
@@ -15,6 +16,9 @@ pub(crate) const MS: Time = 1000;
 const ON_DISK: u64 = 8;
 /// The nodes have identities if the seed is a multiple of this number.
 const IDENTITIES: u64 = 5;
+/// A run reaches feature level 2 if the seed is a multiple of this number, unless its operator
+/// needs level 0.
+pub const REVISIONS: u64 = 3;
 
 /// The settings of a life.
 #[derive(Clone, Debug)]
@@ -43,6 +47,23 @@ pub(crate) struct Plan {
     pub(crate) inputs_max: usize,
     /// `None` if the nodes have no identities: each talks with all others, and keeps its disk.
     pub(crate) hosts: Option<Hosts>,
+    /// `None` if the cluster stays below feature level 2.
+    pub(crate) revisions: Option<Revisions>,
+}
+
+/// The settings of a life that reaches feature level 2.
+#[derive(Clone, Debug)]
+pub(crate) struct Revisions {
+    /// Whether all stores are created for a new cluster at that level.
+    pub(crate) is_founded: bool,
+    /// From when on a client raises the level, if it is lower.
+    pub(crate) raised_at: Time,
+    /// How many clients contend for the lock.
+    pub(crate) holders: u64,
+    /// The size of the history beyond which the store compacts by itself, if that is small.
+    pub(crate) history_bytes: Option<u64>,
+    /// Whether the history is trimmed, as on a nearly full disk.
+    pub(crate) trims: bool,
 }
 
 /// How links treat messages. The probabilities are in percent.
@@ -70,7 +91,48 @@ impl Weather {
 impl Plan {
     pub(crate) fn draw(seed: u64, random: &mut Random) -> Plan {
         let plan = Plan::without_identities(random);
-        if seed.is_multiple_of(IDENTITIES) { plan.with_identities(random) } else { plan }
+        let plan = if seed.is_multiple_of(IDENTITIES) { plan.with_identities(random) } else { plan };
+        let may_raise =
+            plan.hosts.as_ref().is_none_or(|hosts| hosts.founds || hosts.chores.contains(&Chore::RaiseLevel));
+        if seed.is_multiple_of(REVISIONS) && may_raise { plan.with_revisions(random) } else { plan }
+    }
+
+    /// The level at which stores for a new cluster want to begin.
+    pub(crate) fn founders_level(&self) -> u32 {
+        if self.revisions.as_ref().is_some_and(|plan| plan.is_founded) { LEVEL } else { 1 }
+    }
+
+    /// Such a run outlasts its leases, so its clients are slow, and its limits let nodes catch up.
+    fn with_revisions(mut self, random: &mut Random) -> Plan {
+        let revisions = Revisions {
+            is_founded: self.hosts.as_ref().map_or(random.percent(35), |hosts| hosts.founds),
+            raised_at: random.below(1000 * MS),
+            holders: random.within(2..4),
+            history_bytes: *random.pick(&[None, None, Some(300), Some(3000)]),
+            trims: random.percent(20),
+        };
+        self.configuration.sessions_max = *random.pick(&[self.nodes + 8, 4096]);
+        let Options { election, resend, batch_max, bytes_max, requests_max, .. } = self.options.clone();
+        let ms = Duration::from_millis;
+        self.options = Options {
+            election: election.start.max(ms(150))..election.end.max(ms(300)),
+            resend: resend.max(ms(50)),
+            batch_max: batch_max.max(3),
+            bytes_max: bytes_max.max(1000),
+            requests_max: requests_max.max(16),
+            fetch_max: 256,
+            ..self.options
+        };
+        self.weather.lost = self.weather.lost.min(5);
+        Plan {
+            clients: 2,
+            rotation: self.rotation.map(|_| random.within(300..900) * MS),
+            inputs_max: self.inputs_max.max(8),
+            faults_until: random.within(2500..4500) * MS,
+            pause: *random.pick(&[40 * MS, 100 * MS]),
+            revisions: Some(revisions),
+            ..self
+        }
     }
 
     /// The members in the file of a node. A node that joins has none.
@@ -144,6 +206,7 @@ impl Plan {
             inputs_max: *random.pick(&[2, 8, 64, 1024]),
             changes_members: random.percent(40),
             hosts: None,
+            revisions: None,
         }
     }
 }

@@ -5,7 +5,8 @@ use super::clients::{Attempt, Doing, Seen};
 use super::life::Life;
 use super::node::Health;
 use super::plan::MS;
-use paxos::Request;
+use super::{Request, level_2, raised};
+use paxos_model::mvcc::LEVEL;
 use tokio::sync::oneshot::error::TryRecvError;
 
 /// How much longer than its limit a request may take before the node counts as broken.
@@ -32,6 +33,9 @@ impl Life {
     }
 
     fn begin(&mut self, index: usize) -> Result<(), String> {
+        if self.clients[index].script.is_some() {
+            return if self.follow_script(index) { self.attempt(index) } else { Ok(()) };
+        }
         let client = &mut self.clients[index];
         if let Some(probed) = &mut client.probes {
             *probed += self.nodes[*probed..].iter().take_while(|node| node.health != Health::Healthy).count();
@@ -41,6 +45,9 @@ impl Life {
             None => self.now > self.plan.faults_until && self.is_calm(),
         };
         if over {
+            if self.clients[index].probes.is_some() {
+                self.recovered = Some(self.now);
+            }
             return Ok(());
         }
         let shown: Vec<u64> = self.nodes.iter().map(|node| node.shown).collect();
@@ -75,15 +82,18 @@ impl Life {
             self.record.count("requests too many");
             return self.came(index, Attempted::Refused);
         }
-        let Ok((number, answer)) = up.router.clients().begin(&task.request, timeout_ms, instant) else {
+        task.is_raised |= up.driver.applied().level() >= LEVEL;
+        let request = task.is_raised.then(|| raised::request(&task.doing, &task.request)).flatten();
+        let request = request.unwrap_or_else(|| task.request.clone());
+        let Ok((number, answer)) = up.router.clients().begin(&request, timeout_ms, instant) else {
             return self.came(index, Attempted::Refused);
         };
-        queue.push_back((number, task.request.clone()));
+        queue.push_back((number, request.clone()));
         let until = now + if hasty { client.random.within(100..8000) } else { u64::from(timeout_ms) * MS + GRACE };
         task.attempt = Some(Attempt { node: task.node, process: node.processes, answer, hasty });
         let (asked, doing) = (task.node, task.doing.clone());
         self.record
-            .event(now, ("ask", index, asked, &doing), || format!("client {index} asks node {asked}: {doing:?}"));
+            .event(now, ("ask", index, asked, &doing), || format!("client {index} asks node {asked}: {request:?}"));
         self.call(index, until);
         self.wake(asked);
         Ok(())
@@ -95,7 +105,7 @@ impl Life {
             let Some(task) = &mut self.clients[index].task else { continue };
             let Some(attempt) = task.attempt.as_mut().filter(|attempt| attempt.node == id) else { continue };
             let attempted = match attempt.answer.try_recv() {
-                Ok(answered) => Attempted::of(answered),
+                Ok(answered) => Attempted::of(answered, &task.doing),
                 Err(TryRecvError::Empty) => continue,
                 // The process of the node ended, and the connection broke with it.
                 Err(TryRecvError::Closed) => Attempted::Maybe,
@@ -133,6 +143,13 @@ impl Life {
                     *probed += 1;
                 }
             }
+            Attempted::Outdated => {
+                let writes = matches!(task.doing, Doing::Write { .. });
+                self.record.count(if writes { level_2::OUTDATED_WRITE } else { level_2::OUTDATED_READ });
+                // This may answer an earlier attempt in the session, which the present one follows.
+                task.maybe |= std::mem::replace(&mut task.is_raised, true);
+                pause = 0;
+            }
             Attempted::Refused | Attempted::Maybe if client.may_repeat(now) => {
                 let task = client.task.as_mut().expect("the client has a request");
                 task.node = client.random.below(nodes) as usize;
@@ -144,7 +161,7 @@ impl Life {
                     client.lose_session();
                 }
                 let task = client.task.take().expect("the client has a request");
-                client.ends_unanswered(&task, now);
+                client.ends_unanswered(&task, now)?;
                 pause += MS;
             }
         }

@@ -3,7 +3,8 @@
 //! have the same state. No store forgets a promise. No message reports a promise or a vote that its
 //! sender has not stored.
 
-use paxos::{Command, Machine, Msg, Stored};
+use super::{Command, Msg, Stored};
+use paxos_model::mvcc::Mvcc;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::{Entry, Message};
@@ -12,7 +13,7 @@ use std::collections::BTreeMap;
 /// All entries that were decided, and all states that were applied, at any node.
 pub(crate) struct Watch {
     decided: BTreeMap<Slot, Entry<Command>>,
-    states: BTreeMap<Slot, Executor<Machine>>,
+    states: BTreeMap<Slot, Executor<Mvcc>>,
     /// The last value that each node stored.
     stored: Vec<Option<Stored>>,
     /// The slot up to which each node has applied the log.
@@ -52,7 +53,7 @@ impl Watch {
     }
 
     /// Checks the state that a node has applied.
-    pub(crate) fn applied(&mut self, node: usize, executor: &Executor<Machine>) -> Result<(), String> {
+    pub(crate) fn applied(&mut self, node: usize, executor: &Executor<Mvcc>) -> Result<(), String> {
         if self.applied[node].replace(executor.applied) == Some(executor.applied) {
             return Ok(());
         }
@@ -64,7 +65,7 @@ impl Watch {
         self.state(node, executor)
     }
 
-    fn state(&mut self, node: usize, executor: &Executor<Machine>) -> Result<(), String> {
+    fn state(&mut self, node: usize, executor: &Executor<Mvcc>) -> Result<(), String> {
         match self.states.get(&executor.applied) {
             Some(other) if other != executor => Err(format!(
                 "equal states: at slot {} node {node} has {executor:?}, and another {other:?}",

@@ -5,7 +5,7 @@ use super::{open, value};
 use crate::Stored;
 use crate::storage::Store;
 use crate::storage::disk;
-use crate::storage::identity::{FORMAT, FORMAT_AT_LEVEL_0};
+use crate::storage::identity::{FORMAT_AT_LEVEL_0, format_at};
 use paxos_model::replica::Options;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::message::{Act, Entry, Operation, OperationId, SessionId};
@@ -43,11 +43,11 @@ fn an_entry_that_raises_the_level_raises_the_format_before_it_is_stored() {
     // An entry that the journal would take.
     value.log.insert(4, raises());
     value.accepted.insert(4, value.promised);
-    assert_eq!(format_after(path, &Arc::new(value.clone())), FORMAT);
+    assert_eq!(format_after(path, &Arc::new(value.clone())), format_at(1));
     // The format is never lowered.
     value.log.remove(&4);
     value.accepted.remove(&4);
-    assert_eq!(format_after(path, &Arc::new(value)), FORMAT);
+    assert_eq!(format_after(path, &Arc::new(value)), format_at(1));
 }
 
 #[test]
@@ -64,6 +64,6 @@ fn settings_are_kept_with_a_snapshot_and_with_one_that_is_arriving() {
     life.snapshot(0);
     for value in [arriving, life.value] {
         let directory = tempfile::tempdir().unwrap();
-        assert_eq!(format_after(directory.path(), &Arc::new(value)), FORMAT);
+        assert_eq!(format_after(directory.path(), &Arc::new(value)), format_at(1));
     }
 }

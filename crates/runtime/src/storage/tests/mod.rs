@@ -8,6 +8,7 @@ mod earlier_formats;
 mod full_disk;
 mod journal;
 mod levels;
+mod mvcc;
 mod opening;
 mod other_process;
 mod snapshots;

@@ -17,7 +17,7 @@ use crate::{Machine, MessageOf, StoredOf};
 use files::Files;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::{Replica, State, Timer};
-use paxos_model::trace::line::{At, Begin, FORMAT, Line, Outputs, Taken};
+use paxos_model::trace::line::{At, Begin, Line, Outputs, Taken, format_of};
 use paxos_model::trace::{Input, OutputOf};
 use serde::Serialize;
 use stateright::actor::{Command as Output, Id};
@@ -63,6 +63,13 @@ impl Trace {
     /// Opens a trace in `directory`, which is created if it is missing. The oldest trace files are
     /// deleted to keep the total size within about `mib` MiB.
     pub fn create(directory: &Path, cluster: &str, node: u64, mib: u64) -> Result<Trace, String> {
+        Trace::of_machine(directory, cluster, node, mib)
+    }
+}
+
+impl<M: Hosted> Trace<M> {
+    /// The same for any state machine.
+    pub fn of_machine(directory: &Path, cluster: &str, node: u64, mib: u64) -> Result<Self, String> {
         let files = Files::open(directory, node, mib << 20)
             .map_err(|error| format!("--trace: cannot use {}: {error}", directory.display()))?;
         Ok(Trace(Mutex::new(Writer {
@@ -79,9 +86,7 @@ impl Trace {
             handed_over: 0,
         })))
     }
-}
 
-impl<M: Hosted> Trace<M> {
     fn writer(&self) -> MutexGuard<'_, Writer<M>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -93,7 +98,7 @@ impl<M: Hosted> Trace<M> {
         writer.flush();
         let life = writer.files.next_life();
         let begin = Begin {
-            format: FORMAT,
+            format: format_of::<M>(),
             protocol: env!("PAXOS_PROTOCOL_DIGEST").into(),
             cluster: writer.cluster.clone(),
             node: id,

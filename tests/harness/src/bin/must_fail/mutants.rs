@@ -1,5 +1,6 @@
 //! The mutants that each method must find, and the verdicts that must refute them.
 
+use paxos_harness::judge::revisions;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -14,7 +15,7 @@ const OF_SPEC: [(&str, &str); 4] = [
 ];
 /// The mutants that the simulator must detect, each with a part of the expected failure message.
 /// Mutants of HTTP and of sockets are left out, since neither is simulated.
-const BY_SIMULATION: [(&str, &str); 18] = [
+const BY_SIMULATION: [(&str, &str); 24] = [
     ("reply-before-commit", DURABLE),
     ("full-taken-for-done", "what was committed is stored"),
     ("votes-not-loaded", "what was committed is stored"),
@@ -33,6 +34,12 @@ const BY_SIMULATION: [(&str, &str); 18] = [
     ("snapshot-without-sessions", "equal states"),
     ("resend-not-rearmed", "progress"),
     ("delete-drops-version", LINEARIZABLE),
+    ("read-checked-after-write", revisions::SERIAL),
+    ("watch-cuts-a-revision", revisions::WATCHES),
+    ("cursor-lowered-to-applied", revisions::WATCHES),
+    ("progress-overtakes-events", revisions::WATCHES),
+    ("expiry-ignores-renewal", revisions::LEASES),
+    ("watch-outlives-permission", revisions::PERMISSIONS),
 ];
 const LINEARIZABLE: &str = "each key is linearizable";
 const DURABLE: &str = "durable before visible";

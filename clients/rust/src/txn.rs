@@ -1,0 +1,236 @@
+//! Transactions: conditions, two branches, and one revision for all writes.
+
+use crate::nodes::to_base64;
+use crate::records::{Keys, Listing, Record};
+use crate::store::{Error, Store};
+use serde_json::{Value, json};
+
+/// How a field of a key must relate to a value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Relation {
+    /// The field equals the value.
+    Equal,
+    /// The field differs.
+    NotEqual,
+    /// The field is less.
+    Less,
+    /// The field is greater.
+    Greater,
+}
+
+/// A condition on every one of some keys. An absent key has 0 in all numbers, and fails every
+/// condition on its value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Compare(Value);
+
+impl Compare {
+    fn new(keys: Keys, field: &str, relation: Relation, target: Value) -> Compare {
+        let mut fields = keys.fields();
+        fields[field] = target;
+        fields["op"] = json!(match relation {
+            Relation::Equal => "=",
+            Relation::NotEqual => "!=",
+            Relation::Less => "<",
+            Relation::Greater => ">",
+        });
+        Compare(fields)
+    }
+
+    /// Compares [`Record::val`].
+    pub fn val(keys: impl Into<Keys>, relation: Relation, val: impl AsRef<[u8]>) -> Compare {
+        Compare::new(keys.into(), "val", relation, to_base64(val.as_ref()).into())
+    }
+
+    /// Compares [`Record::version`].
+    pub fn version(keys: impl Into<Keys>, relation: Relation, version: i64) -> Compare {
+        Compare::new(keys.into(), "version", relation, version.into())
+    }
+
+    /// Compares [`Record::create_revision`].
+    pub fn create_revision(keys: impl Into<Keys>, relation: Relation, revision: i64) -> Compare {
+        Compare::new(keys.into(), "create_revision", relation, revision.into())
+    }
+
+    /// Compares [`Record::mod_revision`].
+    pub fn mod_revision(keys: impl Into<Keys>, relation: Relation, revision: i64) -> Compare {
+        Compare::new(keys.into(), "mod_revision", relation, revision.into())
+    }
+
+    /// Compares [`Record::lease`].
+    pub fn lease(keys: impl Into<Keys>, relation: Relation, lease: i64) -> Compare {
+        Compare::new(keys.into(), "lease", relation, lease.into())
+    }
+}
+
+/// One step of a transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Operation {
+    name: &'static str,
+    fields: Value,
+    writes: bool,
+}
+
+impl Operation {
+    /// Reads keys, with the earlier writes of the transaction.
+    pub fn get(keys: impl Into<Keys>) -> Operation {
+        Operation { name: "get", fields: keys.into().fields(), writes: false }
+    }
+
+    /// Writes a key. An empty value is a value, too.
+    pub fn put(key: impl AsRef<[u8]>, val: impl AsRef<[u8]>) -> Operation {
+        Operation { name: "put", fields: Keys::from(key).fields(), writes: true }.with("val", to_base64(val.as_ref()))
+    }
+
+    /// Writes a key that is deleted when `lease` ends.
+    pub fn put_with_lease(key: impl AsRef<[u8]>, val: impl AsRef<[u8]>, lease: i64) -> Operation {
+        Operation::put(key, val).with("lease", lease)
+    }
+
+    /// Deletes keys.
+    pub fn delete(keys: impl Into<Keys>) -> Operation {
+        Operation { name: "delete", fields: keys.into().fields(), writes: true }
+    }
+
+    /// A nested transaction. Its conditions see the state before the outermost one.
+    pub fn txn(txn: &Txn) -> Operation {
+        Operation { name: "txn", fields: txn.body(), writes: txn.writes() }
+    }
+
+    /// Lets a put or a deletion return the records that it replaces.
+    pub fn with_previous(self) -> Operation {
+        self.with("previous", true)
+    }
+
+    /// Lets a read return only its first `limit` records.
+    pub fn with_limit(self, limit: u64) -> Operation {
+        self.with("limit", limit)
+    }
+
+    /// Lets a read see the keys as they were at `revision`.
+    pub fn at_revision(self, revision: i64) -> Operation {
+        self.with("revision", revision)
+    }
+
+    /// Sets any field of the operation that the HTTP API has, such as `sort` or `ignore_lease`.
+    pub fn with(mut self, name: &str, value: impl Into<Value>) -> Operation {
+        self.fields[name] = value.into();
+        self
+    }
+}
+
+/// A transaction. It is done as a whole or not at all.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[must_use = "`Store::txn` sends a transaction"]
+pub struct Txn {
+    compares: Vec<Value>,
+    success: Vec<Operation>,
+    failure: Vec<Operation>,
+}
+
+impl Txn {
+    /// A transaction without conditions and operations.
+    pub fn new() -> Txn {
+        Txn::default()
+    }
+
+    /// Adds a condition.
+    pub fn when(mut self, compare: Compare) -> Txn {
+        self.compares.push(compare.0);
+        self
+    }
+
+    /// Adds an operation that is done if all conditions hold.
+    pub fn then(mut self, operation: Operation) -> Txn {
+        self.success.push(operation);
+        self
+    }
+
+    /// Adds an operation that is done if a condition does not hold.
+    pub fn otherwise(mut self, operation: Operation) -> Txn {
+        self.failure.push(operation);
+        self
+    }
+
+    fn writes(&self) -> bool {
+        self.success.iter().chain(&self.failure).any(|operation| operation.writes)
+    }
+
+    fn body(&self) -> Value {
+        let list = |branch: &[Operation]| branch.iter().map(|one| json!({one.name: one.fields})).collect::<Value>();
+        json!({"compare": self.compares, "success": list(&self.success), "failure": list(&self.failure)})
+    }
+}
+
+/// The result of a transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TxnResult {
+    /// The store's revision after the transaction.
+    pub revision: i64,
+    /// Whether all conditions held.
+    pub succeeded: bool,
+    /// The result of each operation of the branch that was taken.
+    pub responses: Vec<Response>,
+}
+
+/// The result of an [`Operation`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Response {
+    /// The records that were read.
+    Get(Vec<Record>),
+    /// A key was written. It had this record, if it existed and the put asked for it.
+    Put(Option<Record>),
+    /// Keys were deleted.
+    Delete {
+        /// How many.
+        deleted: u64,
+        /// Their records, if the deletion asked for them.
+        previous: Vec<Record>,
+    },
+    /// The result of a nested transaction.
+    Txn(TxnResult),
+}
+
+impl TxnResult {
+    fn of(body: &Value, revision: i64) -> Option<TxnResult> {
+        let responses = body["responses"].as_array()?.iter().map(|one| Response::of(one, revision));
+        Some(TxnResult {
+            revision,
+            succeeded: body["succeeded"].as_bool()?,
+            responses: responses.collect::<Option<_>>()?,
+        })
+    }
+}
+
+impl Response {
+    fn of(body: &Value, revision: i64) -> Option<Response> {
+        let (name, fields) = body.as_object()?.iter().next()?;
+        let previous = &fields["previous"];
+        Some(match name.as_str() {
+            "get" => Response::Get(Listing::of(fields)?.records),
+            "put" => Response::Put(Record::of(previous)),
+            "delete" => Response::Delete {
+                deleted: fields["deleted"].as_u64()?,
+                previous: previous.as_array().into_iter().flatten().map(Record::of).collect::<Option<_>>()?,
+            },
+            "txn" => Response::Txn(TxnResult::of(fields, revision)?),
+            _ => return None,
+        })
+    }
+}
+
+fn result_of(body: &Value) -> Option<TxnResult> {
+    TxnResult::of(body, body["revision"].as_i64()?)
+}
+
+impl Store {
+    /// Does a transaction, once. One without writes is sent as a read.
+    pub fn txn(&self, txn: &Txn) -> Result<TxnResult, Error> {
+        let mut request = self.client.request("POST", "/txn?encoding=base64", |body| result_of(body).is_some());
+        request.body = txn.body().to_string();
+        let body = if txn.writes() { self.client.write(request) } else { self.client.read(request) }?;
+        Ok(result_of(&body).expect("the request expects such a body"))
+    }
+}

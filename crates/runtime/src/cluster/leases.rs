@@ -1,0 +1,109 @@
+//! Gives [`LeaseTimers`] a clock, and proposes the expiries that they find due.
+
+use super::history;
+use super::maintenance::{Limits, submit};
+use crate::node::{NodeHandle, Status};
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, OptionFuture};
+use paxos_model::mvcc::{Command, LEVEL, Lease, LeaseId, LeaseTimers, Maintenance, Mvcc};
+use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::message::Act;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The time between two ticks. A lease can end two ticks late: one passes until its renewal is
+/// seen, and one until its end is.
+#[doc(hidden)]
+pub const TICK: Duration = Duration::from_millis(100);
+/// The wait before an expiry is proposed. A tick leaves the rest of a millisecond to the next,
+/// which counts it for new timers, too.
+#[doc(hidden)]
+pub const ROUNDING: Duration = Duration::from_millis(1);
+
+/// The lease timers of a node. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub struct Timers(Arc<Mutex<LeaseTimers>>);
+
+impl Timers {
+    fn lock(&self) -> MutexGuard<'_, LeaseTimers> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The milliseconds that `lease` has left by this node's clock.
+    pub fn remaining_ms(&self, id: LeaseId, lease: Lease) -> u64 {
+        self.lock().remaining_ms(id, lease)
+    }
+}
+
+/// What a node decides at each tick. It has no clock or channel, so the simulation runs it, too.
+#[doc(hidden)]
+pub struct Ticker {
+    timers: Timers,
+    counted_until: std::time::Instant,
+}
+
+impl Ticker {
+    /// Counts time for `timers` from `now` on.
+    pub fn new(timers: Timers, now: std::time::Instant) -> Ticker {
+        Ticker { timers, counted_until: now }
+    }
+
+    /// Lets the time until `now` pass. Take `store` before you read the clock.
+    pub fn tick(&mut self, now: std::time::Instant, status: &Status, store: &Mvcc) {
+        let elapsed_ms = now.duration_since(self.counted_until).as_millis() as u64;
+        self.counted_until += Duration::from_millis(elapsed_ms);
+        self.timers.lock().tick(elapsed_ms, status.leader.is_some(), store);
+    }
+
+    /// The expiries that the node proposes after [`ROUNDING`], if any are due.
+    pub fn due(&self, status: &Status) -> Option<Act<Command>> {
+        let due = status.leader.map(|_| self.timers.lock().due(status.role == "leader"))?;
+        (!due.is_empty()).then(|| Act::Apply(Maintenance::Expire(due).into()))
+    }
+}
+
+/// Does what the store needs a clock for, from feature level 2 on, until the task is aborted:
+/// expires leases, frees history, and forgets idempotency keys.
+pub async fn run(node: NodeHandle<Mvcc>, timers: Timers, limits: Limits, store_bytes_max: u64) {
+    let mut common = node.common();
+    let is_raised = common.wait_for(|common| common.settings.as_ref().is_some_and(|it| it.level >= LEVEL));
+    if is_raised.await.is_ok() {
+        tokio::join!(tick(&node, &timers), history::run(&node, limits, store_bytes_max));
+    }
+}
+
+async fn tick(node: &NodeHandle<Mvcc>, timers: &Timers) {
+    // The applied state with its first unapplied slot. An idle node is not asked for it again.
+    let mut seen: Option<(Slot, Mvcc)> = None;
+    let mut applied_before = 0;
+    let mut proposal: Option<BoxFuture<'_, ()>> = None;
+    let mut ticker = Ticker::new(timers.clone(), Instant::now().into_std());
+    loop {
+        tokio::select! {
+            () = sleep(TICK) => {}
+            // More leases may be due than one command takes.
+            Some(()) = OptionFuture::from(proposal.as_mut()) => (proposal, seen) = (None, None),
+        }
+        let status = node.status().borrow().clone();
+        if seen.as_ref().is_none_or(|(slot, _)| *slot != status.applied) {
+            seen = node.applied().await.ok().map(|executor| (executor.applied, executor.machine));
+        }
+        let Some((_, store)) = &seen else { continue };
+        ticker.tick(Instant::now().into_std(), &status, store);
+        // While the state is shared, each write must copy the parts of the trees that it changes.
+        if std::mem::replace(&mut applied_before, status.applied) != status.applied {
+            seen = None;
+        }
+        if proposal.is_none() {
+            proposal = ticker.due(&status).map(|act| expire(node, act).boxed());
+        }
+    }
+}
+
+async fn expire(node: &NodeHandle<Mvcc>, act: Act<Command>) {
+    sleep(ROUNDING).await;
+    if submit(node, act).await.is_none() {
+        sleep(TICK).await;
+    }
+}

@@ -1,0 +1,125 @@
+//! Implements `Hosted` for the store of feature level 2.
+//!
+//! All that the releases know is left to the implementation for [`Kv`], so the store of a node has
+//! the released keys and records until the level is raised.
+
+use super::users::token_of_nodes;
+use super::{Hosted, PermissionsRecord, in_bytes, of_bytes, shortened};
+use paxos_model::kv::{Kv, Versioned};
+use paxos_model::machine::StateMachine;
+use paxos_model::mvcc::limits::{DEPTH_MAX, KEY_BYTES_MAX, LEASE_BATCH_MAX, REQUEST_BYTES_MAX};
+use paxos_model::mvcc::{Command, Item, ItemKey, Maintenance, Mvcc, Position, Query, Users};
+use std::borrow::Cow;
+
+/// The largest command: a request with its caller.
+pub(crate) const COMMAND_BYTES_MAX: usize = REQUEST_BYTES_MAX + (16 << 10);
+/// More than any item takes: a record, or all users.
+const ITEM_BYTES_MAX: usize = 2 * REQUEST_BYTES_MAX;
+/// The first byte of the keys of feature level 2. No released key has it, since no text does.
+const TABLES: u8 = 0xfe;
+
+impl Hosted for Mvcc {
+    const NAME: &'static str = Kv::NAME;
+    /// A nested transaction takes three levels.
+    const NESTING_MAX: usize = 32 + 3 * DEPTH_MAX;
+
+    fn probe() -> Query {
+        Kv::probe().into()
+    }
+
+    fn changes<'a>(&'a self, before: &'a Mvcc) -> impl Iterator<Item = (ItemKey, Option<Item>)> + 'a {
+        Mvcc::changes(self, before)
+    }
+
+    fn brings_values(command: &Command) -> bool {
+        match command {
+            Command::Call(call) => call.request.adds_data(),
+            _ => command.released().is_some_and(|command| Kv::brings_values(&command)),
+        }
+    }
+
+    /// Peers refuse a request that is not valid, so a node must not submit one.
+    fn is_allowed(command: &Command) -> bool {
+        let fits = || Mvcc::size(command) <= COMMAND_BYTES_MAX;
+        match command {
+            Command::Call(call) => call.request.validate().is_ok() && fits(),
+            Command::Maintain(maintenance) => match &**maintenance {
+                Maintenance::Expire(expiries) => expiries.len() <= LEASE_BATCH_MAX,
+                _ => fits(),
+            },
+            _ => command.released().is_some_and(|command| Kv::is_allowed(&command)),
+        }
+    }
+
+    fn is_allowed_at(place: &ItemKey, item: Option<&Item>) -> bool {
+        match (place.released(), item) {
+            (Some(key), Some(Item::Released(item))) => Kv::is_allowed_at(&key, Some(item)),
+            (Some(key), None) => Kv::is_allowed_at(&key, None),
+            (Some(_), Some(_)) | (None, Some(Item::Released(_))) => false,
+            (None, Some(item)) => Mvcc::item_size(place, item) <= ITEM_BYTES_MAX,
+            (None, None) => !matches!(place, ItemKey::Deleted(key) if key.len() > KEY_BYTES_MAX),
+        }
+    }
+
+    fn memory(command: &Command) -> usize {
+        command.released().map_or_else(|| Mvcc::size(command), |command| Kv::memory(&command))
+    }
+
+    fn permissions(&self) -> PermissionsRecord {
+        Mvcc::permissions(self)
+    }
+
+    fn token_of_nodes(&self) -> Option<String> {
+        let (version, record) = Mvcc::permissions(self);
+        let users = Users::parse(version, &record);
+        users.are_enforced().then(|| token_of_nodes(users.secret()))
+    }
+
+    fn history_bytes(&self) -> u64 {
+        Mvcc::history_bytes(self)
+    }
+
+    fn tombstones(&self) -> usize {
+        Mvcc::tombstones(self)
+    }
+
+    fn collect(keep: u64) -> Option<Command> {
+        Some(Command::Collect { keep })
+    }
+
+    fn floor(&self) -> u64 {
+        Mvcc::floor(self)
+    }
+
+    fn set_floor(&mut self, floor: u64) {
+        self.put(ItemKey::Floor, Item::Released(Versioned { val: "".into(), ver: floor }));
+    }
+
+    /// Records and remembered requests sort by their age, so a snapshot writes adjacent pages.
+    fn key(place: &ItemKey) -> Option<Cow<'_, [u8]>> {
+        let key = match place {
+            ItemKey::Floor => return None,
+            ItemKey::Key(key) => return Some(super::kv::key_on_disk(key).into()),
+            ItemKey::Record(Position { revision, index }) => {
+                [&[TABLES, b'r'][..], &revision.to_be_bytes(), &index.to_be_bytes()].concat()
+            }
+            ItemKey::Remembered(serial) => [&[TABLES, b'i'][..], &serial.to_be_bytes()].concat(),
+            _ => shortened(in_bytes(place, vec![TABLES, b'a'])),
+        };
+        Some(key.into())
+    }
+
+    fn write_item(place: &ItemKey, item: &Item, to: Vec<u8>) -> Vec<u8> {
+        match place {
+            ItemKey::Floor | ItemKey::Key(_) => in_bytes(item, to),
+            _ => in_bytes(&(place, item), to),
+        }
+    }
+
+    fn read_item(key: &[u8], record: &[u8]) -> Result<(ItemKey, Item), String> {
+        if key.first() == Some(&TABLES) {
+            return of_bytes(record);
+        }
+        Kv::read_item(key, record).map(|(key, item)| (key.into(), Item::Released(item)))
+    }
+}

@@ -1,0 +1,144 @@
+//! The store of feature level 2 on the disk.
+
+use crate::machine::{Hosted, broken_law};
+use crate::storage::disk::{self, DiskStore};
+use crate::storage::{OpenError, Store};
+use paxos_model::kv::{self, Kv};
+use paxos_model::machine::StateMachine;
+use paxos_model::mvcc::{
+    Call, Caller, Command, Delete, IdempotencyKey, KeyRange, Mvcc, Operation as Step, Put, Request, Txn,
+};
+use paxos_model::replica::Options;
+use paxos_model::replica::configuration::Configuration;
+use paxos_model::replica::durable::Durable;
+use paxos_model::replica::executor::Executor;
+use paxos_model::replica::message::{Act, Entry, Operation, OperationId, SessionId};
+use paxos_model::replica::settings::Settings;
+use paxos_model::replica::snapshot::Arriving;
+use std::path::Path;
+use std::sync::Arc;
+
+fn entry(act: Act<Command>) -> Entry<Command> {
+    let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence: 1 };
+    Entry::Batch([Operation::InSession { id, by_node: true, acknowledged_below: 1, act }].into())
+}
+
+fn raise(level: u32) -> Entry<Command> {
+    let file = Settings::of_file(&Configuration::of_voters(3), &Options::default());
+    entry(Act::RaiseLevel(Arc::new(Settings { level, ..file })))
+}
+
+fn released_put(key: &str, val: &str) -> kv::Command {
+    kv::Command::Write { puts: vec![kv::Put { key: key.into(), val: val.into(), ver: None }], atomic: false }
+}
+
+fn txn(step: Step) -> Command {
+    Call::new(Caller::Anonymous, Request::Txn(Txn::of(vec![step]))).into()
+}
+
+fn put(key: &[u8], value: &[u8]) -> Command {
+    txn(Step::Put(Put { key: key.into(), value: value.into(), ..Put::default() }))
+}
+
+/// Commits `value`, and reads it again after the store was closed. Returns the store's format.
+fn format_after(path: &Path, value: &Durable<Mvcc>) -> u32 {
+    let (open, value) = (|| DiskStore::<Mvcc>::of_machine(path, "c", 1, 1 << 30).unwrap(), Arc::new(value.clone()));
+    let mut store = open();
+    store.load().expect("it is sound");
+    store.commit(&value).expect("there is room");
+    drop(store);
+    assert!(open().load() == Ok(Some(value.clone())));
+    let (identity, seen) = disk::peek_of::<Mvcc>(path).expect("it is sound");
+    assert!(seen == Some(value));
+    identity.format
+}
+
+#[test]
+fn the_format_is_that_of_the_last_release_until_an_entry_of_level_2_is_stored() {
+    for of_level_2 in [raise(2), entry(Act::Apply(put(b"k", b"v")))] {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path();
+        let mut value = Durable::<Mvcc>::default();
+        let mut vote = |entry| {
+            let slot = value.log.len() as u64;
+            value.log.insert(slot, entry);
+            value.accepted.insert(slot, value.promised);
+            format_after(path, &value)
+        };
+        assert_eq!(vote(entry(Act::Apply(released_put("k", "v").into()))), 4);
+        assert_eq!(vote(raise(1)), 6);
+        assert!(disk::peek(path).is_ok());
+        assert_eq!(vote(of_level_2), 7);
+        let refused = OpenError::Newer { path: path.into(), found: 7 };
+        assert_eq!(DiskStore::open(path, "c", 1, 1 << 30).err(), Some(refused));
+        assert!(disk::peek(path).is_err());
+    }
+}
+
+#[test]
+fn items_of_level_2_raise_the_format_and_are_read_as_they_were_written() {
+    let mut machine = Mvcc::default();
+    machine.apply(&released_put("old", "v").into());
+    machine.raise_level(2);
+    let long = |end: u8| [vec![0xfe; 4096], vec![end]].concat();
+    let grant = Call {
+        idempotency_key: Some(IdempotencyKey { name: (1, 2), checksum: 3 }),
+        ..Call::new(Caller::Anonymous, Request::Grant { id: -5, ttl: 9 })
+    };
+    let delete = txn(Step::Delete(Delete { keys: KeyRange::prefix(&[0xfe]), previous: false }));
+    for command in [put(&long(0), b""), put(&long(1), &[0xff; 9000]), put(b"old", b"new"), grant.into(), delete] {
+        machine.apply(&command);
+    }
+    assert_eq!((machine.revision(), machine.tombstones(), machine.leases().len()), (5, 2, 1));
+    assert!(machine.items(None).all(|(place, item)| Mvcc::is_allowed_at(&place, Some(&item))));
+    let executor = Executor { machine, applied: 9, ..Executor::default() };
+    let arriving = Some(Arriving { executor: executor.clone(), after: None });
+    for value in
+        [Durable { arriving, ..Durable::default() }, Durable { snapshot: executor, decided: 9, ..Durable::default() }]
+    {
+        assert_eq!(format_after(tempfile::tempdir().unwrap().path(), &value), 7);
+    }
+}
+
+#[test]
+fn below_level_2_the_keys_and_records_are_the_released_ones() {
+    fn records<M: Hosted>(machine: &M) -> Vec<(Option<Vec<u8>>, Vec<u8>)> {
+        let record = |(place, item)| (M::key(&place).map(Vec::from), M::write_item(&place, &item, Vec::new()));
+        machine.items(None).map(record).collect()
+    }
+    let commands =
+        [released_put("", "users"), released_put("a", "1"), released_put("a", ""), kv::Command::Collect { keep: 0 }];
+    let mut released = Kv::default();
+    for command in &commands {
+        released.apply(command);
+        assert_eq!(records(&Mvcc::from(released.clone())), records(&released));
+    }
+    assert_eq!(broken_law::<Mvcc>(&commands.map(Command::from)), None);
+}
+
+#[test]
+fn the_votes_of_the_largest_promise_fit_a_store() {
+    let mut value = Durable::<Mvcc>::default();
+    let largest = entry(Act::Apply(put(b"k", &vec![0xff; paxos_model::mvcc::limits::REQUEST_BYTES_MAX])));
+    value.log.extend((0..64u64).map(|slot| (slot, largest.clone())));
+    value.accepted.extend((0..64u64).map(|slot| (slot, paxos_model::replica::ballot::Ballot::default())));
+    assert_eq!(format_after(tempfile::tempdir().unwrap().path(), &value), 7);
+}
+
+/// Only a later entry frees the history, so it must not keep an earlier one out.
+#[test]
+fn a_store_that_history_has_filled_takes_the_values_that_are_under_way() {
+    for (keys, fits) in [(1, true), (15, false)] {
+        let directory = tempfile::tempdir().unwrap();
+        let mut store = DiskStore::<Mvcc>::of_machine(directory.path(), "c", 1, 16 << 20).unwrap();
+        store.load().expect("it is sound");
+        let (mut value, mib) = (Durable::<Mvcc>::default(), vec![0; 1 << 20]);
+        value.snapshot.machine.raise_level(2);
+        (0..15).for_each(|turn| drop(value.snapshot.machine.apply(&put(&[turn % keys], &mib))));
+        (value.snapshot.applied, value.decided) = (1, 1);
+        store.commit(&Arc::new(value.clone())).expect("there is room");
+        value.log.insert(1, entry(Act::Apply(put(b"k", &mib))));
+        value.accepted.insert(1, value.promised);
+        assert_eq!(store.commit(&Arc::new(value)).is_ok(), fits, "with {keys} keys");
+    }
+}

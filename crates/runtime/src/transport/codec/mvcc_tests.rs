@@ -1,0 +1,57 @@
+//! The largest and the deepest messages of feature level 2.
+
+use super::{decode_for, encode_for};
+use crate::MessageOf;
+use crate::machine::Hosted;
+use paxos_model::mvcc::limits::{DEPTH_MAX, REQUEST_BYTES_MAX};
+use paxos_model::mvcc::{Call, Caller, Command, Delete, KeyRange, Mvcc, Operation as Step, Put, Request, Txn};
+use paxos_model::replica::ballot::Ballot;
+use paxos_model::replica::message::{Act, Entry, Message, Operation, OperationId, SessionId, Vote};
+use paxos_model::replica::settings::WINDOW_MAX;
+
+fn call(request: Request) -> Command {
+    Call::new(Caller::Token("a".repeat(64).into()), request).into()
+}
+
+fn promise(command: Command, count: u64) -> MessageOf<Mvcc> {
+    let id = OperationId { session: SessionId { slot: u64::MAX, position: 0 }, sequence: u64::MAX };
+    let operation = Operation::InSession { id, by_node: true, acknowledged_below: 1, act: Act::Apply(command) };
+    let (ballot, entry) = (Ballot { round: 1, node: 1.into() }, Entry::Batch([operation].into()));
+    let votes = (0..count).map(|slot| Vote { slot, ballot, entry: entry.clone() }).collect();
+    Message::Promise { ballot, first: 0, votes }
+}
+
+fn nested(depth: usize) -> Command {
+    let innermost = Txn::of(vec![Step::Delete(Delete { keys: KeyRange::all(), previous: true })]);
+    call(Request::Txn((1..depth).fold(innermost, |txn, _| Txn::of(vec![Step::Txn(txn.into())]))))
+}
+
+fn arrives(message: &MessageOf<Mvcc>) -> bool {
+    decode_for::<Mvcc>(&encode_for::<Mvcc>(message).expect("it fits")).as_ref() == Some(message)
+}
+
+#[test]
+fn the_largest_promise_fits_a_message() {
+    let put = |bytes: usize| {
+        let put = Put { key: "k".into(), value: vec![0xff; bytes].into(), ..Put::default() };
+        Request::Txn(Txn::of(vec![Step::Put(put)]))
+    };
+    let room = REQUEST_BYTES_MAX - put(0).size();
+    assert!(!Mvcc::is_allowed(&call(put(room + 1))));
+    assert!(arrives(&promise(call(put(room)), 2 * WINDOW_MAX)));
+}
+
+#[test]
+fn transactions_arrive_up_to_their_greatest_depth() {
+    assert!(arrives(&promise(nested(DEPTH_MAX), 1)));
+    assert!(!arrives(&promise(nested(DEPTH_MAX + 1), 1)));
+}
+
+#[test]
+fn endless_nesting_does_not_overflow_the_stack() {
+    let [two, three] = [2, 3].map(|depth| encode_for::<Mvcc>(&promise(nested(depth), 1)).expect("it fits"));
+    let common = two.iter().zip(&three).take_while(|(a, b)| a == b).count();
+    // A level opens with the variant, the number of compares and the number of operations.
+    let endless = [&three[..common], &three[common..common + 3].repeat(1 << 20)].concat();
+    assert_eq!(decode_for::<Mvcc>(&endless), None);
+}

@@ -1,0 +1,207 @@
+//! One call, whichever way it came: its caller and its deadline, and what ends it early.
+
+use super::KIND;
+use super::inbox::{Inbox, Source};
+use super::messages::Header;
+use super::methods::{Method, Shape};
+use super::outbox::Outbox;
+use super::status::{
+    CLIENT_GONE, Code, DEADLINE_EXCEEDED, NO_CREDENTIALS, NO_LEADER, STOPPED, Status, TOO_MANY_REQUESTS,
+};
+use crate::api::listener::{IDLE_TIMEOUT, stopped};
+use crate::service::{Caller, Context, Credentials, Service};
+use futures_util::future::OptionFuture;
+use hyper::http::HeaderMap;
+use metrics::{Counter, Histogram};
+use paxos_model::mvcc::Revision;
+use paxos_runtime::tls::ClientCertificate;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep_until};
+
+/// The most calls that a node has open.
+const CALLS_MAX: usize = 20_000;
+/// The most watches of all streams, if their keys are short.
+const WATCHES_MAX: usize = 100_000;
+/// A stream with `hasleader` ends if the node knows no leader for this long: several elections.
+const LEADERLESS_MAX: Duration = Duration::from_secs(3);
+/// Node 0 has this ID, since 0 means no member. In hexadecimal, an ID ends with the node's number.
+const FIRST_MEMBER_ID: u64 = 0x1000;
+const LOST_CERTIFICATE: Status = Code::Unavailable.of("the client's certificate has expired or was revoked");
+
+// These are looked up once, and not for each call.
+static DONE: LazyLock<Counter> = LazyLock::new(|| calls_with("done"));
+static SECONDS: LazyLock<Histogram> =
+    LazyLock::new(|| metrics::histogram!("paxos_http_request_seconds", "kind" => KIND));
+
+fn calls_with(outcome: &'static str) -> Counter {
+    metrics::counter!("paxos_http_requests_total", "kind" => KIND, "outcome" => outcome)
+}
+
+pub(super) fn member_id(node: u64) -> u64 {
+    FIRST_MEMBER_ID.saturating_add(node)
+}
+
+/// What all calls at one node share.
+pub(in crate::api) struct Api {
+    pub(super) service: Service,
+    calls: Semaphore,
+    pub(super) watches: Semaphore,
+}
+
+impl Api {
+    pub(in crate::api) fn new(service: Service) -> Arc<Api> {
+        let (calls, watches) = (Semaphore::new(CALLS_MAX), Semaphore::new(WATCHES_MAX));
+        Arc::new(Api { service, calls, watches })
+    }
+}
+
+/// What the connection says about each of its calls.
+#[derive(Clone)]
+pub(in crate::api) struct Client {
+    pub(in crate::api) certificate: Option<ClientCertificate>,
+    pub(in crate::api) is_encrypted: bool,
+    /// Whether the node closes the connection when the certificate expires or is revoked.
+    pub(in crate::api) reconnects: bool,
+}
+
+#[derive(Clone)]
+pub(super) struct Call {
+    pub(super) api: Arc<Api>,
+    pub(super) is_encrypted: bool,
+    caller: Caller,
+    /// The client's own.
+    deadline: Option<Instant>,
+    needs_leader: bool,
+    /// The certificate by which a client of gRPC is known.
+    certificate: Option<ClientCertificate>,
+}
+
+/// The value of `grpc-timeout`: up to eight digits and a unit.
+pub(super) fn parse_timeout(text: &str) -> Option<Duration> {
+    let (count, unit) = text.split_at_checked(text.len().checked_sub(1)?).filter(|(count, _)| count.len() <= 8)?;
+    let unit = match unit {
+        "H" => Duration::from_secs(3600),
+        "M" => Duration::from_secs(60),
+        "S" => Duration::from_secs(1),
+        "m" => Duration::from_millis(1),
+        "u" => Duration::from_micros(1),
+        "n" => Duration::from_nanos(1),
+        _ => return None,
+    };
+    unit.checked_mul(count.parse().ok()?)
+}
+
+impl Call {
+    pub(super) fn new(api: Arc<Api>, client: &Client, headers: &HeaderMap) -> Call {
+        // A call has few headers, and `get` would parse and hash each name.
+        let text = |name: &str| {
+            let found = headers.iter().find(|(other, _)| other.as_str() == name);
+            found.map(|(_, value)| String::from_utf8_lossy(value.as_bytes()))
+        };
+        let token = text("token").or_else(|| text("authorization")).or_else(|| text("grpc-metadata-token"));
+        let credentials = match token.as_deref().map(str::trim).filter(|token| !token.is_empty()) {
+            // Our other routes take it after "Bearer".
+            Some(token) => Credentials::Token(token.rsplit(' ').next().unwrap_or(token).into()),
+            None => client.certificate.clone().map_or(Credentials::None, Credentials::Certificate),
+        };
+        Call {
+            certificate: client.certificate.clone().filter(|_| client.reconnects),
+            api,
+            is_encrypted: client.is_encrypted,
+            caller: Caller::new(credentials),
+            deadline: text("grpc-timeout").and_then(|text| Instant::now().checked_add(parse_timeout(&text)?)),
+            needs_leader: text("hasleader").or_else(|| text("grpc-metadata-hasleader")).is_some_and(|it| it == "true"),
+        }
+    }
+
+    /// Whether the certificate has expired, or was revoked, since the client connected.
+    pub(super) fn has_lost_certificate(&self) -> bool {
+        self.certificate.as_ref().is_some_and(|certificate| certificate.holder().is_none())
+    }
+
+    pub(super) fn service(&self) -> &Service {
+        &self.api.service
+    }
+
+    /// For one operation of the service. However long the client would wait, a node that is cut off
+    /// answers soon enough for it to ask another.
+    pub(super) fn context(&self) -> Context<'_> {
+        let context = self.context_without_deadline();
+        Context { deadline: self.deadline.map_or(context.deadline, |own| own.min(context.deadline)), ..context }
+    }
+
+    /// For tidying up after the client has given up.
+    pub(super) fn context_without_deadline(&self) -> Context<'_> {
+        let deadline = Instant::now() + Duration::from_millis(self.service().default_timeout_ms.into());
+        Context { caller: &self.caller, deadline, session: None }
+    }
+
+    pub(super) fn header(&self, revision: Revision) -> Option<Header> {
+        let service = self.service();
+        let (cluster_id, member_id) = (service.cluster_id().unwrap_or(0), member_id(service.number()));
+        Some(Header { cluster_id, member_id, revision, raft_term: service.term() })
+    }
+
+    pub(super) fn inbox(&self, method: &Method, source: Source) -> Inbox {
+        let is_stream = method.shape != Shape::Unary;
+        Inbox::new(source, if is_stream { Instant::now() + IDLE_TIMEOUT } else { self.context().deadline })
+    }
+
+    /// Answers the call, and counts it. Returns whether the client must connect again.
+    pub(super) async fn run(&self, method: &Method, inbox: &mut Inbox, outbox: Outbox) -> bool {
+        let begun = Instant::now();
+        let result = tokio::select! {
+            biased;
+            () = outbox.closed() => Err(CLIENT_GONE),
+            result = self.answer(method, inbox, &outbox) => result,
+        };
+        // A client reads its renewed certificate only for a new connection.
+        let must_reconnect = result == Err(NO_CREDENTIALS) && self.has_lost_certificate();
+        let result = if must_reconnect { Err(LOST_CERTIFICATE) } else { result };
+        if result != Err(CLIENT_GONE) {
+            match &result {
+                Ok(()) => DONE.increment(1),
+                Err(error) => calls_with(error.outcome()).increment(1),
+            }
+            if method.shape == Shape::Unary {
+                SECONDS.record(begun.elapsed());
+            }
+        }
+        outbox.finish(result).await;
+        must_reconnect
+    }
+
+    async fn answer(&self, method: &Method, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
+        let _permit = self.api.calls.try_acquire().map_err(|_| TOO_MANY_REQUESTS)?;
+        if self.needs_leader && !self.service().knows_leader() {
+            return Err(NO_LEADER);
+        }
+        let answered = (method.handler)(self, inbox, outbox);
+        if method.shape == Shape::Unary {
+            // The service keeps the deadline, and says whether a write may have been done.
+            return answered.await;
+        }
+        // The box keeps the future of a unary call small.
+        Box::pin(self.until_ended(answered)).await
+    }
+
+    /// The result of a call that may take any time, unless something ends it early.
+    async fn until_ended(&self, answered: impl Future<Output = Result<(), Status>>) -> Result<(), Status> {
+        let mut stop = self.service().stop.clone();
+        let leaderless = self.needs_leader.then(|| self.service().leaderless_for(LEADERLESS_MAX));
+        tokio::select! {
+            result = answered => match result {
+                // Go clients give up a watch after this text, and resume it after any other.
+                Err(error) if error == NO_LEADER && !self.needs_leader => {
+                    Err(error.code.of("this node has lost contact with the leader: ask another one"))
+                }
+                result => result,
+            },
+            () = stopped(&mut stop) => Err(STOPPED),
+            Some(()) = OptionFuture::from(leaderless) => Err(NO_LEADER),
+            Some(()) = OptionFuture::from(self.deadline.map(sleep_until)) => Err(DEADLINE_EXCEEDED),
+        }
+    }
+}

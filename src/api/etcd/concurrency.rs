@@ -1,0 +1,232 @@
+//! The services Lock and Election. Both are the recipe that etcd's clients also follow themselves:
+//! each contender puts `NAME/LEASE`, and the key that was created first holds.
+
+use super::call::Call;
+use super::inbox::Inbox;
+use super::kv::{self, shared, transact};
+use super::messages::{
+    CampaignRequest, CampaignResponse, DeleteRangeRequest, HeaderResponse, LeaderKey, LeaderRequest, LeaderResponse,
+    LockResponse, ProclaimRequest, UnlockRequest,
+};
+use super::outbox::Outbox;
+use super::status::{Code, OUTCOME_UNKNOWN, Status};
+use crate::service::{Consistency, Error};
+use paxos_model::mvcc::{
+    self, Bytes, Compare, Delete, KeyRange, Operation, OperationResponse, Put, Range, Record, Relation, Revision,
+    SortOrder, SortTarget, Target, Txn,
+};
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::time::sleep;
+
+/// The TTL of the lease that a contender gets who names none, in seconds.
+const OWN_TTL: i64 = 60;
+/// How often a contender tries to delete its key. Without a quorum, each takes a request's time.
+const WITHDRAWALS_MAX: usize = 12;
+/// The pause between two attempts.
+const PAUSE: Duration = Duration::from_millis(100);
+const NO_LEADER_KEY: Status = Code::Unknown.of("\"leader\" field must be provided");
+
+fn contenders(name: &[u8]) -> KeyRange {
+    KeyRange::prefix(&[name, b"/"].concat())
+}
+
+/// Reads the contender that was created first, or last.
+fn one_of(name: &[u8], sort_order: SortOrder) -> Range {
+    Range { limit: 1, sort_order, sort_target: SortTarget::Create, ..Range::of(contenders(name)) }
+}
+
+fn when(key: &Bytes, target: Target, success: Vec<Operation>) -> Txn {
+    let compare = Compare { keys: KeyRange::one(key.clone()), relation: Relation::Equal, target };
+    Txn { compares: vec![compare], ..Txn::of(success) }
+}
+
+fn delete(key: &Bytes) -> Vec<Operation> {
+    vec![Operation::Delete(Delete { keys: KeyRange::one(key.clone()), previous: false })]
+}
+
+/// The first record of the last operation.
+fn last_found(mut response: mvcc::TxnResponse) -> Option<Record> {
+    match response.responses.pop()? {
+        OperationResponse::Range(range) => range.records.into_iter().next(),
+        _ => None,
+    }
+}
+
+/// Waits until one of `keys` changes after `revision`, or a compaction hides whether one has.
+async fn until_changed(call: &Call, keys: KeyRange, revision: Revision) -> Result<(), Status> {
+    let mut group = call.service().watch_group();
+    group.add(&call.context(), keys, revision + 1).await?;
+    match group.next().await.1 {
+        Ok(_) | Err(Error::Store(mvcc::Error::Compacted(_))) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Waits until `own` is the oldest contender. Returns a revision at which it was.
+async fn until_first(call: &Call, name: &[u8], own: &Record) -> Result<Revision, Status> {
+    loop {
+        let before = Range { max_create_revision: own.create_revision - 1, ..one_of(name, SortOrder::Descend) };
+        let look = when(&own.key, Target::Create(own.create_revision), vec![Operation::Range(before.into())]);
+        let seen = transact(call, look).await?;
+        if !seen.value.succeeded {
+            return Err(Code::Unknown.of("mutex: session is expired"));
+        }
+        let Some(before) = last_found(seen.value) else { return Ok(seen.revision) };
+        tokio::select! {
+            changed = until_changed(call, KeyRange::one(before.key), seen.revision) => changed?,
+            changed = until_changed(call, KeyRange::one(own.key.clone()), seen.revision) => changed?,
+        }
+    }
+}
+
+/// Makes up to `attempts` while the node has no quorum, and may yet get one.
+async fn despite_faults<T, F>(call: &Call, mut attempts: usize, attempt: impl Fn() -> F) -> Result<T, Status>
+where
+    F: Future<Output = Result<T, Status>>,
+{
+    loop {
+        attempts -= 1;
+        let result = attempt().await;
+        let is_passing = result.as_ref().is_err_and(|error| error.code == Code::Unavailable);
+        if !is_passing || attempts == 0 || call.service().is_excluded() || *call.service().stop.borrow() {
+            return result;
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+type Won = Result<(Revision, Record), Status>;
+
+/// Contends until it has won, or until nobody waits for the `answer`. Then it withdraws its key.
+async fn contend(call: Call, request: CampaignRequest, mut answer: oneshot::Sender<Won>) {
+    let own = match enter(&call, &request).await {
+        Ok(own) => own,
+        Err(error) => return drop(answer.send(Err(error))),
+    };
+    let won = tokio::select! {
+        won = despite_faults(&call, usize::MAX, || until_first(&call, &request.name, &own)) => Some(won),
+        () = answer.closed() => None,
+    };
+    if let Some(Ok(revision)) = won {
+        if answer.send(Ok((revision, own.clone()))).is_err() {
+            withdraw(&call, &request.name, &own).await;
+        }
+        return;
+    }
+    withdraw(&call, &request.name, &own).await;
+    if let Some(Err(error)) = won {
+        let _ = answer.send(Err(error));
+    }
+}
+
+/// Puts the contender's key, and returns it. A key that exists keeps its place in the queue.
+async fn enter(call: &Call, request: &CampaignRequest) -> Result<Record, Status> {
+    let lease = match request.lease {
+        0 => call.service().grant_lease(&call.context(), (0, OWN_TTL), None).await?.value.0,
+        lease => lease,
+    };
+    let sign = if lease < 0 { "-" } else { "" };
+    let key = Bytes::from([&request.name, format!("/{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat());
+    let put = Operation::Put(Put { key: key.clone(), value: request.value[..].into(), lease, ..Put::default() });
+    let get = Operation::Range(Range::of(KeyRange::one(key)).into());
+    last_found(transact(call, Txn::of(vec![put, get])).await?.value).ok_or(OUTCOME_UNKNOWN)
+}
+
+/// Deletes the key of a call that has failed. It stays if a later call with the same lease has put
+/// it again, or if an earlier one may have won with it: either would hold a lock without its key.
+async fn withdraw(call: &Call, name: &[u8], own: &Record) {
+    let mut txn = when(&own.key, Target::Mod(own.mod_revision), delete(&own.key));
+    if own.version > 1 {
+        let target = Target::Create(own.create_revision - 1);
+        let is_first = Compare { keys: contenders(name), relation: Relation::Greater, target };
+        let unless_first = Txn { compares: vec![is_first], success: Vec::new(), failure: txn.success };
+        txn.success = vec![Operation::Txn(unless_first.into())];
+    }
+    // If this fails, the key goes with its lease.
+    let attempt = || async {
+        Ok(call
+            .service()
+            .transact(&call.context_without_deadline(), txn.clone(), Consistency::Linearizable, None)
+            .await?)
+    };
+    let _ = despite_faults(call, WITHDRAWALS_MAX, attempt).await;
+}
+
+async fn win(call: &Call, request: CampaignRequest) -> Won {
+    let (answer, answered) = oneshot::channel();
+    // A task of its own, which goes on when the client gives up.
+    tokio::spawn(contend(call.clone(), request, answer));
+    answered.await.unwrap_or(Err(OUTCOME_UNKNOWN))
+}
+
+pub(super) async fn lock(call: &Call, request: CampaignRequest) -> Result<LockResponse, Status> {
+    let (revision, own) = win(call, CampaignRequest { value: bytes::Bytes::new(), ..request }).await?;
+    Ok(LockResponse { header: call.header(revision), key: shared(own.key) })
+}
+
+pub(super) async fn unlock(call: &Call, UnlockRequest { key }: UnlockRequest) -> Result<HeaderResponse, Status> {
+    Ok(HeaderResponse {
+        header: kv::delete_range(call, DeleteRangeRequest { key, ..Default::default() }).await?.header,
+    })
+}
+
+pub(super) async fn campaign(call: &Call, request: CampaignRequest) -> Result<CampaignResponse, Status> {
+    let name = request.name.clone();
+    let (revision, own) = win(call, request).await?;
+    let leader = LeaderKey { name, key: shared(own.key), rev: own.create_revision, lease: own.lease };
+    Ok(CampaignResponse { header: call.header(revision), leader: Some(leader) })
+}
+
+pub(super) async fn proclaim(call: &Call, request: ProclaimRequest) -> Result<HeaderResponse, Status> {
+    let leader = request.leader.ok_or(NO_LEADER_KEY)?;
+    let key = Bytes::from(&leader.key[..]);
+    let put = Put { key: key.clone(), value: request.value[..].into(), lease: leader.lease, ..Put::default() };
+    let done = transact(call, when(&key, Target::Create(leader.rev), vec![Operation::Put(put)])).await?;
+    let response = HeaderResponse { header: call.header(done.revision) };
+    if done.value.succeeded { Ok(response) } else { Err(Code::Unknown.of("election: not leader")) }
+}
+
+pub(super) async fn resign(call: &Call, request: ProclaimRequest) -> Result<HeaderResponse, Status> {
+    let leader = request.leader.ok_or(NO_LEADER_KEY)?;
+    let key = Bytes::from(&leader.key[..]);
+    let done = transact(call, when(&key, Target::Create(leader.rev), delete(&key))).await?;
+    Ok(HeaderResponse { header: call.header(done.revision) })
+}
+
+/// The leader at `revision`, or with 0 now, and the present revision.
+async fn leader_at(call: &Call, name: &[u8], revision: Revision) -> Result<(Option<Record>, Revision), Status> {
+    let first = Range { revision, ..one_of(name, SortOrder::Ascend) };
+    let mut found = call.service().range(&call.context(), first, Consistency::Linearizable).await?;
+    Ok((found.value.records.pop(), found.revision))
+}
+
+pub(super) async fn leader(call: &Call, request: LeaderRequest) -> Result<LeaderResponse, Status> {
+    let (leader, revision) = leader_at(call, &request.name, 0).await?;
+    let leader = leader.ok_or(Code::Unknown.of("election: no leader"))?;
+    Ok(LeaderResponse { header: call.header(revision), kv: Some(leader.into()) })
+}
+
+/// Sends each leader, and each value that it proclaims.
+pub(super) async fn observe(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
+    let LeaderRequest { name } = inbox.only().await?;
+    let (mut leader, mut revision) = leader_at(call, &name, 0).await?;
+    let mut group = call.service().watch_group();
+    group.add(&call.context(), contenders(&name), revision + 1).await?;
+    outbox.open()?;
+    let (mut events, mut shown) = (Vec::new().into_iter(), None);
+    loop {
+        if leader.is_some() && leader != shown {
+            outbox.send(LeaderResponse { header: call.header(revision), kv: leader.clone().map(Into::into) }).await?;
+            shown.clone_from(&leader);
+        }
+        let Some(mvcc::Event { record, .. }) = events.next() else {
+            events = group.next().await.1?.events.into_iter();
+            continue;
+        };
+        if leader.as_ref().is_none_or(|leader| leader.key == record.key) && record.mod_revision > revision {
+            revision = record.mod_revision;
+            leader = leader_at(call, &name, revision).await?.0;
+        }
+    }
+}

@@ -1,0 +1,361 @@
+//! The two encodings of a message: protobuf, by `prost`, and the gateway's JSON.
+//!
+//! Two bytes of either can stand for a hundred in memory. So the fields of a request are counted,
+//! and its depth is measured, before anything is allocated for them.
+
+use base64::Engine;
+use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE_NO_PAD};
+use bytes::Bytes;
+use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
+use serde_json::Value;
+use std::fmt::Write;
+
+/// The most fields of a request. The largest transaction has less than half as many.
+const FIELDS_MAX: usize = 1 << 16;
+/// The deepest request. A nested transaction takes two levels, and in JSON three.
+const DEPTH_MAX: usize = 64;
+
+/// The names of an enum's values, by their numbers.
+type Names = &'static [&'static str];
+
+pub(super) trait Message: prost::Message + Field + Default + 'static {}
+
+/// What the node sends.
+pub(super) trait Answer: Send + 'static {
+    fn protobuf_len(&self) -> usize;
+
+    fn write_protobuf(&self, to: &mut Vec<u8>);
+
+    fn into_json(self, to: &mut String);
+}
+
+impl<M: Message> Answer for M {
+    fn protobuf_len(&self) -> usize {
+        self.encoded_len()
+    }
+
+    fn write_protobuf(&self, to: &mut Vec<u8>) {
+        self.encode_raw(to);
+    }
+
+    fn into_json(self, to: &mut String) {
+        self.write_json(&[], to);
+    }
+}
+
+/// What a message consists of.
+pub(super) trait Field: Sized {
+    fn write_json(&self, names: Names, to: &mut String);
+
+    fn from_json(value: Value, names: Names) -> Result<Self, String>;
+
+    /// Counts the fields within `protobuf`, which is one occurrence of this field.
+    fn count(_protobuf: &[u8], _depth: usize, _fields: &mut usize) -> Result<(), String> {
+        Ok(())
+    }
+}
+
+fn check_size(depth: usize, fields: usize) -> Result<(), String> {
+    if depth > DEPTH_MAX {
+        return Err(format!("it nests deeper than {DEPTH_MAX} levels"));
+    }
+    if fields > FIELDS_MAX { Err(format!("it has more than {FIELDS_MAX} fields")) } else { Ok(()) }
+}
+
+/// Counts the fields of a message, and hands those that may be messages to `inner`.
+pub(super) fn count_fields(
+    mut protobuf: &[u8],
+    depth: usize,
+    fields: &mut usize,
+    inner: fn(u32, &[u8], usize, &mut usize) -> Result<(), String>,
+) -> Result<(), String> {
+    while !protobuf.is_empty() {
+        *fields += 1;
+        check_size(depth, *fields)?;
+        let (tag, kind) = decode_key(&mut protobuf).map_err(|error| error.to_string())?;
+        if kind != WireType::LengthDelimited {
+            skip_field(kind, tag, &mut protobuf, DecodeContext::default()).map_err(|error| error.to_string())?;
+            continue;
+        }
+        let length = decode_varint(&mut protobuf).map_err(|error| error.to_string())?;
+        let parts = usize::try_from(length).ok().and_then(|length| protobuf.split_at_checked(length));
+        let (field, rest) = parts.ok_or("a field is longer than its message")?;
+        inner(tag, field, depth + 1, fields)?;
+        protobuf = rest;
+    }
+    Ok(())
+}
+
+pub(super) fn from_protobuf<M: Message>(protobuf: Bytes) -> Result<M, String> {
+    M::count(&protobuf, 1, &mut 0)?;
+    M::decode(protobuf).map_err(|error| error.to_string())
+}
+
+/// Reads an object whose end a [`JsonScanner`] has found.
+pub(super) fn from_json<M: Message>(json: &[u8]) -> Result<M, String> {
+    M::from_json(serde_json::from_slice(json).map_err(|error| error.to_string())?, &[])
+}
+
+/// Finds the end of a JSON object that arrives in pieces, and looks at each byte once.
+#[derive(Default)]
+pub(super) struct JsonScanner {
+    scanned: usize,
+    depth: usize,
+    fields: usize,
+    is_in_string: bool,
+    is_escaped: bool,
+}
+
+impl JsonScanner {
+    /// The length of the object at the start of `json` once it is whole. `json` only grows between
+    /// calls.
+    pub(super) fn length(&mut self, json: &[u8]) -> Result<Option<usize>, String> {
+        for byte in &json[self.scanned..] {
+            self.scanned += 1;
+            match byte {
+                _ if self.is_escaped => self.is_escaped = false,
+                b'\\' if self.is_in_string => self.is_escaped = true,
+                b'"' if self.depth > 0 => self.is_in_string = !self.is_in_string,
+                _ if self.is_in_string || byte.is_ascii_whitespace() => {}
+                _ if self.depth == 0 && *byte != b'{' => return Err("it is no JSON object".into()),
+                b'{' | b'[' | b',' => {
+                    self.depth += usize::from(*byte != b',');
+                    self.fields += 1;
+                    check_size(self.depth, self.fields)?;
+                }
+                b'}' | b']' if self.depth == 1 => return Ok(Some(std::mem::take(self).scanned)),
+                b'}' | b']' => self.depth -= 1,
+                _ => {}
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// Whether `key` is the `name` of a field, as it is or in camel case.
+pub(super) fn is_name(key: &str, name: &str) -> bool {
+    let capital = |part: &'_ str| part[..1].to_ascii_uppercase() + &part[1..];
+    let camel = |(first, rest): (&str, &str)| first.to_owned() + &rest.split('_').map(capital).collect::<String>();
+    key == name
+        || !key.contains('_') && key.len() < name.len() && name.split_once('_').is_some_and(|it| key == camel(it))
+}
+
+fn expected(what: &str) -> String {
+    format!("must be {what}")
+}
+
+/// A number, which may be in a string, and may have a fraction or an exponent if it is whole.
+fn integer<T: TryFrom<i128>>(value: &Value) -> Result<T, String> {
+    let text = value.as_str().map_or_else(|| value.as_number().map(ToString::to_string), |text| Some(text.into()));
+    let exact = |number: &f64| number.fract() == 0.0 && number.abs() < 2_f64.powi(53);
+    let parse = |text: String| text.parse().ok().or_else(|| text.parse().ok().filter(exact).map(|it| it as i128));
+    text.and_then(parse).and_then(|number| T::try_from(number).ok()).ok_or_else(|| expected("a whole number in range"))
+}
+
+/// Numbers of 64 bits are strings, since not every reader of JSON has such numbers.
+macro_rules! integers {
+    ($($type:ty: $format:literal),*) => {$(
+        impl Field for $type {
+            fn write_json(&self, _: Names, to: &mut String) {
+                let _ = write!(to, $format, self);
+            }
+
+            fn from_json(value: Value, _: Names) -> Result<Self, String> {
+                integer(&value)
+            }
+        }
+    )*};
+}
+
+integers!(i64: "\"{}\"", u64: "\"{}\"", u32: "{}");
+
+/// An enum. As in etcd, an unknown name is ignored.
+impl Field for i32 {
+    fn write_json(&self, names: Names, to: &mut String) {
+        let _ = write!(to, "\"{}\"", names[*self as usize]);
+    }
+
+    fn from_json(value: Value, names: Names) -> Result<Self, String> {
+        match value.as_str() {
+            Some(name) => Ok(names.iter().position(|known| *known == name).unwrap_or(0) as i32),
+            None => integer(&value),
+        }
+    }
+}
+
+impl Field for bool {
+    fn write_json(&self, _: Names, to: &mut String) {
+        let _ = write!(to, "{self}");
+    }
+
+    fn from_json(value: Value, _: Names) -> Result<Self, String> {
+        value.as_bool().ok_or_else(|| expected("true or false"))
+    }
+}
+
+impl Field for String {
+    fn write_json(&self, _: Names, to: &mut String) {
+        let _ = write!(to, "{}", Value::from(self.as_str()));
+    }
+
+    fn from_json(value: Value, _: Names) -> Result<Self, String> {
+        if let Value::String(text) = value { Ok(text) } else { Err(expected("a string")) }
+    }
+}
+
+impl Field for Bytes {
+    fn write_json(&self, _: Names, to: &mut String) {
+        to.push('"');
+        STANDARD.encode_string(self, to);
+        to.push('"');
+    }
+
+    fn from_json(value: Value, _: Names) -> Result<Self, String> {
+        let mut text = String::from_json(value, &[])?;
+        // Encoders for mail break their lines, and Go's decoder takes that.
+        if text.contains(['\n', '\r']) {
+            text.retain(|character| !matches!(character, '\n' | '\r'));
+        }
+        let text = text.trim_end_matches('=');
+        let decoded = STANDARD_NO_PAD.decode(text).or_else(|_| URL_SAFE_NO_PAD.decode(text));
+        decoded.map(Bytes::from).map_err(|_| expected("base64"))
+    }
+}
+
+impl<T: Field> Field for Box<T> {
+    fn write_json(&self, names: Names, to: &mut String) {
+        T::write_json(self, names, to);
+    }
+
+    fn from_json(value: Value, names: Names) -> Result<Self, String> {
+        T::from_json(value, names).map(Box::new)
+    }
+
+    fn count(protobuf: &[u8], depth: usize, fields: &mut usize) -> Result<(), String> {
+        T::count(protobuf, depth, fields)
+    }
+}
+
+impl<T: Field> Field for Option<T> {
+    fn write_json(&self, names: Names, to: &mut String) {
+        self.iter().for_each(|field| field.write_json(names, to));
+    }
+
+    fn from_json(value: Value, names: Names) -> Result<Self, String> {
+        T::from_json(value, names).map(Some)
+    }
+
+    fn count(protobuf: &[u8], depth: usize, fields: &mut usize) -> Result<(), String> {
+        T::count(protobuf, depth, fields)
+    }
+}
+
+impl<T: Field> Field for Vec<T> {
+    fn write_json(&self, names: Names, to: &mut String) {
+        to.push('[');
+        for field in self {
+            separate(to);
+            field.write_json(names, to);
+        }
+        to.push(']');
+    }
+
+    fn from_json(value: Value, names: Names) -> Result<Self, String> {
+        let Value::Array(values) = value else { return Err(expected("a list")) };
+        values.into_iter().map(|value| T::from_json(value, names)).collect()
+    }
+
+    fn count(protobuf: &[u8], depth: usize, fields: &mut usize) -> Result<(), String> {
+        T::count(protobuf, depth, fields)
+    }
+}
+
+fn separate(to: &mut String) {
+    if !to.ends_with(['{', '[']) {
+        to.push(',');
+    }
+}
+
+/// Writes a field of an object, unless it is zero, false or empty.
+pub(super) fn write_field<T: Field + Default + PartialEq>(name: &str, field: &T, names: Names, to: &mut String) {
+    if *field != T::default() {
+        separate(to);
+        to.extend(["\"", name, "\":"]);
+        field.write_json(names, to);
+    }
+}
+
+/// Declares messages. A field is `TAG name: kind`, or `TAG name "its name in JSON": kind`.
+///
+/// The members of a `oneof` are declared as plain fields, which is the same on the wire.
+macro_rules! messages {
+    ($($name:ident { $($tag:tt $field:ident $($json:literal)?: $kind:ident $(($($of:tt)*))?),* $(,)? })*) => {
+        $(messages!(@next $name [] $(($tag $field [$($json,)? stringify!($field)] $kind $($($of)*)?))*);)*
+    };
+    (@next $name:ident $done:tt ($tag:tt $field:ident $json:tt $($kind:tt)*) $($rest:tt)*) => {
+        messages!(@kind ($($kind)*) $name $done $tag $field $json $($rest)*);
+    };
+    (@kind (int64) $($rest:tt)*) => { messages!(@add (int64) (i64) [] $($rest)*); };
+    (@kind (uint64) $($rest:tt)*) => { messages!(@add (uint64) (u64) [] $($rest)*); };
+    (@kind (uint32) $($rest:tt)*) => { messages!(@add (uint32) (u32) [] $($rest)*); };
+    (@kind (bool) $($rest:tt)*) => { messages!(@add (bool) (bool) [] $($rest)*); };
+    (@kind (string) $($rest:tt)*) => { messages!(@add (string) (String) [] $($rest)*); };
+    (@kind (bytes) $($rest:tt)*) => { messages!(@add (bytes = "bytes") (Bytes) [] $($rest)*); };
+    (@kind (one_of $($names:ident)*) $($rest:tt)*) => { messages!(@add (int32) (i32) [$($names)*] $($rest)*); };
+    (@kind (any_of $($names:ident)*) $($rest:tt)*) => {
+        messages!(@add (int32, repeated) (Vec<i32>) [$($names)*] $($rest)*);
+    };
+    (@kind (list string) $($rest:tt)*) => { messages!(@add (string, repeated) (Vec<String>) [] $($rest)*); };
+    (@kind (list bytes) $($rest:tt)*) => { messages!(@add (bytes = "bytes", repeated) (Vec<Bytes>) [] $($rest)*); };
+    (@kind (list $of:ident) $($rest:tt)*) => { messages!(@add (message, repeated) (Vec<$of>) [] $($rest)*); };
+    (@kind (boxed $of:ident) $($rest:tt)*) => {
+        messages!(@add (message, optional, boxed) (Option<Box<$of>>) [] $($rest)*);
+    };
+    (@kind ($of:ident) $($rest:tt)*) => { messages!(@add (message, optional) (Option<$of>) [] $($rest)*); };
+    (@add $prost:tt $type:tt $names:tt $name:ident [$($done:tt)*] $tag:tt $field:ident $json:tt $($rest:tt)*) => {
+        messages!(@next $name [$($done)* ($prost $type $names $tag $field $json)] $($rest)*);
+    };
+    (@next $name:ident [$((
+        ($($prost:tt)*) ($($type:tt)*) [$($names:ident)*] $tag:tt $field:ident [$json:expr $(, $_:expr)?]
+    ))*]) => {
+        #[derive(Clone, PartialEq, prost::Message)]
+        pub(super) struct $name {
+            $(#[prost($($prost)*, tag = $tag)] pub(super) $field: $($type)*,)*
+        }
+
+        impl encoding::Message for $name {}
+
+        #[allow(unused, reason = "a message may have no fields")]
+        impl encoding::Field for $name {
+            fn write_json(&self, _: &[&str], to: &mut String) {
+                to.push('{');
+                $(encoding::write_field($json, &self.$field, &[$(stringify!($names)),*], to);)*
+                to.push('}');
+            }
+
+            fn from_json(value: Value, _: &[&str]) -> Result<Self, String> {
+                let Value::Object(fields) = value else { return Err("must be an object".into()) };
+                let mut message = Self::default();
+                for (key, value) in fields.into_iter().filter(|(_, value)| !value.is_null()) {
+                    $(if encoding::is_name(&key, $json) {
+                        let field = encoding::Field::from_json(value, &[$(stringify!($names)),*]);
+                        message.$field = field.map_err(|why| format!("{key}: {why}"))?;
+                        continue;
+                    })*
+                }
+                Ok(message)
+            }
+
+            fn count(protobuf: &[u8], depth: usize, fields: &mut usize) -> Result<(), String> {
+                encoding::count_fields(protobuf, depth, fields, |tag, inner, depth, fields| {
+                    $(if tag == $tag {
+                        return <$($type)* as encoding::Field>::count(inner, depth, fields);
+                    })*
+                    Ok(())
+                })
+            }
+        }
+    };
+}
+
+pub(super) use messages;

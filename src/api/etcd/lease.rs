@@ -1,0 +1,69 @@
+//! The service Lease.
+
+use super::call::Call;
+use super::inbox::Inbox;
+use super::kv::shared;
+use super::messages::{
+    Empty, HeaderResponse, LeaseGrantRequest, LeaseId, LeaseLeasesResponse, LeaseResponse, LeaseTimeToLiveRequest,
+    LeaseTimeToLiveResponse,
+};
+use super::outbox::Outbox;
+use super::status::Status;
+use crate::service::Consistency;
+use futures_util::FutureExt;
+use paxos_model::mvcc::limits::LEASE_BATCH_MAX;
+
+pub(super) async fn grant(call: &Call, request: LeaseGrantRequest) -> Result<LeaseResponse, Status> {
+    let granted = call.service().grant_lease(&call.context(), (request.id, request.ttl), None).await?;
+    let (id, ttl) = granted.value;
+    Ok(LeaseResponse { header: call.header(granted.revision), id, ttl })
+}
+
+pub(super) async fn revoke(call: &Call, request: LeaseId) -> Result<HeaderResponse, Status> {
+    let done = call.service().revoke_lease(&call.context(), request.id, None).await?;
+    Ok(HeaderResponse { header: call.header(done.revision) })
+}
+
+pub(super) async fn keep_alive(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
+    outbox.open()?;
+    let mut ended = None;
+    while ended.is_none() {
+        let Some(LeaseId { id }) = inbox.receive().await? else { break };
+        // A client sends the renewals of all its leases together, and they share a slot of the log.
+        let mut ids = vec![id];
+        while ids.len() < LEASE_BATCH_MAX && ended.is_none() {
+            match inbox.receive().now_or_never() {
+                Some(Ok(Some(LeaseId { id }))) => ids.push(id),
+                Some(last) => ended = Some(last.map(drop)),
+                None => break,
+            }
+        }
+        let renewed = call.service().renew_leases(&call.context(), ids.clone(), None).await?;
+        for (id, ttl) in ids.into_iter().zip(renewed.value) {
+            outbox.send(LeaseResponse { header: call.header(renewed.revision), id, ttl: ttl.unwrap_or(0) }).await?;
+        }
+    }
+    ended.unwrap_or(Ok(()))
+}
+
+pub(super) async fn time_to_live(
+    call: &Call,
+    LeaseTimeToLiveRequest { id, keys }: LeaseTimeToLiveRequest,
+) -> Result<LeaseTimeToLiveResponse, Status> {
+    let found = call.service().lease(&call.context(), id, keys, Consistency::Linearizable).await?;
+    let mut response =
+        LeaseTimeToLiveResponse { header: call.header(found.revision), id, ttl: -1, ..Default::default() };
+    if let Some(lease) = found.value {
+        // A timer that has just begun has counted nothing yet, and some of the TTL has passed.
+        response.ttl = (lease.remaining as i64).min(lease.ttl - 1);
+        response.granted_ttl = lease.ttl;
+        response.keys = lease.keys.into_iter().map(shared).collect();
+    }
+    Ok(response)
+}
+
+pub(super) async fn list(call: &Call, _: Empty) -> Result<LeaseLeasesResponse, Status> {
+    let found = call.service().leases(&call.context(), Consistency::Linearizable).await?;
+    let leases = found.value.into_iter().map(|id| LeaseId { id }).collect();
+    Ok(LeaseLeasesResponse { header: call.header(found.revision), leases })
+}

@@ -1,0 +1,109 @@
+//! The service Maintenance.
+
+use super::VERSION;
+use super::call::{Call, member_id};
+use super::cluster::members;
+use super::inbox::Inbox;
+use super::messages::{
+    AlarmMember, AlarmRequest, AlarmResponse, Empty, HashResponse, HealthResponse, MoveLeaderRequest, RevisionRequest,
+    SnapshotResponse, StatusResponse,
+};
+use super::outbox::Outbox;
+use super::status::{Code, Status};
+use crate::service::{BackupFormat, Consistency, Standing};
+use sha2::{Digest, Sha256};
+
+const ACTIVATE: i32 = 1;
+const NO_SPACE: i32 = 1;
+const SERVING: i32 = 1;
+/// etcdctl takes a snapshot only if it is whole blocks of this many bytes, and their SHA-256.
+const BLOCK_BYTES: usize = 512;
+/// The most bytes in one message of a snapshot.
+const BLOB_BYTES: usize = 32 << 10;
+
+pub(super) async fn status(call: &Call, _: Empty) -> Result<StatusResponse, Status> {
+    let (service, own) = (call.service(), call.service().number());
+    let summary = service.summary(&call.context()).await?;
+    let members = members(call, Consistency::Local).await?;
+    let (replica, size) = (summary.replica, summary.store_bytes.unwrap_or(0) as i64);
+    let alarm = replica.full.then(|| format!("memberID:{} alarm:NOSPACE ", member_id(own)));
+    let no_leader = replica.leader.is_none().then(|| "etcdserver: no leader".to_owned());
+    Ok(StatusResponse {
+        header: call.header(summary.revision),
+        version: VERSION.into(),
+        db_size: size,
+        db_size_in_use: size,
+        leader: replica.leader.map_or(0, |leader| member_id(usize::from(leader) as u64)),
+        raft_index: replica.decided,
+        raft_applied_index: replica.applied,
+        raft_term: service.term(),
+        errors: no_leader.into_iter().chain(alarm).collect(),
+        is_learner: members.iter().any(|member| member.node == own && member.standing != Standing::Voter),
+    })
+}
+
+/// gRPC's own check of health. As in etcd, it says only that the process serves.
+pub(super) async fn health(_: &Call, _: Empty) -> Result<HealthResponse, Status> {
+    Ok(HealthResponse { status: SERVING })
+}
+
+/// A node has an alarm for as long as it is full. So there is none to raise, and none to disarm.
+pub(super) async fn alarm(call: &Call, request: AlarmRequest) -> Result<AlarmResponse, Status> {
+    let summary = call.service().summary(&call.context()).await?;
+    if request.action == ACTIVATE && request.alarm != 0 {
+        return Err(Code::Unimplemented.of("alarms begin and end by themselves: `kv status` shows a full node"));
+    }
+    let alarm = AlarmMember { member_id: member_id(call.service().number()), alarm: NO_SPACE };
+    let alarms = (summary.replica.full && request.action == 0).then_some(alarm).into_iter().collect();
+    Ok(AlarmResponse { header: call.header(summary.revision), alarms })
+}
+
+pub(super) async fn hash(call: &Call, _: Empty) -> Result<HashResponse, Status> {
+    Ok(HashResponse { compact_revision: 0, ..hash_kv(call, RevisionRequest::default()).await? })
+}
+
+pub(super) async fn hash_kv(call: &Call, request: RevisionRequest) -> Result<HashResponse, Status> {
+    let found = call.service().checksum(&call.context(), request.revision).await?;
+    let (hash, compact_revision) = found.value;
+    Ok(HashResponse { header: call.header(found.revision), hash, compact_revision })
+}
+
+pub(super) async fn move_leader(call: &Call, request: MoveLeaderRequest) -> Result<Empty, Status> {
+    let (service, context) = (call.service(), call.context());
+    if service.summary(&context).await?.replica.role != "leader" {
+        return Err(Code::FailedPrecondition.of("etcdserver: not leader"));
+    }
+    let members = members(call, Consistency::Local).await?;
+    let to = members.iter().find(|it| member_id(it.node) == request.target_id && it.standing == Standing::Voter);
+    let to = to.ok_or(Code::FailedPrecondition.of("etcdserver: bad leader transferee"))?;
+    service.move_leader(&context, Some(to.node)).await?;
+    Ok(Empty {})
+}
+
+/// The store reuses its free pages, and has nothing to defragment.
+pub(super) async fn defragment(call: &Call, _: Empty) -> Result<Empty, Status> {
+    call.service().check_administrator(&call.context()).await?;
+    Ok(Empty {})
+}
+
+/// A backup, then empty lines up to a whole block, then the SHA-256 of both.
+pub(super) async fn snapshot(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
+    let Empty {} = inbox.only().await?;
+    let (mut length, mut sum) = (0, Sha256::new());
+    // The size is not known ahead. Clients that look at this number stop at 0.
+    let send =
+        |blob: &[u8], remaining_bytes| outbox.send(SnapshotResponse { remaining_bytes, blob: blob.to_vec().into() });
+    for part in call.service().backup(&call.context(), BackupFormat::Whole).await? {
+        let part = part?;
+        length += part.len();
+        sum.update(&part);
+        for blob in part.chunks(BLOB_BYTES) {
+            send(blob, 1).await?;
+        }
+        tokio::task::yield_now().await;
+    }
+    let mut last = vec![b'\n'; length.next_multiple_of(BLOCK_BYTES) - length];
+    sum.update(&last);
+    last.extend(sum.finalize());
+    send(&last, 0).await
+}

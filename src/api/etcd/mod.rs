@@ -1,0 +1,36 @@
+//! etcd's v3 API, over gRPC and as its JSON gateway. `docs/etcd.md` lists what differs from etcd.
+//!
+//! `grpc.rs` and `gateway.rs` turn a request into a [`call::Call`] with an inbox and an outbox of
+//! messages, and find its handler in [`methods::METHODS`]. A handler, in the file of its service,
+//! translates to the [`Service`](crate::service::Service) and back, and knows neither encoding.
+//!
+//! gRPC is spoken directly on `h2`, with `prost` for the messages. `tonic` would buffer without a
+//! budget for the whole node, and can't give up on a client that grants no window.
+
+mod auth;
+mod call;
+mod cluster;
+mod concurrency;
+mod encoding;
+pub(super) mod events;
+mod gateway;
+pub(super) mod grpc;
+mod inbox;
+mod kv;
+mod lease;
+mod maintenance;
+mod messages;
+mod methods;
+mod outbox;
+mod status;
+#[cfg(test)]
+mod tests;
+mod watch;
+
+pub(super) use call::Api;
+
+/// The version of etcd whose behaviour this is. Clients choose features by it: Kubernetes relies
+/// on the progress of watches from 3.5.13 on.
+pub(super) const VERSION: &str = "3.5.30";
+/// The label `kind` of the metrics.
+pub(super) const KIND: &str = "etcd";

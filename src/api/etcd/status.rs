@@ -1,0 +1,137 @@
+//! How a call fails. Clients recognize etcd's errors by their whole text, so those are exact.
+//!
+//! A write whose outcome is unknown gets [`OUTCOME_UNKNOWN`], as in etcd. It must never get
+//! [`Code::DeadlineExceeded`]: after that, Go clients repeat any call while they have time left.
+
+use crate::service::{Error, Rejection, Unavailable};
+use paxos_model::mvcc;
+use std::borrow::Cow;
+
+/// The codes of gRPC.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Code {
+    Unknown = 2,
+    InvalidArgument = 3,
+    DeadlineExceeded = 4,
+    NotFound = 5,
+    PermissionDenied = 7,
+    ResourceExhausted = 8,
+    FailedPrecondition = 9,
+    OutOfRange = 11,
+    Unimplemented = 12,
+    Internal = 13,
+    Unavailable = 14,
+    Unauthenticated = 16,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Status {
+    pub(super) code: Code,
+    pub(super) message: Cow<'static, str>,
+}
+
+pub(super) const NO_LEADER: Status = Code::Unavailable.of("etcdserver: no leader");
+pub(super) const STOPPED: Status = Code::Unavailable.of("etcdserver: server stopped");
+pub(super) const TOO_MANY_REQUESTS: Status = Code::ResourceExhausted.of("etcdserver: too many requests");
+pub(super) const OUTCOME_UNKNOWN: Status = Code::Unavailable.of("etcdserver: request timed out");
+pub(super) const DEADLINE_EXCEEDED: Status = Code::DeadlineExceeded.of("context deadline exceeded");
+pub(super) const KEY_NOT_FOUND: Status = Code::InvalidArgument.of("etcdserver: key not found");
+pub(super) const LEASE_NOT_FOUND: Status = Code::NotFound.of("etcdserver: requested lease not found");
+pub(super) const MEMBER_NOT_FOUND: Status = Code::NotFound.of("etcdserver: member not found");
+pub(super) const COMPACTED: Status = Code::OutOfRange.of("etcdserver: mvcc: required revision has been compacted");
+pub(super) const NO_CREDENTIALS: Status = Code::InvalidArgument.of("etcdserver: user name is empty");
+/// Nobody receives it.
+pub(super) const CLIENT_GONE: Status = Code::Unknown.of("the client is gone");
+
+impl Code {
+    pub(super) const fn of(self, message: &'static str) -> Status {
+        Status { code: self, message: Cow::Borrowed(message) }
+    }
+
+    pub(super) fn because(self, message: impl ToString) -> Status {
+        Status { code: self, message: message.to_string().into() }
+    }
+
+    /// The status that the gateway answers with.
+    pub(super) fn http(self) -> u16 {
+        match self {
+            Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => 400,
+            Code::Unauthenticated => 401,
+            Code::PermissionDenied => 403,
+            Code::NotFound => 404,
+            Code::ResourceExhausted => 429,
+            Code::Unknown | Code::Internal => 500,
+            Code::Unimplemented => 501,
+            Code::Unavailable => 503,
+            Code::DeadlineExceeded => 504,
+        }
+    }
+}
+
+impl Status {
+    /// The label `outcome` of the metrics.
+    pub(super) fn outcome(&self) -> &'static str {
+        match self.code {
+            _ if *self == OUTCOME_UNKNOWN => "unknown",
+            Code::Unavailable | Code::ResourceExhausted => "refused",
+            Code::DeadlineExceeded => "unknown",
+            Code::Internal => "error",
+            Code::Unknown => "conflict",
+            _ => "malformed",
+        }
+    }
+}
+
+impl From<mvcc::Error> for Status {
+    fn from(error: mvcc::Error) -> Status {
+        use mvcc::Error as E;
+        let invalid = |text| Code::InvalidArgument.of(text);
+        match error {
+            E::EmptyKey => invalid("etcdserver: key is not provided"),
+            E::RequestTooLarge => invalid("etcdserver: request is too large"),
+            E::TooManyOperations => invalid("etcdserver: too many operations in txn request"),
+            E::DuplicateKey => invalid("etcdserver: duplicate key given in txn request"),
+            E::KeyNotFound => KEY_NOT_FOUND,
+            E::ValueProvided => invalid("etcdserver: value is provided"),
+            E::LeaseProvided => invalid("etcdserver: lease is provided"),
+            E::LeaseNotFound => LEASE_NOT_FOUND,
+            E::LeaseExists => Code::FailedPrecondition.of("etcdserver: lease already exists"),
+            E::TtlTooLarge => Code::OutOfRange.of("etcdserver: too large lease TTL"),
+            E::Compacted(_) => COMPACTED,
+            E::FutureRevision => Code::OutOfRange.of("etcdserver: mvcc: required revision is a future revision"),
+            E::TooManyLeases | E::LeaseFull | E::TooManyKeys | E::ReplyTooLarge(_) => {
+                Code::ResourceExhausted.because(error)
+            }
+            _ => Code::InvalidArgument.because(error),
+        }
+    }
+}
+
+impl From<Error> for Status {
+    fn from(error: Error) -> Status {
+        match error {
+            Error::Store(error) => error.into(),
+            Error::Rejected(rejection, why) => match rejection {
+                Rejection::NoCredentials => NO_CREDENTIALS,
+                Rejection::UnknownCaller => Code::Unauthenticated.of("etcdserver: invalid auth token"),
+                Rejection::Denied => Code::PermissionDenied.of("etcdserver: permission denied"),
+                Rejection::LevelTooLow => Code::FailedPrecondition.because(why),
+                Rejection::NoSuchNode => MEMBER_NOT_FOUND,
+                _ => Code::InvalidArgument.because(why),
+            },
+            Error::Unavailable(kind, why) => match kind {
+                Unavailable::Busy => TOO_MANY_REQUESTS,
+                Unavailable::NoLeader => NO_LEADER,
+                Unavailable::Stopping => STOPPED,
+                Unavailable::StoreFull => Code::ResourceExhausted.of("etcdserver: mvcc: database space exceeded"),
+                Unavailable::TooFewVoters | Unavailable::WrongAddress => {
+                    Code::FailedPrecondition.because(format!("{why}. `kv member` has the option --force"))
+                }
+                _ => Code::Unavailable.because(why),
+            },
+            Error::Unknown(..) => OUTCOME_UNKNOWN,
+            Error::Outdated => Code::Unavailable.because(error),
+            Error::ConditionFailed(_) | Error::Internal(_) => Code::Internal.because(error),
+        }
+    }
+}

@@ -1,0 +1,241 @@
+//! The service Watch: one stream carries any number of watches.
+//!
+//! The store decides what each watch is shown, and what its progress is. The revision in the header
+//! of events or of progress is one up to which all events were sent.
+
+use super::call::Call;
+use super::events::{DELETE, Events, PUT, fitting, kind};
+use super::inbox::{Inbox, MESSAGE_MAX};
+use super::kv::key_range;
+use super::messages::{WatchCreateRequest, WatchRequest, WatchResponse};
+use super::outbox::Outbox;
+use super::status::{COMPACTED, Code, Status, TOO_MANY_REQUESTS};
+use crate::api::listener::IDLE_TIMEOUT;
+use crate::service::{Error, Polled, WatchGroup};
+use paxos_model::mvcc::{self, Revision};
+use std::collections::BTreeMap;
+use std::pin::pin;
+use tokio::sync::SemaphorePermit;
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
+
+/// The ID in an answer that is about no watch, or about all.
+const NO_ID: i64 = -1;
+/// A watch counts once more for each such part of its keys, in bytes.
+const KEY_BYTES_EACH: usize = 256;
+/// The most bytes of events in a fragment.
+const FRAGMENT_BYTES: usize = MESSAGE_MAX / 2;
+/// How many batches each watch may need to catch up before a request for progress is dropped.
+const CATCH_UP_MAX: usize = 16;
+const NEVER_USED: Status = Code::Unavailable.of("the stream has had no watch");
+
+struct Watch<'a> {
+    id: i64,
+    /// Whether the client has chosen the ID.
+    is_named: bool,
+    /// Whether it wants puts, and deletions.
+    wants: [bool; 2],
+    wants_progress: bool,
+    takes_fragments: bool,
+    /// Whether it has had no event since the last time for progress.
+    is_quiet: bool,
+    _permit: SemaphorePermit<'a>,
+}
+
+struct Stream<'a> {
+    call: &'a Call,
+    outbox: &'a Outbox,
+    group: WatchGroup,
+    /// By their numbers in `group`.
+    watches: BTreeMap<u64, Watch<'a>>,
+    /// The numbers by ID.
+    numbers: BTreeMap<i64, u64>,
+    next_id: i64,
+    has_had_watch: bool,
+}
+
+pub(super) async fn watch(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
+    outbox.open()?;
+    let (group, every) = (call.service().watch_group(), call.service().progress_interval);
+    let mut stream = Stream {
+        call,
+        outbox,
+        group,
+        watches: BTreeMap::new(),
+        numbers: BTreeMap::new(),
+        next_id: 0,
+        has_had_watch: false,
+    };
+    let mut ticks = interval_at(Instant::now() + every, every);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut has_requests, mut needs_ticks) = (true, false);
+    let mut unused = pin!(sleep(IDLE_TIMEOUT));
+    // Watches go on after the last request, and a stream after its last watch.
+    loop {
+        tokio::select! {
+            request = inbox.receive::<WatchRequest>(), if has_requests => match request? {
+                Some(WatchRequest { create_request: Some(create), .. }) => {
+                    if create.progress_notify && !std::mem::replace(&mut needs_ticks, true) {
+                        ticks.reset();
+                    }
+                    stream.create(create).await?;
+                }
+                Some(WatchRequest { cancel_request: Some(cancel), .. }) => stream.cancel(cancel.watch_id).await?,
+                Some(WatchRequest { progress_request: Some(_), .. }) => stream.report_all().await?,
+                Some(_) => {}
+                None => has_requests = false,
+            },
+            polled = stream.group.next() => stream.deliver(polled).await?,
+            _ = ticks.tick(), if needs_ticks => stream.report_quiet().await?,
+            // Otherwise a stranger, whose watches are refused, could keep the connection for ever.
+            () = &mut unused, if !stream.has_had_watch => return Err(NEVER_USED),
+        }
+    }
+}
+
+/// Why a watch is canceled, as Go clients expect it, or else the error that ends its stream.
+fn reason(call: &Call, error: Error) -> Result<String, Status> {
+    let cancels = matches!(error, Error::Rejected(..) | Error::Store(_)) && !call.has_lost_certificate();
+    let status = Status::from(error);
+    if cancels { Ok(format!("rpc error: code = {:?} desc = {}", status.code, status.message)) } else { Err(status) }
+}
+
+impl Stream<'_> {
+    fn response(&self, watch_id: i64, revision: Revision) -> WatchResponse {
+        WatchResponse { header: self.call.header(revision), watch_id, ..WatchResponse::default() }
+    }
+
+    async fn refuse(&self, revision: Revision, cancel_reason: String) -> Result<(), Status> {
+        let response = self.response(NO_ID, revision);
+        self.outbox.send(WatchResponse { created: true, canceled: true, cancel_reason, ..response }).await
+    }
+
+    async fn create(&mut self, request: WatchCreateRequest) -> Result<(), Status> {
+        let keys = key_range(if request.key.is_empty() { &[0] } else { &request.key }, &request.range_end);
+        let weight = 1 + (keys.key.len() + keys.end.len()) / KEY_BYTES_EACH;
+        let permit = self.call.api.watches.try_acquire_many(weight as u32).ok();
+        let mistake = match () {
+            () if request.start_revision < 0 => Some(COMPACTED.message),
+            () if !keys.contains(&keys.key) => Some("mvcc: watcher range is empty".into()),
+            () if request.watch_id != 0 && self.numbers.contains_key(&request.watch_id) => {
+                Some("mvcc: duplicate watch ID provided on the WatchStream".into())
+            }
+            () => None,
+        };
+        let context = self.call.context();
+        let added = match (mistake, permit) {
+            (None, Some(permit)) => {
+                self.group.add(&context, keys, request.start_revision, request.prev_kv).await.map(|it| (it, permit))
+            }
+            (mistake, _) => match self.call.service().revision(&context).await {
+                Ok(revision) => {
+                    return self.refuse(revision, mistake.unwrap_or(TOO_MANY_REQUESTS.message).into()).await;
+                }
+                Err(error) => Err(error),
+            },
+        };
+        let (added, permit) = match added {
+            Ok(added) => added,
+            Err(error) => return self.refuse(0, reason(self.call, error)?).await,
+        };
+        let mut id = request.watch_id;
+        if id == 0 {
+            while self.numbers.contains_key(&self.next_id) {
+                self.next_id += 1;
+            }
+            (id, self.next_id) = (self.next_id, self.next_id + 1);
+        }
+        let watch = Watch {
+            id,
+            is_named: request.watch_id != 0,
+            wants: [PUT, DELETE].map(|kind| !request.filters.contains(&kind)),
+            wants_progress: request.progress_notify,
+            takes_fragments: request.fragment,
+            is_quiet: true,
+            _permit: permit,
+        };
+        self.has_had_watch = true;
+        self.numbers.insert(id, added.value);
+        self.watches.insert(added.value, watch);
+        self.outbox.send(WatchResponse { created: true, ..self.response(id, added.revision) }).await
+    }
+
+    fn remove(&mut self, id: i64) -> Option<Revision> {
+        let number = self.numbers.remove(&id)?;
+        self.watches.remove(&number);
+        Some(self.group.remove(number))
+    }
+
+    async fn cancel(&mut self, id: i64) -> Result<(), Status> {
+        let Some(known) = self.remove(id) else { return Ok(()) };
+        let revision = self.call.service().revision(&self.call.context()).await.unwrap_or(known);
+        self.outbox.send(WatchResponse { canceled: true, ..self.response(id, revision) }).await
+    }
+
+    /// Sends the events of a batch, or says why its watch has ended.
+    async fn deliver(&mut self, (number, batch): Polled) -> Result<(), Status> {
+        let Some(watch) = self.watches.get_mut(&number) else { return Ok(()) };
+        let (id, takes_fragments) = (watch.id, watch.takes_fragments);
+        let batch = match batch {
+            Ok(batch) => batch,
+            Err(error) => return self.end(number, error).await,
+        };
+        let mut events = batch.events;
+        events.retain(|event| watch.wants[kind(event) as usize]);
+        watch.is_quiet &= events.is_empty();
+        while !events.is_empty() {
+            let rest = events.split_off(if takes_fragments { fitting(&events, FRAGMENT_BYTES) } else { events.len() });
+            let head = WatchResponse { fragment: !rest.is_empty(), ..self.response(id, batch.cursor.next - 1) };
+            self.outbox.send(Events { head, events: std::mem::replace(&mut events, rest) }).await?;
+        }
+        Ok(())
+    }
+
+    async fn end(&mut self, number: u64, error: Error) -> Result<(), Status> {
+        let Watch { id, is_named, .. } = self.watches[&number];
+        // As in etcd, such an ID stays in use until the client cancels it.
+        if is_named && matches!(error, Error::Store(mvcc::Error::Compacted(_))) {
+            self.group.remove(number);
+        } else {
+            self.remove(id);
+        }
+        let mut response = WatchResponse { canceled: true, ..self.response(id, 0) };
+        match error {
+            Error::Store(mvcc::Error::Compacted(oldest)) => response.compact_revision = oldest,
+            _ => response.cancel_reason = reason(self.call, error)?,
+        }
+        self.outbox.send(response).await
+    }
+
+    /// Reports the progress of each watch that wants it and has been quiet.
+    async fn report_quiet(&mut self) -> Result<(), Status> {
+        let is_due = |watch: &mut Watch<'_>| std::mem::replace(&mut watch.is_quiet, true) && watch.wants_progress;
+        let due = self.watches.iter_mut().filter_map(|(number, watch)| is_due(watch).then_some((*number, watch.id)));
+        for (number, id) in due.collect::<Vec<_>>() {
+            let Some(batch) = self.group.poll(number) else { continue };
+            match batch.as_ref().ok().filter(|batch| batch.events.is_empty()).and_then(|batch| batch.progress) {
+                Some(revision) => self.outbox.send(self.response(id, revision)).await?,
+                None => self.deliver((number, batch)).await?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Reports the revision that all watches have reached. As in etcd, nothing is reported if there
+    /// is no watch, or one that lags or starts in the future.
+    async fn report_all(&mut self) -> Result<(), Status> {
+        self.group.catch_up(&self.call.context()).await;
+        for _ in 0..CATCH_UP_MAX {
+            let (batches, progress) = self.group.poll_all();
+            let has_moved = !batches.is_empty();
+            for polled in batches {
+                self.deliver(polled).await?;
+            }
+            match progress {
+                Some(revision) => return self.outbox.send(self.response(NO_ID, revision)).await,
+                None if has_moved => {}
+                None => break,
+            }
+        }
+        Ok(())
+    }
+}

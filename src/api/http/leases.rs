@@ -1,0 +1,91 @@
+//! `/leases`: leases, with which keys are deleted unless somebody keeps renewing them.
+
+use super::encoding::{Encoding, base64};
+use super::errors::{ErrorCode, HttpError};
+use super::keys::idempotency_key;
+use super::records::{Form, answer, answer_read, check_text, signed};
+use super::request::HttpRequest;
+use super::response::Handled;
+use crate::service::{Error, Service};
+use paxos_model::mvcc::{self, Bytes, LeaseId};
+use paxos_runtime::util::strict_json::Object;
+use serde::Deserialize;
+use serde_json::json;
+
+fn parse_id(text: &str) -> Result<LeaseId, HttpError> {
+    let why = || format!("the lease is {text:?}, and must be a whole number of 64 bits with a sign");
+    text.parse().map_err(|_| HttpError::new(ErrorCode::BadParameter, why()))
+}
+
+fn not_found() -> Error {
+    mvcc::Error::LeaseNotFound.into()
+}
+
+/// `POST /leases`: grants a lease.
+pub(super) async fn grant(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Body {
+        ttl: u64,
+        #[serde(default)]
+        id: LeaseId,
+    }
+
+    request.allow_parameters(&[])?;
+    let Object(Body { ttl, id }) = request.json(r#"{"ttl": seconds, "id": whole number, or none}"#)?;
+    let context = request.context_in_session()?;
+    let granted = service.grant_lease(&context, (id, signed(ttl)), idempotency_key(request)?).await?;
+    let (id, ttl) = granted.value;
+    Ok(answer(&granted, &json!({"lease": id, "ttl": ttl})))
+}
+
+/// The lease in the path of a request that takes neither parameters nor a body.
+fn only_id(request: &HttpRequest, rest: &str) -> Result<LeaseId, HttpError> {
+    request.allow_parameters(&[])?;
+    if request.has_body()? {
+        return Err(HttpError::new(ErrorCode::BadBody, "this takes no body: a lease keeps the TTL of its grant"));
+    }
+    parse_id(rest)
+}
+
+/// `PUT /leases/{id}`: begins the time to live again.
+pub(super) async fn renew(service: &Service, request: &HttpRequest, rest: &str) -> Handled {
+    let id = only_id(request, rest)?;
+    let renewed = service.renew_leases(&request.context_in_session()?, vec![id], idempotency_key(request)?).await?;
+    Ok(answer(&renewed, &json!({"lease": id, "ttl": renewed.value[0].ok_or_else(not_found)?})))
+}
+
+/// `DELETE /leases/{id}`: ends a lease, and deletes its keys.
+pub(super) async fn revoke(service: &Service, request: &HttpRequest, rest: &str) -> Handled {
+    let id = only_id(request, rest)?;
+    let done = service.revoke_lease(&request.context_in_session()?, id, idempotency_key(request)?).await?;
+    Ok(answer(&done, &json!({"lease": id, "revision": done.revision})))
+}
+
+/// `GET /leases/{id}`: the time that a lease has left, and perhaps its keys.
+pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) -> Handled {
+    request.allow_parameters(&["keys", "consistency", "encoding"])?;
+    let (id, wants_keys, encoding) = (parse_id(rest)?, request.flag("keys")?, Encoding::of(request)?);
+    let mut found = service.lease(&request.context(), id, wants_keys, request.consistency()?).await?;
+    let lease = found.value.take().ok_or_else(not_found)?;
+    answer_read(request, lease.keys.iter().map(|key| key.len()).sum(), move || {
+        check_text(encoding, &lease.keys)?;
+        let mut body = json!({"lease": id, "ttl": lease.ttl, "remaining": lease.remaining});
+        let shown = |key: &Bytes| match Form::of(encoding, key) {
+            Form::Text(text) => text.to_owned(),
+            Form::Base64 | Form::NotText => base64(key),
+        };
+        if wants_keys {
+            body["keys"] = lease.keys.iter().map(shown).collect();
+        }
+        Ok(answer(&found, &body))
+    })
+    .await
+}
+
+/// `GET /leases`: the IDs of all leases.
+pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+    request.allow_parameters(&["consistency"])?;
+    let found = service.leases(&request.context(), request.consistency()?).await?;
+    Ok(answer(&found, &json!({"leases": found.value})))
+}

@@ -1,0 +1,152 @@
+//! `/range` and `/compact`: keys at a revision, and the end of old revisions.
+
+use super::encoding::Encoding;
+use super::errors::{ErrorCode, HttpError};
+use super::keys::idempotency_key;
+use super::records::{Shown, answer, answer_read, check_text, key_range, signed};
+use super::request::HttpRequest;
+use super::response::Handled;
+use crate::service::Service;
+use paxos_model::mvcc::{Range, RangeResponse, Record, Revision, SortOrder, SortTarget};
+use paxos_runtime::util::strict_json::{Object, present};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+/// The parameters of `/range`.
+const PARAMETERS: &[&str] = &[
+    "key",
+    "prefix",
+    "end",
+    "limit",
+    "revision",
+    "sort",
+    "order",
+    "keys_only",
+    "count_only",
+    "min_mod_revision",
+    "max_mod_revision",
+    "min_create_revision",
+    "max_create_revision",
+    "consistency",
+    "encoding",
+];
+
+/// A range as a client names it: in the parameters of `/range`, or in a `get` of a transaction.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct Get {
+    #[serde(deserialize_with = "present")]
+    key: Option<String>,
+    #[serde(deserialize_with = "present")]
+    prefix: Option<String>,
+    #[serde(deserialize_with = "present")]
+    end: Option<String>,
+    limit: u64,
+    revision: u64,
+    #[serde(deserialize_with = "present")]
+    sort: Option<String>,
+    #[serde(deserialize_with = "present")]
+    order: Option<String>,
+    keys_only: bool,
+    count_only: bool,
+    min_mod_revision: u64,
+    max_mod_revision: u64,
+    min_create_revision: u64,
+    max_create_revision: u64,
+}
+
+impl Get {
+    fn of_parameters(request: &HttpRequest) -> Result<Get, HttpError> {
+        let text = |name| request.parameter(name).map(|text| text.map(str::to_owned));
+        let number = |name| request.number(name).map(Option::unwrap_or_default);
+        Ok(Get {
+            key: text("key")?,
+            prefix: text("prefix")?,
+            end: text("end")?,
+            limit: number("limit")?,
+            revision: number("revision")?,
+            sort: text("sort")?,
+            order: text("order")?,
+            keys_only: request.flag("keys_only")?,
+            count_only: request.flag("count_only")?,
+            min_mod_revision: number("min_mod_revision")?,
+            max_mod_revision: number("max_mod_revision")?,
+            min_create_revision: number("min_create_revision")?,
+            max_create_revision: number("max_create_revision")?,
+        })
+    }
+
+    pub(super) fn parse(&self, encoding: Encoding) -> Result<Range, String> {
+        Ok(Range {
+            keys: key_range(encoding, [&self.key, &self.prefix, &self.end].map(Option::as_deref))?,
+            limit: signed(self.limit),
+            revision: signed(self.revision),
+            // Never `SortOrder::None`, which sorts only the first keys.
+            sort_order: match self.order.as_deref() {
+                None | Some("ascend") => SortOrder::Ascend,
+                Some("descend") => SortOrder::Descend,
+                Some(other) => return Err(format!("order is {other:?}, and must be ascend or descend")),
+            },
+            sort_target: match self.sort.as_deref() {
+                None | Some("key") => SortTarget::Key,
+                Some("version") => SortTarget::Version,
+                Some("create") => SortTarget::Create,
+                Some("mod") => SortTarget::Mod,
+                Some("value") => SortTarget::Value,
+                Some(other) => {
+                    return Err(format!("sort is {other:?}, and must be key, version, create, mod or value"));
+                }
+            },
+            keys_only: self.keys_only,
+            count_only: self.count_only,
+            min_mod_revision: signed(self.min_mod_revision),
+            max_mod_revision: signed(self.max_mod_revision),
+            min_create_revision: signed(self.min_create_revision),
+            max_create_revision: signed(self.max_create_revision),
+        })
+    }
+}
+
+/// What a range has found.
+#[derive(Serialize)]
+pub(super) struct Found<'a> {
+    revision: Revision,
+    count: i64,
+    more: bool,
+    records: Vec<Shown<'a>>,
+}
+
+impl Found<'_> {
+    pub(super) fn new(encoding: Encoding, range: &RangeResponse) -> Found<'_> {
+        let RangeResponse { revision, records, more, count } = range;
+        Found { revision: *revision, count: *count, more: *more, records: Shown::all(encoding, records) }
+    }
+}
+
+/// `GET /range`: the records of a range of keys.
+pub(super) async fn range(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+    request.allow_parameters(PARAMETERS)?;
+    let encoding = Encoding::of(request)?;
+    let range = Get::of_parameters(request)?.parse(encoding);
+    let range = range.map_err(|why| HttpError::new(ErrorCode::BadParameter, why))?;
+    let found = service.range(&request.context(), range, request.consistency()?).await?;
+    answer_read(request, found.value.records.iter().map(Record::size).sum(), move || {
+        check_text(encoding, found.value.records.iter().flat_map(|record| [&record.key, &record.value]))?;
+        Ok(answer(&found, &Found::new(encoding, &found.value)))
+    })
+    .await
+}
+
+/// `POST /compact`: makes the revisions below one unreadable.
+pub(super) async fn compact(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Body {
+        revision: u64,
+    }
+
+    request.allow_parameters(&[])?;
+    let Object(Body { revision }) = request.json(r#"{"revision": whole number}"#)?;
+    let done = service.compact(&request.context_in_session()?, signed(revision), idempotency_key(request)?).await?;
+    Ok(answer(&done, &json!({"revision": done.revision})))
+}

@@ -1,0 +1,229 @@
+//! Reads a running etcd through its JSON gateway, for `kv import`. Nothing here writes to etcd.
+//!
+//! The gateway gives 64-bit numbers as strings, and leaves out all that is zero or empty.
+
+use super::import_options::ImportTask;
+use super::output::Exit;
+use paxos::model::mvcc::{KeyRange, LeaseId, Record, Revision};
+use paxos_client::answer::Failure;
+use paxos_client::nodes::{Client, Credentials, from_base64, to_base64};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// The longest answer that is read, in bytes. A longer page is requested again with fewer keys.
+const ANSWER_BYTES_MAX: u64 = 32 << 20;
+/// Pages grow or shrink towards this many bytes of keys and values.
+const PAGE_BYTES: usize = 2 << 20;
+/// The most keys of a page. etcd holds a whole page in its memory, and the next keys may be large.
+const PAGE_KEYS_MAX: usize = 2048;
+/// How many times a request is sent before the import gives up. A page has one key by then.
+const ATTEMPTS: u32 = 6;
+/// The pause between two attempts.
+const PAUSE: Duration = Duration::from_millis(500);
+/// Characters of a foreign answer that a message shows.
+const SHOWN: usize = 200;
+/// What helps if the gateway cannot be used.
+const DETOUR: &str = "Or save a snapshot of etcd, start a temporary etcd from it, and import that one";
+
+/// Why a request to etcd has failed.
+enum Fault {
+    /// Another attempt may succeed.
+    Passing(String),
+    /// The answer has more than [`ANSWER_BYTES_MAX`].
+    TooLong,
+    /// etcd refuses the request, with this message.
+    Refused(String),
+    /// The answer is none of etcd's gateway. It has this status, and begins with this text.
+    Foreign(u16, String),
+}
+
+/// One member of etcd.
+pub(super) struct Etcd {
+    client: Client,
+    /// The name and the password of the user.
+    login: Option<(String, String)>,
+    token: Option<String>,
+    /// How many keys the next page may have.
+    page_keys: usize,
+}
+
+impl Etcd {
+    /// Makes sure that an etcd answers, and logs in.
+    pub(super) fn connect(task: &ImportTask, timeout_ms: u32) -> Result<Etcd, Exit> {
+        let (address, tls) = task.address().map_err(Failure::Usage)?;
+        let login = task.login().map_err(Failure::Usage)?;
+        let client = Client::new(std::slice::from_ref(&address), timeout_ms, Credentials { token: None, tls });
+        let mut etcd = Etcd { client, login, token: None, page_keys: 16 };
+        let hint = if address.starts_with("https:") {
+            "The options for etcd's TLS are --etcd-cacert, --etcd-cert and --etcd-key"
+        } else {
+            "If etcd has TLS, give --etcd-cacert, and perhaps --etcd-cert and --etcd-key"
+        };
+        match etcd.send("GET", "/version", String::new()) {
+            Ok(version) if version["etcdserver"].is_string() => {}
+            Err(Fault::Passing(why)) => return Err(Exit::new(1, format!("etcd at {address}: {why}. {hint}"))),
+            Err(Fault::Foreign(400, text)) if text.contains("HTTPS") => {
+                return Err(Exit::new(1, format!("{address} answers {text:?}. {hint}")));
+            }
+            _ => return Err(Exit::new(1, format!("{address} is no etcd: it does not answer /version as etcd does"))),
+        }
+        etcd.log_in().map_err(|fault| etcd.explain(fault))?;
+        Ok(etcd)
+    }
+
+    /// The present revision, and the number of keys at `revision`. 0 stands for the present one.
+    pub(super) fn count(&mut self, revision: Revision) -> Result<(Revision, u64), Exit> {
+        let body = json!({"key": "AA==", "range_end": "AA==", "count_only": true, "revision": revision.to_string()});
+        let answer = self.call("/v3/kv/range", |_| body.clone())?;
+        let present = number(&answer["header"]["revision"]).filter(|present| *present > 0);
+        present.zip(number(&answer["count"]).map(i64::unsigned_abs)).ok_or_else(|| self.malformed())
+    }
+
+    /// The first keys of `range` at `revision`, and whether it has more.
+    pub(super) fn page(&mut self, range: &KeyRange, revision: Revision) -> Result<(Vec<Record>, bool), Exit> {
+        let (key, end, at) = (to_base64(&range.key), to_base64(&range.end), revision.to_string());
+        let answer =
+            self.call("/v3/kv/range", |limit| json!({"key": key, "range_end": end, "revision": at, "limit": limit}))?;
+        let records: Vec<Record> = list(&answer["kvs"], record).ok_or_else(|| self.malformed())?;
+        let has_more = answer["more"] == true;
+        // Otherwise the next page could be this one again.
+        let advances = !(has_more && records.is_empty()) && records.iter().all(|record| range.contains(&record.key));
+        if !advances || !records.is_sorted_by(|first, second| first.key < second.key) {
+            return Err(self.malformed());
+        }
+        if let Some(bytes_each) = records.iter().map(Record::size).sum::<usize>().checked_div(records.len()) {
+            self.page_keys = (PAGE_BYTES / bytes_each).clamp(1, PAGE_KEYS_MAX.min(2 * self.page_keys));
+        }
+        Ok((records, has_more))
+    }
+
+    /// The IDs of the present leases.
+    pub(super) fn leases(&mut self) -> Result<Vec<LeaseId>, Exit> {
+        let answer = self.call("/v3/lease/leases", |_| json!({}))?;
+        list(&answer["leases"], |lease| number(&lease["ID"])).ok_or_else(|| self.malformed())
+    }
+
+    /// The TTL with which a lease was granted, or `None` if it has ended.
+    pub(super) fn granted_ttl(&mut self, lease: LeaseId) -> Result<Option<i64>, Exit> {
+        let answer = self.call("/v3/lease/timetolive", |_| json!({"ID": lease.to_string()}))?;
+        let ttl = number(&answer["grantedTTL"]).ok_or_else(|| self.malformed())?;
+        Ok((ttl > 0).then_some(ttl))
+    }
+
+    fn log_in(&mut self) -> Result<(), Fault> {
+        let Some((name, password)) = &self.login else { return Ok(()) };
+        let body = json!({"name": name, "password": password}).to_string();
+        self.token = None;
+        match self.send("POST", "/v3/auth/authenticate", body) {
+            Ok(answer) => self.token = answer["token"].as_str().map(str::to_owned),
+            Err(Fault::Refused(why)) if why.ends_with("authentication is not enabled") => self.login = None,
+            Err(fault) => return Err(fault),
+        }
+        Ok(())
+    }
+
+    /// Sends a request until it is answered. `body` is told how many keys a page may have.
+    fn call(&mut self, path: &str, body: impl Fn(usize) -> Value) -> Result<Value, Exit> {
+        let mut attempt = 1;
+        loop {
+            let fault = match self.send("POST", path, body(self.page_keys).to_string()) {
+                // An answer without fields would pass for one of zeros: no keys, or an ended lease.
+                Ok(answer) => return if answer["header"].is_object() { Ok(answer) } else { Err(self.malformed()) },
+                Err(fault) => fault,
+            };
+            match fault {
+                _ if attempt == ATTEMPTS => return Err(self.explain(fault)),
+                Fault::Refused(why) if why.ends_with("invalid auth token") || why.ends_with("auth store is old") => {
+                    self.log_in().map_err(|fault| self.explain(fault))?;
+                }
+                Fault::TooLong => {}
+                Fault::Passing(_) => std::thread::park_timeout(PAUSE),
+                Fault::Refused(_) | Fault::Foreign(..) => return Err(self.explain(fault)),
+            }
+            // The page may also have been too large for the time.
+            self.page_keys = self.page_keys.div_ceil(8);
+            attempt += 1;
+        }
+    }
+
+    fn send(&self, method: &'static str, path: &str, body: String) -> Result<Value, Fault> {
+        let mut request = self.client.request(method, path, |_| true);
+        request.body = body;
+        request.headers.push(("content-type", "application/json".into()));
+        request.headers.extend(self.token.iter().map(|token| ("authorization", token.clone())));
+        let fetched = self.client.endpoints[0].fetch(&request, ANSWER_BYTES_MAX);
+        let (status, bytes) = fetched.map_err(|failure| Fault::Passing(Exit::from(failure).why.unwrap_or_default()))?;
+        let bytes = bytes.ok_or(Fault::TooLong)?;
+        let answer: Value = serde_json::from_slice(&bytes).unwrap_or_default();
+        // Both versions of the gateway have these two fields in an error. Their statuses differ.
+        match (answer["code"].as_u64(), answer["message"].as_str()) {
+            _ if status == 200 && answer.is_object() => Ok(answer),
+            // gRPC's DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED and UNAVAILABLE.
+            (Some(4 | 8 | 14), Some(why)) => Err(Fault::Passing(why.to_owned())),
+            (Some(_), Some(why)) => Err(Fault::Refused(why.to_owned())),
+            _ => Err(Fault::Foreign(status, String::from_utf8_lossy(&bytes).trim().chars().take(SHOWN).collect())),
+        }
+    }
+
+    fn explain(&self, fault: Fault) -> Exit {
+        let (status, what) = match fault {
+            Fault::Refused(why) if why.ends_with("has been compacted") => {
+                let remedy = "Stop what compacts it, such as Kubernetes' API servers, and import the present revision";
+                (5, format!("has compacted the revision that is being copied. {remedy}"))
+            }
+            Fault::Refused(why) if why.ends_with("user name is empty") => {
+                (2, "has authentication enabled: give --etcd-user".into())
+            }
+            Fault::Refused(why) if why.ends_with("permission denied") => {
+                (2, "does not let this user read all keys and leases: give one with the role root".into())
+            }
+            Fault::Refused(why) => (2, format!("refuses: {why}")),
+            Fault::Foreign(404, _) => {
+                let remedy = "Start it with --enable-grpc-gateway, which is off if etcd has a configuration file";
+                (1, format!("has no JSON gateway under /v3: it is off, or etcd is older than 3.4. {remedy}. {DETOUR}"))
+            }
+            Fault::Foreign(400, text) if text.starts_with("CommonName") => {
+                let cause = "has authentication enabled, so its JSON gateway takes no certificate with a common name";
+                (2, format!("{cause}. Give a certificate without one, and --etcd-user. {DETOUR}"))
+            }
+            Fault::Foreign(status, text) => (1, format!("answers with status {status}: {text:?}")),
+            Fault::Passing(why) if why.starts_with("connection ") && !why.starts_with("connection refused") => {
+                let cause = "With TLS the gateway needs a server certificate that is also valid for clients";
+                (1, format!("is not reached by its own JSON gateway: {why}. {cause}. {DETOUR}"))
+            }
+            Fault::Passing(why) => (1, format!("is unavailable: {why}")),
+            Fault::TooLong => (2, format!("answers with more than {ANSWER_BYTES_MAX} bytes for one key or its leases")),
+        };
+        Exit::new(status, format!("etcd at {} {what}", self.client.endpoints[0].address))
+    }
+
+    fn malformed(&self) -> Exit {
+        Exit::new(1, format!("{} gives an answer that etcd would not give", self.client.endpoints[0].address))
+    }
+}
+
+fn number(field: &Value) -> Option<i64> {
+    match field {
+        Value::Null => Some(0),
+        Value::String(text) => text.parse().ok(),
+        other => other.as_i64(),
+    }
+}
+
+fn list<T>(field: &Value, element: impl Fn(&Value) -> Option<T>) -> Option<Vec<T>> {
+    if field.is_null() { Some(Vec::new()) } else { field.as_array()?.iter().map(element).collect() }
+}
+
+fn record(fields: &Value) -> Option<Record> {
+    let version = number(&fields["version"]).filter(|version| *version > 0)?;
+    Some(Record {
+        key: from_base64(&fields["key"])?.into(),
+        value: if fields["value"].is_null() { Vec::new() } else { from_base64(&fields["value"])? }.into(),
+        create_revision: number(&fields["create_revision"])?,
+        mod_revision: number(&fields["mod_revision"])?,
+        version,
+        lease: number(&fields["lease"])?,
+        // As if the key had been written here as often.
+        ver: version.unsigned_abs(),
+    })
+}

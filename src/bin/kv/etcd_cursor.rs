@@ -1,0 +1,112 @@
+//! Chooses the range of each page that `kv import` reads from etcd.
+//!
+//! etcd counts all keys of a range, whatever the limit. With ranges that have no end, an import
+//! would take quadratic time. So a range ends where the leading bits of its start change. A full
+//! page shows how many bits make a range of a few pages. Each range that runs out makes the next
+//! one wider, which crosses the gaps between keys in few requests.
+
+use paxos::model::mvcc::{KeyRange, Record};
+
+/// A range has this many leading bits fewer than the keys of the last full page had in common.
+const SPARE_BITS: usize = 4;
+
+/// The keys that are still to be read.
+pub(super) struct Cursor {
+    start: Vec<u8>,
+    /// How many leading bits the keys of the next range share with `start`.
+    bits: usize,
+    /// How many bits are dropped if that range runs out.
+    widening: usize,
+}
+
+impl Cursor {
+    /// Before the first key.
+    pub(super) fn new() -> Cursor {
+        Cursor { start: vec![0], bits: 0, widening: 1 }
+    }
+
+    /// The range of the next page.
+    pub(super) fn range(&self) -> KeyRange {
+        let mut prefix = self.start.clone();
+        prefix.resize(self.bits.div_ceil(8), 0);
+        let unused_bits = 8 * prefix.len() - self.bits;
+        if let Some(last) = prefix.last_mut() {
+            *last |= (1 << unused_bits) - 1;
+        }
+        KeyRange { key: self.start.clone().into(), end: KeyRange::prefix(&prefix).end }
+    }
+
+    /// Moves past a `page` of [`Cursor::range`]. `has_more` says whether that range has further
+    /// keys. Returns `None` after the last range.
+    pub(super) fn after(self, page: &[Record], has_more: bool) -> Option<Cursor> {
+        if let Some((first, last)) = page.first().zip(page.last()).filter(|_| has_more) {
+            let bits = common_bits(&first.key, &last.key).saturating_sub(SPARE_BITS);
+            return Some(Cursor { start: [&last.key[..], &[0]].concat(), bits, widening: 1 });
+        }
+        let (start, bits) = (self.range().end.to_vec(), self.bits.saturating_sub(self.widening));
+        (start != [0]).then_some(Cursor { start, bits, widening: 2 * self.widening })
+    }
+}
+
+fn common_bits(first: &[u8], second: &[u8]) -> usize {
+    let bytes = first.iter().zip(second).take_while(|(first, second)| first == second).count();
+    let differing = first.get(bytes).zip(second.get(bytes));
+    8 * bytes + differing.map_or(0, |(first, second)| (first ^ second).leading_zeros() as usize)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Reads all keys as from etcd. Returns the number of requests, and of the keys that it counts.
+    fn read(mut keys: Vec<Vec<u8>>, limit: usize) -> (usize, usize) {
+        keys.sort();
+        keys.dedup();
+        let records: Vec<_> = keys.into_iter().map(|key| Record { key: key.into(), ..Record::default() }).collect();
+        let (mut next, mut read, mut requests, mut counted) = (Some(Cursor::new()), Vec::new(), 0, 0);
+        while let Some(cursor) = next {
+            let range = cursor.range();
+            let rest = &records[records.partition_point(|record| record.key < range.key)..];
+            let count = rest.partition_point(|record| range.contains(&record.key));
+            let page = &rest[..count.min(limit)];
+            read.extend_from_slice(page);
+            (requests, counted) = (requests + 1, counted + count);
+            next = cursor.after(page, count > limit);
+        }
+        assert!(read == records, "{} of {} keys were read", read.len(), records.len());
+        (requests, counted)
+    }
+
+    #[test]
+    fn every_key_is_read_once() {
+        let bytes = [0, 1, 0x7f, 0x80, 0xfe, 0xff];
+        let longer = |keys: &Vec<Vec<u8>>| {
+            Some(keys.iter().flat_map(|key| bytes.map(|byte| [&key[..], &[byte]].concat())).collect())
+        };
+        let keys: Vec<_> = std::iter::successors(Some(vec![Vec::new()]), longer).skip(1).take(4).flatten().collect();
+        for (step, limit) in [(1, 1), (1, 2), (1, 7), (5, 1), (5, 3), (37, 2), (2000, 1)] {
+            read(keys.iter().step_by(step).cloned().collect(), limit);
+        }
+        assert_eq!(read(Vec::new(), 1), (1, 0));
+    }
+
+    #[test]
+    fn requests_and_counted_keys_are_in_proportion_to_the_keys() {
+        const KEYS: usize = 50_000;
+        const LIMIT: usize = 50;
+        fn scattered(number: u64) -> u64 {
+            number.wrapping_mul(0x9e37_79b9_7f4a_7c15)
+        }
+        let kinds: [fn(u64) -> Vec<u8>; 4] = [
+            |number| format!("key/{number:012}").into(),
+            |number| format!("{number}").into(),
+            |number| scattered(number).to_be_bytes().into(),
+            |number| format!("/registry/pods/team-{}/web-{:x}", number % 70, scattered(number)).into(),
+        ];
+        for (kind, key) in kinds.into_iter().enumerate() {
+            let (requests, counted) = read((0..KEYS as u64).map(key).collect(), LIMIT);
+            // Ranges without an end would count each key 500 times.
+            assert!(requests <= 3 * KEYS / LIMIT && counted <= 50 * KEYS, "kind {kind}: {requests}, {counted}");
+        }
+    }
+}

@@ -1,0 +1,253 @@
+//! `kv import`: copies a running etcd into an empty cluster.
+//!
+//! It first reads etcd into a temporary backup, and then restores that. So etcd need keep the
+//! revision only while it is read, and nothing is written unless all of it was read and fits.
+
+#![allow(clippy::disallowed_types, reason = "this is where files are")]
+
+use super::etcd::Etcd;
+use super::etcd_cursor::Cursor;
+use super::import_options::ImportTask;
+use super::output::{self, Exit};
+use super::saved::Saved;
+use super::{backup, restore};
+use paxos::backup::format2::{Line, Reader, Writer};
+use paxos::model::mvcc::limits::{KEY_BYTES_MAX, KEYS_MAX, LEASES_MAX, REQUEST_BYTES_MAX};
+use paxos::model::mvcc::{LeaseId, Record, Request, Restore, Revision};
+use paxos_client::answer::Failure;
+use paxos_client::nodes::Client;
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, BufWriter};
+use std::time::{Duration, Instant};
+
+/// The least time between two lines of progress.
+const PROGRESS_PAUSE: Duration = Duration::from_secs(1);
+
+/// Imports, and prints a summary.
+pub(crate) fn run(client: &Client, task: &ImportTask) -> Result<(), Exit> {
+    let mut etcd = Etcd::connect(task, client.timeout_ms).map_err(before_writing)?;
+    // The restore would refuse, too, but only after etcd was read.
+    if restore::is_below_level_2(client) {
+        let why = "an import needs feature level 2. Upgrade all nodes, and run `kv upgrade finish`";
+        return Err(before_writing(Exit::new(1, why)));
+    }
+    if !task.resume {
+        restore::refuse_unless_empty(client)?;
+    }
+    let (file, found) = read(&mut etcd, task.revision).map_err(before_writing)?;
+    let mut saved = Saved::from(file);
+    if task.resume {
+        refuse_unless_part(client, &mut saved, &found).map_err(before_writing)?;
+    }
+    let mut progress = Progress::new("wrote", found.keys, "keys");
+    let bad_copy = |why| Failure::Refused(format!("nothing was written, since the copy of etcd {why}"));
+    let restored = restore::load(client, saved, bad_copy, task.resume, &mut |done| progress.show(done))?;
+    warn_of_writes(&mut etcd, found.revision);
+    output::note("etcd's users and roles are not copied");
+    if task.etcd_user.is_some() || task.etcd_cert.is_some() {
+        restore::warn_if_open(client, "you gave credentials for etcd");
+    }
+    output::print_written(&json!({
+        "revision": found.revision,
+        "imported": restored["restored"],
+        "present": restored["present"],
+        "expired": found.expired,
+        "leases": found.leases.values().flatten().count(),
+    }));
+    Ok(())
+}
+
+fn before_writing(exit: Exit) -> Exit {
+    Exit { why: exit.why.map(|why| format!("nothing was written: {why}")), ..exit }
+}
+
+/// What was read from etcd.
+#[derive(Default)]
+struct Found {
+    revision: Revision,
+    /// The keys that were copied.
+    keys: u64,
+    /// The keys that were left out, since their lease has ended after the revision.
+    expired: u64,
+    /// The number of keys of each lease, or `None` if it has ended.
+    leases: BTreeMap<LeaseId, Option<usize>>,
+}
+
+/// Writes etcd's leases, and its keys at `revision` or the present one, to a temporary backup.
+fn read(etcd: &mut Etcd, revision: Option<Revision>) -> Result<(File, Found), Exit> {
+    let (present, count) = etcd.count(revision.unwrap_or(0))?;
+    let revision = revision.unwrap_or(present);
+    output::note(&format!("etcd has {count} keys at revision {revision}"));
+    let file = tempfile::tempfile().map_err(unwritable)?;
+    let writer = Writer::new(BufWriter::new(&file), "etcd", revision).map_err(unwritable)?;
+    let mut copy = Copying { etcd, writer, found: Found { revision, ..Found::default() } };
+    copy.keys(count)?;
+    copy.leases()?;
+    let found = copy.finish()?;
+    Ok((file, found))
+}
+
+fn unwritable(error: io::Error) -> Exit {
+    let directory = std::env::temp_dir();
+    Exit::new(1, format!("cannot write a file in {}: {error}. TMPDIR names another directory", directory.display()))
+}
+
+struct Copying<'a> {
+    etcd: &'a mut Etcd,
+    writer: Writer<BufWriter<&'a File>>,
+    found: Found,
+}
+
+impl Copying<'_> {
+    /// Copies the keys, of which there are `count`, and the leases that they have.
+    fn keys(&mut self, count: u64) -> Result<(), Exit> {
+        let mut progress = Progress::new("read", count, "keys");
+        let mut next = Some(Cursor::new());
+        while let Some(cursor) = next {
+            let (records, has_more) = self.etcd.page(&cursor.range(), self.found.revision)?;
+            next = cursor.after(&records, has_more);
+            records.into_iter().try_for_each(|record| self.key(record))?;
+            let read = self.found.keys + self.found.expired;
+            if read > count || next.is_none() && read < count {
+                return Err(Exit::new(1, format!("etcd has counted {count} keys, and has sent {read}")));
+            }
+            progress.show(read);
+        }
+        Ok(())
+    }
+
+    fn key(&mut self, record: Record) -> Result<(), Exit> {
+        let Record { key, value, lease, .. } = &record;
+        if *lease != 0 {
+            let Some(keys) = self.lease(*lease)? else {
+                self.found.expired += 1;
+                return Ok(());
+            };
+            *keys += 1;
+            if *keys > KEYS_MAX {
+                return Err(Exit::new(
+                    2,
+                    format!("the lease {lease} has more than the {KEYS_MAX} keys that one may have"),
+                ));
+            }
+        }
+        let size = |record: Record| Request::Restore(Restore::Records(vec![record])).size();
+        let bytes_max = REQUEST_BYTES_MAX + Record::default().size() - size(Record::default());
+        if key.len() > KEY_BYTES_MAX || key.len() + value.len() > bytes_max {
+            let (name, key, value) = (format!("{key:?}"), key.len(), value.len());
+            let limits = format!("A key may have {KEY_BYTES_MAX} bytes, and {bytes_max} together with its value");
+            return Err(Exit::new(2, format!("the key {name:.120} has {key} bytes, and its value {value}. {limits}")));
+        }
+        self.found.keys += 1;
+        self.writer.key(record).map_err(unwritable)
+    }
+
+    /// Copies the leases that have no keys.
+    fn leases(&mut self) -> Result<(), Exit> {
+        let leases = self.etcd.leases()?;
+        let mut progress = Progress::new("read", leases.len() as u64, "leases");
+        for (lease, done) in leases.into_iter().zip(1..) {
+            self.lease(lease)?;
+            progress.show(done);
+        }
+        match self.found.leases.values().flatten().count() {
+            0..=LEASES_MAX => Ok(()),
+            count => Err(Exit::new(2, format!("etcd has {count} leases, and a cluster may have {LEASES_MAX}"))),
+        }
+    }
+
+    fn finish(self) -> Result<Found, Exit> {
+        self.writer.finish().map(|()| self.found).map_err(unwritable)
+    }
+
+    /// Copies a lease when it is first met. Returns the number of its keys, unless it has ended.
+    ///
+    /// The lease gets its granted TTL, not the remaining one: its holder renews it at that pace.
+    fn lease(&mut self, lease: LeaseId) -> Result<Option<&mut usize>, Exit> {
+        let keys = match self.found.leases.entry(lease) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => {
+                let ttl = self.etcd.granted_ttl(lease)?;
+                new.insert(ttl.map(|ttl| self.writer.lease(lease, ttl).map(|()| 0)).transpose().map_err(unwritable)?)
+            }
+        };
+        Ok(keys.as_mut())
+    }
+}
+
+/// Fails if the cluster has a key that the copy lacks, or has in another form. Otherwise a resumed
+/// import would mix two revisions of etcd, or write into a cluster that is in use.
+fn refuse_unless_part(client: &Client, copy: &mut Saved, found: &Found) -> Result<(), Exit> {
+    let bad_copy = |why| Exit::new(1, format!("the copy of etcd {why}"));
+    let bad_backup = |why| Exit::new(1, format!("the backup of the cluster {why}"));
+    let mut copied = records(copy.text().and_then(Reader::new).map_err(bad_copy)?).peekable();
+    for present in records(Reader::new(BufReader::new(backup::begin(client)?)).map_err(bad_backup)?) {
+        let present = present.map_err(bad_backup)?;
+        // Both have their keys in order.
+        while copied.next_if(|next| next.as_ref().is_ok_and(|next| next.key < present.key)).is_some() {}
+        let same_key = copied.next_if(|next| !next.as_ref().is_ok_and(|next| next.key > present.key));
+        let fits = match same_key.transpose().map_err(bad_copy)? {
+            Some(record) => record == present,
+            // Its lease has ended in etcd, and will end here.
+            None => present.lease != 0 && !matches!(found.leases.get(&present.lease), Some(Some(_))),
+        };
+        if !fits {
+            let (name, revision) = (format!("{:?}", present.key), found.revision);
+            let remedy = "Add --revision with the one that the interrupted import has printed, or use an empty cluster";
+            return Err(Exit::new(
+                1,
+                format!("the cluster's key {name:.120} is not as in etcd at revision {revision}. {remedy}"),
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// The keys that exist in a backup.
+fn records(reader: Reader<impl BufRead>) -> impl Iterator<Item = Result<Record, String>> {
+    reader.filter_map(|line| match line {
+        Ok(Line::Key(key)) => key.record().exists().then(|| Ok(key.record().clone())),
+        Ok(_) => None,
+        Err(why) => Some(Err(why)),
+    })
+}
+
+fn warn_of_writes(etcd: &mut Etcd, copied: Revision) {
+    match etcd.count(0) {
+        Ok((present, _)) if present == copied => {}
+        Ok((present, _)) => output::note(&format!(
+            "warning: etcd is at revision {present}, and its changes after revision {copied} are not copied. A client \
+             has written to it, or a lease has ended"
+        )),
+        Err(Exit { why, .. }) => output::note(&format!(
+            "warning: etcd may have changes after revision {copied}, which are not copied: {}",
+            why.unwrap_or_default()
+        )),
+    }
+}
+
+/// Prints how far a step has come: from time to time, and at its end.
+struct Progress {
+    verb: &'static str,
+    total: u64,
+    things: &'static str,
+    shown: u64,
+    shown_at: Instant,
+}
+
+#[allow(clippy::disallowed_methods, reason = "the time decides only what a person is shown")]
+impl Progress {
+    fn new(verb: &'static str, total: u64, things: &'static str) -> Progress {
+        Progress { verb, total, things, shown: 0, shown_at: Instant::now() }
+    }
+
+    fn show(&mut self, done: u64) {
+        if done > self.shown && (done == self.total || self.shown_at.elapsed() >= PROGRESS_PAUSE) {
+            output::note(&format!("{} {done} of {} {}", self.verb, self.total, self.things));
+            (self.shown, self.shown_at) = (done, Instant::now());
+        }
+    }
+}

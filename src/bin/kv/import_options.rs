@@ -1,0 +1,82 @@
+//! The options of `kv import`: where etcd is, and how to log in there.
+
+use super::cli::endpoint;
+use clap::Args;
+use paxos::{text_file, tls};
+use std::path::PathBuf;
+use ureq::tls::TlsConfig;
+
+/// The variable with the password of etcd's user, as `etcdctl` names it.
+const PASSWORD: &str = "ETCDCTL_PASSWORD";
+
+#[derive(Args)]
+pub(crate) struct ImportTask {
+    /// The client address of one member of etcd: HOST:PORT, or that after http:// or https://
+    ///
+    /// Without a scheme, TLS is used if a certificate is given.
+    #[arg(long, value_name = "ENDPOINT")]
+    from_etcd: String,
+    /// The CA certificates (PEM) that are trusted for etcd. The default is those of this system.
+    #[arg(long, value_name = "FILE")]
+    etcd_cacert: Option<PathBuf>,
+    /// The TLS client certificate to present to etcd.
+    #[arg(long, value_name = "FILE", requires = "etcd_key")]
+    pub(crate) etcd_cert: Option<PathBuf>,
+    /// The private key of that certificate.
+    #[arg(long, value_name = "FILE", requires = "etcd_cert")]
+    etcd_key: Option<PathBuf>,
+    /// A user of etcd with the role root.
+    ///
+    /// Other users of this machine can see a password that is given here. Prefer
+    /// --etcd-password-file, or the variable ETCDCTL_PASSWORD.
+    #[arg(long, value_name = "NAME[:PASSWORD]")]
+    pub(crate) etcd_user: Option<String>,
+    /// The file with the password of that user.
+    #[arg(long, value_name = "FILE", requires = "etcd_user")]
+    etcd_password_file: Option<PathBuf>,
+    /// Copies the keys as they were at this revision of etcd, instead of the present one.
+    #[arg(long, value_parser = clap::value_parser!(i64).range(1..))]
+    pub(crate) revision: Option<i64>,
+    /// Continues an interrupted import. The cluster may have keys, if etcd has the same.
+    #[arg(long)]
+    pub(crate) resume: bool,
+}
+
+impl ImportTask {
+    /// etcd's address with its scheme, and the TLS configuration for it.
+    pub(crate) fn address(&self) -> Result<(String, TlsConfig), String> {
+        let has_certificates = self.etcd_cacert.is_some() || self.etcd_cert.is_some();
+        let scheme = match (self.from_etcd.contains("://"), has_certificates) {
+            (true, _) => "",
+            (false, true) => "https://",
+            (false, false) => "http://",
+        };
+        let address = endpoint(&format!("{scheme}{}", self.from_etcd)).ok().filter(|found| !found.contains([',', '@']));
+        let address = address.ok_or("--from-etcd takes one address: HOST:PORT, or that after http:// or https://")?;
+        if address.starts_with("https:") {
+            let own = self.etcd_cert.as_deref().zip(self.etcd_key.as_deref());
+            Ok((address, tls::agent::of_files(self.etcd_cacert.as_deref(), own)?))
+        } else if has_certificates {
+            Err(format!("certificates are given, but {address} has no TLS: write https://"))
+        } else {
+            Ok((address, TlsConfig::default()))
+        }
+    }
+
+    /// The name and the password of etcd's user, if one is given.
+    pub(crate) fn login(&self) -> Result<Option<(String, String)>, String> {
+        let Some(user) = &self.etcd_user else { return Ok(None) };
+        let (name, password) = match (&self.etcd_password_file, user.split_once(':')) {
+            (Some(file), _) => {
+                let text = text_file::read(file).map_err(|why| format!("{}: {why}", file.display()))?;
+                (user.as_str(), text.trim_end_matches(['\r', '\n']).to_owned())
+            }
+            (None, Some((name, password))) => (name, password.to_owned()),
+            (None, None) => {
+                let lacking = |_| format!("--etcd-user needs a password: give --etcd-password-file, or set {PASSWORD}");
+                (user.as_str(), std::env::var(PASSWORD).map_err(lacking)?)
+            }
+        };
+        Ok(Some((name.to_owned(), password)))
+    }
+}

@@ -1,0 +1,53 @@
+//! `kv lease`: leases, whose keys are deleted when they end.
+
+use super::cli::LeaseTask;
+use super::output::{self, Exit};
+use paxos_client::Store;
+use paxos_client::nodes::to_base64;
+use serde_json::json;
+use std::thread;
+use std::time::Duration;
+
+/// How often `--keep-alive` looks whether the lease has ended.
+const TICK: Duration = Duration::from_millis(200);
+
+pub(crate) fn run(store: &Store, task: LeaseTask) -> Result<(), Exit> {
+    let missing = |id: i64| Exit::new(2, format!("there is no lease {id}: it may have expired"));
+    match task {
+        LeaseTask::Grant { ttl, id } => {
+            let mut request = store.client().request("POST", "/leases", |body| body["lease"].is_i64());
+            request.body = id.map_or(json!({"ttl": ttl}), |id| json!({"ttl": ttl, "id": id})).to_string();
+            output::print_written(&store.client().write(request)?);
+        }
+        LeaseTask::Renew { id, keep_alive: false } => {
+            let ttl = store.renew(id)?.ok_or_else(|| missing(id))?;
+            output::print_written(&json!({"lease": id, "ttl": ttl.as_secs()}));
+        }
+        LeaseTask::Renew { id, keep_alive: true } => {
+            let kept = store.keep_alive(id)?.ok_or_else(|| missing(id))?;
+            output::print_written(&json!({"lease": id, "ttl": kept.ttl().as_secs()}));
+            while !kept.has_ended() {
+                thread::park_timeout(TICK);
+            }
+            return Err(Exit::new(1, format!("lease {id} has ended, or this user may not renew it any more")));
+        }
+        LeaseTask::Revoke { id } => {
+            store.revoke(id)?;
+            output::print_written(&json!({"lease": id}));
+        }
+        LeaseTask::Show { id } => {
+            let lease = store.lease(id)?.ok_or_else(|| missing(id))?;
+            let mut shown = json!({"lease": id, "ttl": lease.ttl.as_secs(), "remaining": lease.remaining.as_secs()});
+            match lease.keys.iter().map(|key| str::from_utf8(key)).collect::<Result<Vec<_>, _>>() {
+                Ok(keys) => shown["keys"] = keys.into(),
+                Err(_) => shown["keys_base64"] = lease.keys.iter().map(|key| to_base64(key)).collect(),
+            }
+            output::print(&shown.to_string())?;
+        }
+        LeaseTask::List => {
+            let ids: Vec<String> = store.leases()?.iter().map(i64::to_string).collect();
+            output::print_lines(ids.iter().map(String::as_str))?;
+        }
+    }
+    Ok(())
+}

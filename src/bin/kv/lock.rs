@@ -1,0 +1,113 @@
+//! `kv lock`: runs a command while it holds a lock.
+//!
+//! The command is asked to end while a part of the TTL is still left, and is killed when the lease
+//! can first expire. So it does not overlap with the next holder's, unless `kv` itself is paused.
+
+#![allow(clippy::disallowed_methods, reason = "a lease is valid by the clock")]
+
+use super::cli::LockTask;
+use super::output::{self, Exit};
+use super::process::{self, Process};
+use libc::{SIGCHLD, SIGKILL, SIGTERM, c_int};
+use paxos_client::{Lock, Store};
+use std::io::{self, ErrorKind};
+use std::os::unix::process::ExitStatusExt;
+use std::process::{Command, ExitStatus};
+use std::sync::mpsc::Receiver;
+use std::time::{Duration, Instant};
+
+// The statuses of `kv` itself are those that commands rarely have, as with `timeout` and `env`.
+const BUSY: u8 = 123;
+const LOST: u8 = 124;
+const FAILED: u8 = 125;
+const CANNOT_RUN: u8 = 126;
+const NOT_FOUND: u8 = 127;
+
+/// The part of the TTL that a command has between SIGTERM and SIGKILL: one in so many.
+const GRACE: u32 = 5;
+/// How often the lock is looked at.
+const TICK: Duration = Duration::from_millis(20);
+
+fn status_after(signal: c_int) -> u8 {
+    u8::try_from(128 + signal).unwrap_or(u8::MAX)
+}
+
+pub(crate) fn run(store: &Store, task: &LockTask) -> Result<(), Exit> {
+    let name = &task.name;
+    let signals = process::signals().map_err(|error| Exit::new(FAILED, format!("cannot handle signals: {error}")))?;
+    let lock = acquire(store, task, &signals)?;
+    let mut command = Command::new(&task.command[0]);
+    command
+        .args(&task.command[1..])
+        .env("PAXOS_LOCK_KEY", lock.key())
+        .env("PAXOS_LOCK_TOKEN", lock.token().to_string())
+        .env("PAXOS_LOCK_LEASE", lock.lease().to_string());
+    let mut process = Process::spawn(command).map_err(|error| {
+        let status = if error.kind() == ErrorKind::NotFound { NOT_FOUND } else { CANNOT_RUN };
+        Exit::new(status, format!("cannot run {}: {error}", task.command[0].display()))
+    })?;
+    let status = match supervise(&mut process, &lock, &signals) {
+        Ok(Some(status)) => status,
+        Ok(None) => return Err(Exit::new(LOST, format!("the lock {name} may be lost, so the command was terminated"))),
+        Err(error) => {
+            process.signal(SIGKILL);
+            return Err(Exit::new(LOST, format!("the command was killed, since it cannot be awaited: {error}")));
+        }
+    };
+    let is_valid = !lock.remaining().is_zero();
+    let was_held = lock.release().unwrap_or_else(|error| {
+        output::note(&format!("the lock {name} may stay taken until its lease expires: {error}"));
+        is_valid
+    });
+    if !was_held {
+        return Err(Exit::new(LOST, format!("the lock {name} may have been lost before the command ended ({status})")));
+    }
+    match status.signal().map_or_else(|| status.code().unwrap_or_default() as u8, status_after) {
+        0 => Ok(()),
+        status => Err(Exit { status, why: None }),
+    }
+}
+
+/// Waits for the lock. A signal ends the wait, and takes this contender out of the queue.
+fn acquire(store: &Store, task: &LockTask, signals: &Receiver<c_int>) -> Result<Lock, Exit> {
+    let (began, name) = (Instant::now(), &task.name);
+    let next_signal = || signals.try_iter().find(|signal| *signal != SIGCHLD);
+    let mut signal = None;
+    let lock = store.lock_unless(name, Duration::from_secs(task.ttl), || {
+        signal = next_signal();
+        signal.is_some() || task.wait.is_some_and(|wait| began.elapsed().as_secs() >= wait)
+    });
+    if let Some(signal) = signal.or_else(next_signal) {
+        return Err(Exit { status: status_after(signal), why: None });
+    }
+    lock.map_err(|error| Exit::new(FAILED, format!("the command was not run: {error}")))?
+        .ok_or_else(|| Exit::new(BUSY, format!("the command was not run: the lock {name} was not free in time")))
+}
+
+/// Passes signals on until the command ends, and returns its status. Returns `None` if it had to be
+/// terminated.
+fn supervise(process: &mut Process, lock: &Lock, signals: &Receiver<c_int>) -> io::Result<Option<ExitStatus>> {
+    let grace = lock.ttl() / GRACE;
+    let pause = |process: &Process| {
+        if let Some(signal) = signals.recv_timeout(TICK).ok().filter(|signal| *signal != SIGCHLD) {
+            process.pass_on(signal);
+        }
+    };
+    loop {
+        if let Some(status) = process.status()? {
+            return Ok(Some(status));
+        }
+        // One tick may pass before each of the two signals.
+        if lock.remaining() <= grace + 2 * TICK {
+            break;
+        }
+        pause(process);
+    }
+    let asked = Instant::now();
+    process.signal(SIGTERM);
+    while !process.is_gone()? && asked.elapsed() < grace {
+        pause(process);
+    }
+    process.kill()?;
+    Ok(None)
+}

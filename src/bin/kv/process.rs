@@ -1,0 +1,102 @@
+//! The command of `kv lock` as a child process, and the signals that are passed on to it.
+//!
+//! The command gets a process group of its own, so that a signal also reaches what it has started.
+//! In the foreground of a terminal it stays in the group of `kv`: another group could not read
+//! from the terminal.
+
+#![allow(unsafe_code, reason = "the standard library sends no signal other than SIGKILL")]
+
+use libc::{SIGCHLD, SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, c_int, pid_t};
+use std::io;
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, ExitStatus};
+use std::sync::mpsc::{self, Receiver};
+use std::{future, mem, ptr, thread};
+use tokio::signal::unix::{SignalKind, signal};
+
+const PASSED_ON: [c_int; 6] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2];
+
+fn is_ignored(signal: c_int) -> bool {
+    // SAFETY: zeros are a valid `sigaction`, and without a new action the call only fills it in.
+    unsafe {
+        let mut action: libc::sigaction = mem::zeroed();
+        libc::sigaction(signal, ptr::null(), &mut action) == 0 && action.sa_sigaction == libc::SIG_IGN
+    }
+}
+
+/// Catches SIGCHLD and the signals that are passed on. One that is ignored, as under `nohup`, stays
+/// ignored for the command, too.
+pub(crate) fn signals() -> io::Result<Receiver<c_int>> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
+    let (sender, receiver) = mpsc::sync_channel(64);
+    for number in PASSED_ON.into_iter().filter(|number| !is_ignored(*number)).chain([SIGCHLD]) {
+        let _entered = runtime.enter();
+        let (mut arrivals, sender) = (signal(SignalKind::from_raw(number))?, sender.clone());
+        runtime.spawn(async move { while arrivals.recv().await.is_some() && sender.send(number).is_ok() {} });
+    }
+    thread::Builder::new().spawn(move || runtime.block_on(future::pending::<()>()))?;
+    Ok(receiver)
+}
+
+pub(crate) struct Process {
+    child: Child,
+    has_own_group: bool,
+}
+
+impl Process {
+    /// Starts the command. On Linux it is killed if the calling thread ends.
+    pub(crate) fn spawn(mut command: Command) -> io::Result<Process> {
+        // SAFETY: these calls only read the state of the process.
+        let has_own_group = (0..3).all(|descriptor| unsafe { libc::tcgetpgrp(descriptor) != libc::getpgrp() });
+        if has_own_group {
+            command.process_group(0);
+        }
+        #[cfg(target_os = "linux")]
+        {
+            let parent = std::process::id() as pid_t;
+            // SAFETY: the closure only makes system calls, which is safe between fork and exec.
+            unsafe {
+                command.pre_exec(move || {
+                    libc::prctl(libc::PR_SET_PDEATHSIG, SIGKILL as libc::c_ulong);
+                    if libc::getppid() == parent { Ok(()) } else { Err(io::ErrorKind::Interrupted.into()) }
+                });
+            }
+        }
+        Ok(Process { child: command.spawn()?, has_own_group })
+    }
+
+    /// Sends a signal to the command, or to its group. Returns whether any process got it.
+    pub(crate) fn signal(&self, signal: c_int) -> bool {
+        let id = self.child.id() as pid_t;
+        // SAFETY: the call touches no memory.
+        unsafe { libc::kill(if self.has_own_group { -id } else { id }, signal) == 0 }
+    }
+
+    /// Passes on a signal that `kv` got. A terminal sends those of its keys to the command itself.
+    pub(crate) fn pass_on(&self, signal: c_int) {
+        if self.has_own_group || !matches!(signal, SIGINT | SIGQUIT) {
+            self.signal(signal);
+        }
+    }
+
+    /// The exit status, once the command has ended.
+    pub(crate) fn status(&mut self) -> io::Result<Option<ExitStatus>> {
+        self.child.try_wait()
+    }
+
+    /// Whether the command has ended, and all of its own group.
+    pub(crate) fn is_gone(&mut self) -> io::Result<bool> {
+        Ok(self.status()?.is_some() && !(self.has_own_group && self.signal(0)))
+    }
+
+    /// Kills what is left, and waits for the command.
+    pub(crate) fn kill(&mut self) -> io::Result<()> {
+        // The ID of what is gone may be another process's.
+        if !self.is_gone()? {
+            self.signal(SIGKILL);
+            // The command may have left its group.
+            self.child.kill()?;
+        }
+        self.child.wait().map(drop)
+    }
+}

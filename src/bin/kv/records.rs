@@ -1,0 +1,91 @@
+//! `kv list`, `kv txn` and `kv compact`, and how records are printed.
+
+use super::output::{self, Exit};
+use super::value;
+use paxos_client::answer::Failure;
+use paxos_client::nodes::{Client, to_base64};
+use paxos_client::{Event, Record, Store};
+use serde_json::{Value, json};
+use std::path::Path;
+
+/// The most bytes of a transaction that are read. Nodes refuse much less.
+const TXN_BYTES_MAX: usize = 16 << 20;
+
+/// Sets the field `name` if the bytes are text, and otherwise `NAME_base64`.
+pub(crate) fn set_bytes(object: &mut Value, name: &str, bytes: &[u8]) {
+    match str::from_utf8(bytes) {
+        Ok(text) => object[name] = text.into(),
+        Err(_) => object[format!("{name}_base64")] = to_base64(bytes).into(),
+    }
+}
+
+fn record(record: &Record) -> Value {
+    let Record { ver, create_revision, mod_revision, version, lease, .. } = record;
+    let mut object = json!({
+        "ver": ver,
+        "create_revision": create_revision,
+        "mod_revision": mod_revision,
+        "version": version,
+        "lease": lease,
+    });
+    set_bytes(&mut object, "key", &record.key);
+    set_bytes(&mut object, "val", &record.val);
+    object
+}
+
+/// An event as it is printed.
+pub(crate) fn event(event: &Event) -> Value {
+    let mut object = record(&event.record);
+    object["type"] = if event.deleted { "delete" } else { "put" }.into();
+    if let Some(previous) = &event.previous {
+        object["previous"] = record(previous);
+    }
+    object
+}
+
+pub(crate) fn list(store: &Store, prefix: &str, revision: Option<i64>, print_revision: bool) -> Result<(), Exit> {
+    let listing = match revision {
+        Some(revision) => store.list_at(prefix, revision)?,
+        None => store.list(prefix)?,
+    };
+    let first = print_revision.then(|| json!({"revision": listing.revision}));
+    let lines: Vec<String> =
+        first.into_iter().chain(listing.records.iter().map(record)).map(|line| line.to_string()).collect();
+    Ok(output::print_lines(lines.iter().map(String::as_str))?)
+}
+
+/// Whether all operations of a transaction are reads.
+fn is_read_only(txn: &Value) -> bool {
+    let mut operations = ["success", "failure"].iter().filter_map(|branch| txn[branch].as_array()).flatten();
+    operations.all(|one| one.get("put").is_none() && one.get("delete").is_none() && is_read_only(&one["txn"]))
+}
+
+pub(crate) fn txn(client: &Client, file: &Path, base64: bool) -> Result<(), Exit> {
+    let (name, bytes) = value::input(file, TXN_BYTES_MAX)?;
+    let wrong = |why: String| Failure::Usage(format!("{name} has no transaction: {why}"));
+    if bytes.len() > TXN_BYTES_MAX {
+        return Err(wrong(format!("it is longer than {TXN_BYTES_MAX} bytes")).into());
+    }
+    let text = text_file::decode(&bytes).map_err(wrong)?;
+    let txn: Value = serde_json::from_str(&text).map_err(|error| wrong(error.to_string()))?;
+    let path = if base64 { "/txn?encoding=base64" } else { "/txn" };
+    let mut request = client.request("POST", path, |body| body["revision"].is_i64() && body["succeeded"].is_boolean());
+    // The node judges the text itself: parsing would hide a field that is given twice.
+    request.body = text;
+    let result = if is_read_only(&txn) {
+        let result = client.read(request)?;
+        output::print(&result.to_string())?;
+        result
+    } else {
+        let result = client.write(request)?;
+        output::print_written(&result);
+        result
+    };
+    if result["succeeded"] == true { Ok(()) } else { Err(Exit::new(3, "a condition does not hold")) }
+}
+
+pub(crate) fn compact(store: &Store, revision: i64) -> Result<(), Exit> {
+    store.compact(revision)?;
+    output::print_written(&json!({"compacted": revision}));
+    Ok(())
+}

@@ -1,0 +1,313 @@
+//! Format 2 of a backup: the whole state of a cluster at feature level 2.
+//!
+//! The first and the last line are those of format 1, so a reader of that format can say what it
+//! has met. The second line is the [`State`]. The users, the leases and the keys follow.
+//!
+//! ```text
+//! {"format":2,"cluster":"paxos","slot":17,"floor":0}
+//! {"revision":2,"settings":{"history_mib":64},"users":"enforced"}
+//! {"user":"admin","rights":["admin"],"token_hashes":["9f86d0…"]}
+//! {"lease":7,"ttl":60}
+//! {"key":"a","val":"1","ver":1,"create_revision":2,"mod_revision":2,"version":1,"lease":7}
+//! {"key_base64":"/w==","val":"","ver":4}
+//! {"entries":2,"checksum":"…"}
+//! ```
+//!
+//! A number that is 0 is left out of a key's line. So a deleted key has no `version`.
+
+use super::{End, Head, Lines, Parts, checksum, push_line};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use crc32fast::Hasher;
+use paxos_model::kv::Entry;
+use paxos_model::mvcc::{Account, Bytes, Caller, LeaseId, Mvcc, Permission, Record};
+use paxos_model::mvcc::{Request, Required, Restore, Revision};
+use paxos_model::replica::ballot::Slot;
+use serde::{Deserialize, Serialize};
+use serde_json::from_slice;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, BufRead, Write};
+use std::sync::Arc;
+
+/// The number of this format.
+pub const FORMAT: u64 = 2;
+
+/// The second line of a backup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct State {
+    /// The revision of the store.
+    pub revision: Revision,
+    /// The settings, as `/config` names them.
+    pub settings: BTreeMap<String, u64>,
+    /// What the backup says of the users.
+    pub users: Users,
+}
+
+/// What a backup says of the users.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Users {
+    /// The cluster had none.
+    None,
+    /// The cluster had some, but the backup was not taken by an administrator.
+    LeftOut,
+    /// They are in the backup. Their permissions were not enforced.
+    Prepared,
+    /// They are in the backup, and their permissions were enforced.
+    Enforced,
+}
+
+/// The line of a user.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct User {
+    user: Arc<str>,
+    rights: Vec<Permission>,
+    token_hashes: Vec<Arc<str>>,
+}
+
+impl From<User> for Account {
+    fn from(User { user, rights, token_hashes }: User) -> Account {
+        Account { name: user, permissions: rights, tokens: token_hashes }
+    }
+}
+
+/// The line of a lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Lease {
+    lease: LeaseId,
+    ttl: i64,
+}
+
+impl From<Lease> for (LeaseId, i64) {
+    fn from(Lease { lease, ttl }: Lease) -> (LeaseId, i64) {
+        (lease, ttl)
+    }
+}
+
+/// The line of a key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(into = "KeyFields", try_from = "KeyFields")]
+pub struct Key(pub(crate) Record);
+
+impl Key {
+    /// The key with its value and its revisions.
+    pub fn record(&self) -> &Record {
+        &self.0
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct KeyFields {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_base64: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    val: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    val_base64: Option<String>,
+    ver: u64,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    create_revision: Revision,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    mod_revision: Revision,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    version: i64,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    lease: LeaseId,
+}
+
+fn is_zero(number: &i64) -> bool {
+    *number == 0
+}
+
+/// The bytes as text, or else in base64. JSON takes six bytes for most control characters: as
+/// text, the longest value would fit neither a line nor the body of a request.
+fn encode(bytes: &Bytes) -> (Option<String>, Option<String>) {
+    let is_plain = bytes.iter().all(|byte| matches!(byte, b'\t' | b'\n' | b'\r' | b' '..));
+    match bytes.as_text().filter(|_| is_plain) {
+        Some(text) => (Some(text.into()), None),
+        None => (None, Some(STANDARD.encode(&**bytes))),
+    }
+}
+
+fn decode(name: &str, text: Option<String>, base64: Option<String>) -> Result<Bytes, String> {
+    match (text, base64) {
+        (Some(text), None) => Ok(text.into_bytes().into()),
+        (None, Some(text)) => {
+            STANDARD.decode(text).map(Bytes::from).map_err(|_| format!("{name}_base64 is not base64"))
+        }
+        (None, None) | (Some(_), Some(_)) => Err(format!("a key has either {name} or {name}_base64")),
+    }
+}
+
+impl From<Key> for KeyFields {
+    fn from(Key(Record { key, value, create_revision, mod_revision, version, lease, ver }): Key) -> KeyFields {
+        let ((key, key_base64), (val, val_base64)) = (encode(&key), encode(&value));
+        KeyFields { key, key_base64, val, val_base64, ver, create_revision, mod_revision, version, lease }
+    }
+}
+
+impl TryFrom<KeyFields> for Key {
+    type Error = String;
+
+    fn try_from(fields: KeyFields) -> Result<Key, String> {
+        let KeyFields { key, key_base64, val, val_base64, ver, create_revision, mod_revision, version, lease } = fields;
+        let (key, value) = (decode("key", key, key_base64)?, decode("val", val, val_base64)?);
+        Ok(Key(Record { key, value, create_revision, mod_revision, version, lease, ver }))
+    }
+}
+
+/// A line of a backup, other than those at its beginning and its end.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged, expecting = "the line is no key, lease or user")]
+#[non_exhaustive]
+pub enum Line {
+    /// A key.
+    Key(Key),
+    /// A lease.
+    Lease(Lease),
+    /// A user.
+    User(User),
+    /// A key of format 1.
+    #[serde(skip_deserializing)]
+    Entry(Entry),
+}
+
+impl Parts {
+    /// A backup of format 2 for `caller`, who may read all keys. Only an administrator gets the
+    /// users, also while permissions are not enforced.
+    pub(crate) fn of_format_2(
+        cluster: &str,
+        slot: Slot,
+        store: Mvcc,
+        settings: BTreeMap<String, u64>,
+        caller: &Caller,
+    ) -> Parts {
+        let table = store.users().clone();
+        let administers = table.identify(caller).is_ok_and(|(_, rights)| Required::Admin.is_granted_by(rights));
+        let users = match (administers, table.are_enforced()) {
+            (false, _) if table.all().is_empty() => Users::None,
+            (false, _) => Users::LeftOut,
+            (true, false) => Users::Prepared,
+            (true, true) => Users::Enforced,
+        };
+        let mut parts = Parts::begin(FORMAT, cluster, slot, store);
+        push_line(&mut parts.beginning, &State { revision: parts.store.revision(), settings, users });
+        for user in table.all().iter().filter(|_| administers) {
+            let Account { name, permissions, tokens } = user.account.clone();
+            push_line(&mut parts.beginning, &User { user: name, rights: permissions, token_hashes: tokens });
+        }
+        for (id, lease) in parts.store.leases() {
+            push_line(&mut parts.beginning, &Lease { lease: id, ttl: lease.ttl });
+        }
+        parts
+    }
+}
+
+/// Writes a backup of the keys and leases of another store. It has no users and no settings.
+#[doc(hidden)]
+pub struct Writer<W> {
+    output: W,
+    entries: u64,
+    hasher: Hasher,
+}
+
+impl<W: Write> Writer<W> {
+    /// Writes the beginning of a backup of the store `cluster` at `revision`.
+    pub fn new(output: W, cluster: &str, revision: Revision) -> io::Result<Self> {
+        let mut writer = Writer { output, entries: 0, hasher: Hasher::new() };
+        writer.line(&Head { format: FORMAT, cluster: cluster.into(), slot: 0, floor: 0 })?;
+        writer.line(&State { revision, settings: BTreeMap::new(), users: Users::None })?;
+        Ok(writer)
+    }
+
+    /// Writes a lease. It must come before its keys.
+    pub fn lease(&mut self, lease: LeaseId, ttl: i64) -> io::Result<()> {
+        self.line(&Lease { lease, ttl })
+    }
+
+    /// Writes a key.
+    pub fn key(&mut self, record: Record) -> io::Result<()> {
+        self.entries += 1;
+        self.line(&Key(record))
+    }
+
+    /// Writes the last line, and flushes the output.
+    pub fn finish(mut self) -> io::Result<()> {
+        self.line(&End { entries: self.entries, checksum: checksum(self.hasher.clone()) })?;
+        self.output.flush()
+    }
+
+    fn line(&mut self, line: &impl Serialize) -> io::Result<()> {
+        let mut bytes = Vec::new();
+        push_line(&mut bytes, line);
+        self.hasher.update(&bytes);
+        self.output.write_all(&bytes)
+    }
+}
+
+/// Reads a backup of either format. If the iterator ends without an error, the backup was whole and
+/// unaltered.
+pub struct Reader<R> {
+    /// The first line of the backup.
+    pub head: Head,
+    /// The second line, which format 1 lacks.
+    pub state: Option<State>,
+    lines: Lines<R>,
+    leases: BTreeSet<LeaseId>,
+}
+
+fn is_valid(part: Restore) -> bool {
+    Request::Restore(part).validate().is_ok()
+}
+
+impl<R: BufRead> Reader<R> {
+    /// Reads the beginning of a backup.
+    pub fn new(input: R) -> Result<Self, String> {
+        let (head, mut lines) = Lines::new(input, FORMAT)?;
+        let state = match head.format {
+            FORMAT => Some(lines.next()?.ok_or("is damaged: it lacks its second line")?),
+            _ => None,
+        };
+        Ok(Reader { head, state, lines, leases: BTreeSet::new() })
+    }
+
+    fn read(&mut self) -> Result<Option<Line>, String> {
+        let Some(state) = &self.state else { return Ok(self.lines.next_entry()?.map(Line::Entry)) };
+        // Most lines are keys. An untagged enum would first copy each field.
+        let parse = |bytes: &[u8]| from_slice(bytes).map(Line::Key).or_else(|_| from_slice(bytes));
+        let line = self.lines.next_by(parse)?;
+        match &line {
+            Some(Line::Key(Key(record))) => {
+                // A restore would take a lease that the backup lacks for one that has ended.
+                let fits =
+                    record.mod_revision <= state.revision && (record.lease == 0 || self.leases.contains(&record.lease));
+                self.lines.count(fits && is_valid(Restore::Records(vec![record.clone()])))?;
+            }
+            Some(Line::Lease(lease)) if is_valid(Restore::Leases(vec![(*lease).into()])) => {
+                self.leases.insert(lease.lease);
+            }
+            Some(Line::Lease(_)) => self.lines.count(false)?,
+            Some(Line::User(_) | Line::Entry(_)) | None => {}
+        }
+        Ok(line)
+    }
+}
+
+impl<R: BufRead> Iterator for Reader<R> {
+    type Item = Result<Line, String>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.read().transpose()
+    }
+}
+
+#[cfg(test)]
+mod tests;

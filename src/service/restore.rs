@@ -1,0 +1,149 @@
+//! Restores a backup in atomic parts, each of which may be repeated. The rules are those of
+//! [`Restore`]. Entries and the floor are also restored below feature level 2.
+
+use super::context::{Consistency, Context};
+use super::error::{Error, Rejection};
+use super::state::Service;
+use paxos_model::kv::{Command, Entry, FLOOR_MAX, Put, VERSION_MAX};
+use paxos_model::machine::StateMachine;
+use paxos_model::mvcc::limits::RESTORE_BATCH_MAX;
+use paxos_model::mvcc::{self, Account, KeyRange, LeaseId, Record, Request, Required, Response, Restore, Revision};
+use paxos_runtime::machine::users::random_text;
+use paxos_runtime::{KEY_MAX, Machine, RESTORE_MAX, VALUE_MAX};
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+/// The most bytes of entries in one batch of a restore. This is enough for one entry with the
+/// longest key and the longest value.
+const RESTORE_BYTES_MAX: usize = VALUE_MAX + KEY_MAX + 512;
+
+/// What became of a batch of keys.
+pub(crate) enum Restored {
+    /// So many keys were written, and so many were there already.
+    Done { written: usize, present: usize },
+    /// The cluster has this other record for one of the keys. Nothing was written.
+    Conflict(Record),
+}
+
+impl Service {
+    /// Raises the revision beyond all that the old cluster can have had, of which `revision` is the
+    /// last one known. Returns the new revision.
+    pub(crate) async fn begin_restore(&self, context: &Context<'_>, revision: Revision) -> Result<Revision, Error> {
+        #[allow(clippy::disallowed_methods, reason = "the state machine is told the time")]
+        let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let clock = i64::try_from(since_1970.as_micros()).unwrap_or(i64::MAX);
+        self.restore_part(context, Restore::Begin { revision, clock }).await
+    }
+
+    /// Grants those of `leases` that the cluster lacks.
+    pub(crate) async fn restore_leases(&self, context: &Context<'_>, leases: Vec<(LeaseId, i64)>) -> Result<(), Error> {
+        self.restore_part(context, Restore::Leases(leases)).await.map(drop)
+    }
+
+    /// Writes those `records` that the cluster lacks, with their revisions, or none of them.
+    pub(crate) async fn restore_records(&self, context: &Context<'_>, records: Vec<Record>) -> Result<Restored, Error> {
+        let count = records.len();
+        self.restore_keys(context, Restore::Records(records), count).await
+    }
+
+    /// Writes those `entries` that the cluster lacks, with their versions, or none of them.
+    pub(crate) async fn restore_entries(&self, context: &Context<'_>, entries: &[Entry]) -> Result<Restored, Error> {
+        let required = required_to_restore(entries.iter().map(|entry| entry.key.clone()).collect());
+        self.admit_to(context, Consistency::Linearizable, || required.clone()).await?;
+        let too_many = |max| Rejection::TooLarge.because(format!("at most {max} entries are restored at a time"));
+        if entries.len() > RESTORE_MAX {
+            match self.require_revisions(context).await {
+                Err(error) if error == mvcc::Error::LevelTooLow.into() => return Err(too_many(RESTORE_MAX)),
+                Ok(()) if entries.len() > RESTORE_BATCH_MAX => return Err(too_many(RESTORE_BATCH_MAX)),
+                other => other?,
+            }
+        }
+        let puts = entries.iter().map(put).collect::<Result<Vec<Put>, Error>>()?;
+        if Machine::size(&Command::Write { puts: puts.clone(), atomic: true }) > RESTORE_BYTES_MAX {
+            return Err(Rejection::TooLarge.because(format!("the entries are more than {RESTORE_BYTES_MAX} bytes")));
+        }
+        if entries.len() <= RESTORE_MAX && !self.has_revisions() {
+            match self.restore_released(context, &required, &puts).await {
+                Err(Error::Outdated) => {}
+                restored => return restored,
+            }
+        }
+        self.restore_keys(context, Restore::Entries(entries.to_vec()), entries.len()).await
+    }
+
+    /// Raises the floor, the version that absent keys show, and returns it. It follows the keys.
+    pub(crate) async fn restore_floor(&self, context: &Context<'_>, floor: u64) -> Result<u64, Error> {
+        self.authorize_by_quorum(context, &Required::Write(KeyRange::all())).await?;
+        if floor > FLOOR_MAX {
+            return Err(Error::invalid(format!("floor is {floor}, and may be at most {FLOOR_MAX}")));
+        }
+        if !self.has_revisions() {
+            match self.apply(context, mvcc::Command::RaiseFloor { to: floor }).await {
+                Ok(mvcc::Reply::Collected(floor)) => return Ok(floor),
+                Ok(other) => return Err(Error::unexpected(&other)),
+                Err(Error::Outdated) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        match &self.call(context, Request::Restore(Restore::Floor(floor)), None).await?.result {
+            Ok(Response::Floor(floor)) => Ok(*floor),
+            other => Err(Error::unexpected(other)),
+        }
+    }
+
+    /// Adds the users that the cluster lacks. Returns the names of those that it has in another
+    /// form, and keeps so.
+    pub(crate) async fn end_restore(
+        &self,
+        context: &Context<'_>,
+        accounts: Vec<Account>,
+        enforced: bool,
+    ) -> Result<Vec<Arc<str>>, Error> {
+        // They are read first, since the caller may have no permission afterwards.
+        let users = self.authorize_by_quorum(context, &Required::Write(KeyRange::all())).await?;
+        let differs = |new: &&Account| users.all().iter().any(|old| old.name == new.name && old.account != **new);
+        let kept = accounts.iter().filter(differs).map(|account| account.name.clone()).collect();
+        self.restore_part(context, Restore::Users { accounts, enforced, secret: random_text().into() }).await?;
+        Ok(kept)
+    }
+
+    /// Restores a part that has no result, and returns the revision after it.
+    async fn restore_part(&self, context: &Context<'_>, part: Restore) -> Result<Revision, Error> {
+        let returned = self.call(context, Request::Restore(part), None).await?;
+        match &returned.result {
+            Ok(Response::Done) => Ok(returned.revision),
+            other => Err(Error::unexpected(other)),
+        }
+    }
+
+    /// Restores a part that has `count` keys.
+    async fn restore_keys(&self, context: &Context<'_>, part: Restore, count: usize) -> Result<Restored, Error> {
+        let written = match &self.call(context, Request::Restore(part), None).await?.result {
+            Ok(Response::Restored { written, .. }) => *written as usize,
+            Ok(Response::Conflict(present)) => return Ok(Restored::Conflict(present.clone())),
+            // A session answers with what became of the first request that had this number.
+            Ok(Response::Written(_)) => 1,
+            other => return Err(Error::unexpected(other)),
+        };
+        Ok(Restored::Done { written, present: count.saturating_sub(written) })
+    }
+}
+
+/// What it takes to restore the entries of these keys. A batch that names none, or more than it
+/// may, counts as one of all keys: so does the floor.
+pub(crate) fn required_to_restore(keys: Vec<Arc<str>>) -> Vec<Required> {
+    if !(1..=RESTORE_BATCH_MAX).contains(&keys.len()) {
+        return vec![Required::Write(KeyRange::all())];
+    }
+    keys.into_iter().map(|key| Required::Write(KeyRange::one(key.into()))).collect()
+}
+
+/// The write that restores `entry`. An entry that no store can hold is an error.
+fn put(entry: &Entry) -> Result<Put, Error> {
+    let Entry { key, val, ver } = entry;
+    if !(1..=KEY_MAX).contains(&key.len()) || val.len() > VALUE_MAX || !(1..=VERSION_MAX).contains(ver) {
+        let message = format!("the entry of the key {key:?} is none that a store can have");
+        return Err(Error::invalid(message));
+    }
+    Ok(Put { key: key.clone(), val: val.clone(), ver: Some(*ver) })
+}

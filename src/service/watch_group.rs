@@ -1,0 +1,105 @@
+//! Watches that share one client's stream, and are polled in turn by one task.
+
+use super::at_revision::AtRevision;
+use super::context::Context;
+use super::error::Error;
+use super::state::Service;
+use super::streams::{Bell, Watcher};
+use paxos_model::mvcc::{Batch, KeyRange, Revision};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::task::coop::consume_budget;
+
+/// [`WatchGroup::poll_all`] stops after this many events.
+const EVENTS_MAX: usize = 4096;
+
+/// The number of a watch, and its next events or why it is over.
+pub(crate) type Polled = (u64, Result<Batch, Error>);
+
+/// Its watches end when it is dropped. The API limits their number.
+pub(crate) struct WatchGroup {
+    service: Service,
+    bell: Arc<Bell>,
+    watchers: BTreeMap<u64, Watcher>,
+    /// The watch that was polled last.
+    turn: u64,
+}
+
+impl Service {
+    pub(crate) fn watch_group(&self) -> WatchGroup {
+        WatchGroup { service: self.clone(), bell: Arc::default(), watchers: BTreeMap::new(), turn: 0 }
+    }
+}
+
+impl WatchGroup {
+    /// Like [`Service::watch`], and returns the number of the watch. If `start` is compacted, its
+    /// first poll says so.
+    pub(crate) async fn add(
+        &mut self,
+        context: &Context<'_>,
+        keys: KeyRange,
+        start: Revision,
+        wants_previous: bool,
+    ) -> Result<AtRevision<u64>, Error> {
+        let AtRevision { revision, repeated, value: mut watcher } =
+            self.service.begin_watch(context, keys, start, Some(self.bell.clone())).await?;
+        watcher.set_wants_previous(wants_previous);
+        let number = watcher.number;
+        self.watchers.insert(number, watcher);
+        self.bell.ring(number);
+        Ok(AtRevision { revision, repeated, value: number })
+    }
+
+    /// Ends a watch. Returns the revision up to which it has come.
+    pub(crate) fn remove(&mut self, number: u64) -> Revision {
+        self.watchers.remove(&number).map_or(0, |watcher| watcher.next_revision() - 1)
+    }
+
+    /// The next batch of a watch, with or without events.
+    pub(crate) fn poll(&mut self, number: u64) -> Option<Result<Batch, Error>> {
+        Some(self.watchers.get_mut(&number)?.poll())
+    }
+
+    /// The next events of any watch, or its error. Nothing is lost if the future is dropped.
+    pub(crate) async fn next(&mut self) -> Polled {
+        loop {
+            consume_budget().await;
+            self.turn = self.bell.next_after(self.turn).await;
+            match self.poll(self.turn) {
+                Some(polled) if has_news(&polled) => return (self.turn, polled),
+                _ => {}
+            }
+        }
+    }
+
+    /// Lets the next polls see all that this node has applied, if it says so in time.
+    pub(crate) async fn catch_up(&self, context: &Context<'_>) {
+        if let Ok(state) = self.service.applied_state(context.deadline, 0).await {
+            self.service.streams.advance(state);
+        }
+    }
+
+    /// Polls all watches in one state, and returns the batches with events and the errors. If each
+    /// watch has made progress up to that state, also returns its revision. No watch has come
+    /// further then, so a client may resume all of them from there.
+    pub(crate) fn poll_all(&mut self) -> (Vec<Polled>, Option<Revision>) {
+        let resumed = self.service.streams.resume_all(self.watchers.values_mut());
+        let (mut news, mut events, mut progress) = (Vec::new(), 0, Vec::new());
+        for ((number, watcher), store) in self.watchers.iter_mut().zip(resumed) {
+            if events >= EVENTS_MAX {
+                self.bell.ring(*number);
+                progress.push(None);
+                continue;
+            }
+            let polled = store.and_then(|store| watcher.poll_in(&store));
+            events += polled.as_ref().map_or(0, |batch| batch.events.len());
+            progress.push(polled.as_ref().ok().and_then(|batch| batch.progress));
+            news.extend(has_news(&polled).then_some((*number, polled)));
+        }
+        (news, progress.into_iter().reduce(|all, one| all.filter(|_| all == one)).flatten())
+    }
+}
+
+fn has_news(polled: &Result<Batch, Error>) -> bool {
+    !polled.as_ref().is_ok_and(|batch| batch.events.is_empty())
+}

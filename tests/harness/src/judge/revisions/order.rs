@@ -1,0 +1,141 @@
+//! The serial order as watches showed it, the state at each revision, and when each was seen.
+//!
+//! Nothing is checked here. If two watches differ, the first one counts, and the other one fails
+//! its own check.
+
+use super::history::{History, Keys, NEVER, Op, Outcome, Record, Response, Revision, Time, Watch};
+use super::map::Map;
+use std::collections::BTreeMap;
+
+/// The highest of some revisions as time passes.
+pub(super) struct Highest(Vec<(Time, Revision)>);
+
+impl Highest {
+    pub(super) fn of(points: impl Iterator<Item = (Time, Revision)>) -> Highest {
+        let mut points: Vec<_> = points.collect();
+        points.sort_unstable();
+        points.dedup_by(|later, earlier| later.1 <= earlier.1);
+        Highest(points)
+    }
+
+    /// The highest one before `time`, or 0.
+    pub(super) fn before(&self, time: Time) -> Revision {
+        self.0[..self.0.partition_point(|(at, _)| *at < time)].last().map_or(0, |(_, revision)| *revision)
+    }
+
+    /// When it reached `revision`, or [`NEVER`].
+    pub(super) fn first(&self, revision: Revision) -> Time {
+        self.0.get(self.0.partition_point(|(_, highest)| *highest < revision)).map_or(NEVER, |(at, _)| *at)
+    }
+}
+
+/// Revisions without a gap: the last one, and for each key its record at the first one and all its
+/// events since.
+struct Stretch<'h> {
+    last: Revision,
+    records: BTreeMap<&'h str, Vec<&'h Record>>,
+}
+
+pub(super) struct Order<'h> {
+    /// The events of each revision that has some.
+    pub(super) events: BTreeMap<Revision, Vec<&'h Record>>,
+    /// The revisions whose events are known, as disjoint ranges from a first one to a next one.
+    covered: BTreeMap<Revision, Revision>,
+    /// The revisions whose states are known, by the first one.
+    stretches: BTreeMap<Revision, Stretch<'h>>,
+    /// The revisions that clients have seen. All of them are committed.
+    pub(super) seen: Highest,
+}
+
+/// The first revision that a watch shows.
+pub(super) fn start_of(watch: &Watch) -> Revision {
+    if watch.start > 0 { watch.start } else { watch.batches.first().map_or(0, |batch| batch.next) }
+}
+
+impl<'h> Order<'h> {
+    pub(super) fn of(history: &'h History) -> Order<'h> {
+        let answers = history.requests.iter().filter_map(|request| Some((request.end, request.revision()?)));
+        // A watch from a future revision repeats that one until it is reached.
+        let progress = history.watches.iter().flat_map(|watch| {
+            watch.batches.iter().filter(|batch| batch.next > watch.start).map(|batch| (batch.at, batch.next - 1))
+        });
+        let (events, covered, stretches) = Default::default();
+        let mut order = Order { events, covered, stretches, seen: Highest::of(answers.chain(progress)) };
+        let all = Keys::Prefix(history.prefix.clone());
+        order.take_events(history.watches.iter().filter(|watch| watch.keys == all));
+        let mut states: BTreeMap<Revision, &[Record]> = BTreeMap::from([(1, &[][..])]);
+        for request in &history.requests {
+            if let (Some(txn), Outcome::Done { revision: now, response: Some(response) }) =
+                (request.txn(), &request.outcome)
+                && let ([Op::Get { keys, revision, limit: 0 }], [Response::Get { records, .. }]) =
+                    (&txn.success[..], &response.responses[..])
+                && response.succeeded
+                && *keys == all
+            {
+                states.entry(if *revision > 0 { *revision } else { *now }).or_insert(records);
+            }
+        }
+        for (revision, records) in states {
+            if order.stretch(revision).is_none() {
+                order.begin_stretch(revision, records);
+            }
+        }
+        order
+    }
+
+    fn take_events(&mut self, watches: impl Iterator<Item = &'h Watch>) {
+        let mut ranges = Vec::new();
+        for watch in watches {
+            ranges.extend(watch.batches.last().map(|batch| (start_of(watch), batch.next)));
+            for batch in &watch.batches {
+                for events in batch.events.chunk_by(|a, b| a.record.mod_revision == b.record.mod_revision) {
+                    let records = || events.iter().map(|event| &event.record).collect();
+                    self.events.entry(events[0].record.mod_revision).or_insert_with(records);
+                }
+            }
+        }
+        ranges.sort_unstable();
+        for (first, next) in ranges {
+            match self.covered.values_mut().next_back() {
+                Some(end) if first <= *end => *end = next.max(*end),
+                _ => drop(self.covered.insert(first, next)),
+            }
+        }
+    }
+
+    /// The first revision from `revision` on whose events are not known.
+    fn gap_from(&self, revision: Revision) -> Revision {
+        self.covered.range(..=revision).next_back().map_or(revision, |(_, next)| revision.max(*next))
+    }
+
+    pub(super) fn is_covered(&self, revision: Revision) -> bool {
+        self.gap_from(revision) > revision
+    }
+
+    fn begin_stretch(&mut self, first: Revision, state: &'h [Record]) {
+        let gap = self.gap_from(first + 1);
+        let mut records: BTreeMap<&str, Vec<&Record>> = BTreeMap::new();
+        for record in state.iter().chain(self.events.range(first + 1..gap).flat_map(|(_, it)| it.iter().copied())) {
+            records.entry(&record.key).or_default().push(record);
+        }
+        self.stretches.insert(first, Stretch { last: gap - 1, records });
+    }
+
+    fn stretch(&self, revision: Revision) -> Option<&Stretch<'h>> {
+        self.stretches.range(..=revision).next_back().map(|(_, it)| it).filter(|stretch| revision <= stretch.last)
+    }
+
+    /// The keys at `revision`, unless that falls into a gap.
+    pub(super) fn state(&self, revision: Revision) -> Option<Map> {
+        let present =
+            self.stretch(revision)?.records.values().filter_map(|records| {
+                records[..records.partition_point(|record| record.mod_revision <= revision)].last()
+            });
+        Some(present.filter(|record| record.version > 0).map(|it| (it.key.clone(), (*it).clone())).collect())
+    }
+
+    /// Whether the events of `revision` are exactly `records`.
+    pub(super) fn has_events(&self, revision: Revision, records: &[Record]) -> bool {
+        self.events.get(&revision).into_iter().flatten().copied().eq(records)
+    }
+}

@@ -1,0 +1,54 @@
+//! Each batch of a watch has exactly the events from the batch before it up to its own `next`.
+//!
+//! That one rule says that events are ordered, unique and complete, that no revision is split, and
+//! that progress is true. A resumed watch is held to it from the revision that it asked for.
+
+use super::history::{Act, Batch, History, Revision, Watch};
+use super::order::{Order, start_of};
+use super::require;
+
+pub(super) fn judge(history: &History, order: &Order<'_>) -> Result<(), String> {
+    let compactions = history.requests.iter().filter(|request| request.may_be_done());
+    let compactions: Vec<_> = compactions.filter(|it| matches!(it.act, Act::Compact(_))).collect();
+    for watch in &history.watches {
+        let (mut next, seen) = (start_of(watch), order.seen.before(watch.begin));
+        let is_present = watch.start > 0 || watch.batches.is_empty() || next > seen;
+        require!(is_present, "{watch} begins at {next}, although revision {seen} was seen before");
+        for batch in &watch.batches {
+            // An event at the very revision to which a client has compacted has no previous record.
+            let may_lack_previous = |revision| {
+                compactions.iter().any(|request| request.act == Act::Compact(revision) && request.begin <= batch.at)
+            };
+            judge_batch(order, watch, next, batch, may_lack_previous)
+                .map_err(|why| format!("{watch} is at {next}, and shows {batch:?}: {why}"))?;
+            next = batch.next;
+        }
+    }
+    Ok(())
+}
+
+fn judge_batch(
+    order: &Order<'_>,
+    watch: &Watch,
+    next: Revision,
+    batch: &Batch,
+    may_lack_previous: impl Fn(Revision) -> bool,
+) -> Result<(), String> {
+    require!(next <= batch.next, "it goes back");
+    let shown = || batch.events.iter().map(|event| &event.record);
+    require!(shown().is_sorted_by_key(|record| record.mod_revision), "the events are out of order");
+    let is_within = shown().all(|it| (next..batch.next).contains(&it.mod_revision) && watch.keys.contains(&it.key));
+    require!(is_within, "an event is outside of its revisions or its keys");
+    let events = order.events.range(next..batch.next).flat_map(|(_, records)| records.iter().copied());
+    let expected: Vec<_> = events.filter(|record| watch.keys.contains(&record.key)).collect();
+    let known = shown().filter(|record| order.is_covered(record.mod_revision));
+    require!(known.eq(expected.iter().copied()), "other watches show {expected:?}");
+    for event in batch.events.iter().filter(|_| watch.previous) {
+        let revision = event.record.mod_revision;
+        let Some(state) = order.state(revision - 1) else { continue };
+        let previous = state.get(&event.record.key);
+        let is_right = event.previous.as_ref() == previous || event.previous.is_none() && may_lack_previous(revision);
+        require!(is_right, "the record before revision {revision} is {previous:?}");
+    }
+    Ok(())
+}

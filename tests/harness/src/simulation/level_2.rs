@@ -1,0 +1,88 @@
+//! What nodes and operators do for feature level 2: raise the level, and time the leases.
+
+use super::life::{Event, Life};
+use super::node::Node;
+use super::{Command, Request, Time};
+use paxos::node::ClientAnswer;
+use paxos_model::mvcc::{LEVEL, Mvcc};
+use paxos_model::replica::configuration::Configurations;
+use paxos_model::replica::message::Act;
+use paxos_model::replica::settings::Settings;
+use paxos_runtime::cluster::leases::{ROUNDING, TICK, Ticker, Timers};
+use std::time::Instant;
+use tokio::sync::oneshot::{Receiver, error::TryRecvError};
+
+pub(super) const FOUNDED: &str = "clusters founded at level 2";
+pub(super) const RAISED: &str = "clusters raised to level 2";
+pub(super) const WENT_BACK: &str = "restarts that go back below level 2";
+pub(super) const OUTDATED_WRITE: &str = "outdated writes submitted again";
+pub(super) const OUTDATED_READ: &str = "outdated reads asked again";
+pub(super) const BY_LEADER: &str = "expiries proposed by a leader";
+pub(super) const BY_OTHER: &str = "expiries proposed by another node";
+
+/// How long a node waits for the outcome of an expiry, as a real one does.
+const TIMEOUT_MS: u32 = 5000;
+
+/// The task of a process that expires leases.
+pub(super) struct Expirer {
+    ticker: Ticker,
+    /// The expiry that it is about to propose, and the one whose outcome it waits for.
+    due: Option<Act<Command>>,
+    proposed: Option<Receiver<ClientAnswer<Mvcc>>>,
+}
+
+impl Expirer {
+    pub(super) fn new(now: Instant) -> Expirer {
+        Expirer { ticker: Ticker::new(Timers::default(), now), due: None, proposed: None }
+    }
+}
+
+impl Life {
+    /// Runs the task of a process that expires leases, until it waits again.
+    pub(super) fn tick(&mut self, id: usize, process: u64) {
+        let (now, inputs_max) = (self.instant(), self.plan.inputs_max);
+        let Some(Node { up: Some(up), .. }) = self.awake(id, process, Event::Tick) else { return };
+        let (Expirer { ticker, due, proposed }, status) = (&mut up.expirer, up.driver.status());
+        if let Some(act) = due.take() {
+            let request = Request::Write { session: None, act };
+            if up.requests.len() < inputs_max
+                && let Ok((number, answer)) = up.router.clients().begin(&request, TIMEOUT_MS, now)
+            {
+                up.requests.push_back((number, request.clone()));
+                *proposed = Some(answer);
+                self.record.count(if status.role == "leader" { BY_LEADER } else { BY_OTHER });
+                self.record.event(self.now, ("expire", id), || format!("node {id} proposes {request:?}"));
+                self.wake(id);
+            }
+            return self.push(self.now + TICK.as_micros() as Time, Event::Tick(id, process));
+        }
+        ticker.tick(now, &status, &up.driver.applied().machine);
+        proposed.take_if(|answer| !matches!(answer.try_recv(), Err(TryRecvError::Empty)));
+        if proposed.is_none() {
+            *due = ticker.due(&status);
+        }
+        let wait = if due.is_some() { ROUNDING } else { TICK };
+        let at = self.now + wait.as_micros() as Time + self.random.below(1000);
+        self.push(at, Event::Tick(id, process));
+    }
+
+    /// The act that brings the cluster nearer to level 2, once it is time for that.
+    pub(super) fn raise(&self) -> Option<Act<Command>> {
+        self.plan.revisions.as_ref().filter(|plan| plan.raised_at <= self.now)?;
+        let state = self.foremost()?;
+        let settings = match state.settings.as_deref() {
+            // With identities, the operator has a chore for level 1.
+            None if self.plan.hosts.is_none() => self.plan.raised_to(),
+            Some(present) if present.level < LEVEL => {
+                let mut raised = Settings { level: LEVEL, ..present.clone() };
+                // The leader waits for every node that the settings name, also a removed one.
+                if present.complete_at() <= state.applied {
+                    raised.configurations = Configurations::new(present.latest().clone());
+                }
+                raised
+            }
+            _ => return None,
+        };
+        Some(Act::RaiseLevel(settings.into()))
+    }
+}

@@ -1,0 +1,79 @@
+//! The script that makes the users, bans the guest again and again, and compacts.
+
+use super::forms::{self, ROOT};
+use super::{GUEST, Own, PREFIX, Step};
+use crate::judge::revisions::history::{Act, Ban, NEVER};
+use crate::simulation::plan::{MS, Revisions};
+use crate::simulation::{Command, Outcome, Time};
+use paxos_model::mvcc::{Call, Error, FirstToken, Maintenance, Permission, Request, TokenChange, UserChange};
+
+pub(crate) const BY_SIZE: &str = "runs that compact by size";
+
+pub(super) struct Administrator {
+    /// The commands that come first, the next one last. Each is submitted until it is answered.
+    setup: Vec<Command>,
+    trims: bool,
+    /// Whether the last command takes the guest's permission away.
+    bans: bool,
+}
+
+fn call(request: Request) -> Command {
+    Call::new(forms::root(), request).into()
+}
+
+fn change(change: UserChange) -> Command {
+    call(Request::Users { change, takes_certificates: false })
+}
+
+fn permit(prefix: &str) -> Command {
+    let (name, permissions) = (forms::name(Some(GUEST)), Some(vec![Permission::Write(prefix.into())]));
+    change(UserChange::Set { token: TokenChange::Replace(name.clone()), name, permissions })
+}
+
+impl Administrator {
+    pub(super) fn new(plan: &Revisions) -> Administrator {
+        let [number, name, hash, secret] = ["1", ROOT, ROOT, "secret"].map(Into::into);
+        let first = Maintenance::FirstToken(FirstToken { node: 0, number, name, hash, secret, enforce: true });
+        let history = plan.history_bytes.map(|bytes| call(Request::SetHistory(bytes)));
+        Administrator {
+            setup: history.into_iter().chain([permit(PREFIX), first.into()]).collect(),
+            trims: plan.trims,
+            bans: false,
+        }
+    }
+
+    pub(super) fn next(&mut self, own: &mut Own) -> Step {
+        self.bans = false;
+        if let Some(command) = self.setup.last() {
+            return Step::Submit(command.clone());
+        }
+        match own.random.below(20) {
+            0..4 => {
+                if let Some(ban) = own.history.bans.last_mut() {
+                    ban.until = ban.until.min(own.now);
+                }
+                Step::Submit(permit(PREFIX))
+            }
+            4 | 5 => {
+                self.bans = true;
+                let removal = UserChange::Remove(forms::name(Some(GUEST)));
+                Step::Submit(if own.random.percent(50) { change(removal) } else { permit("elsewhere/") })
+            }
+            6 | 7 => Step::Ask(Act::Compact(own.recent())),
+            8 if self.trims => Step::Submit(Maintenance::Trim(own.recent()).into()),
+            9 => Step::Submit(Maintenance::Sweep.into()),
+            _ => Step::Sleep(own.random.below(200 * MS)),
+        }
+    }
+
+    /// Takes the answer to the last command. `None` if that command cannot have this answer.
+    pub(super) fn answered(&mut self, own: &mut Own, now: Time, answer: &Outcome) -> Option<()> {
+        let returned = forms::returned(answer)?;
+        own.revision = own.revision.max(returned.revision);
+        self.setup.pop();
+        if self.bans && own.history.bans.last().is_none_or(|ban| ban.until != NEVER) {
+            own.history.bans.push(Ban { user: GUEST, from: now, until: NEVER });
+        }
+        matches!(returned.result, Ok(_) | Err(Error::NoSuchUser)).then_some(())
+    }
+}

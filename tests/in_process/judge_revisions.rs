@@ -1,0 +1,241 @@
+//! The check of transactions, watches and leases accepts a sound history, and refuses it after each
+//! single falsification.
+
+use paxos_harness::judge::revisions::history::*;
+use paxos_harness::judge::revisions::{COMPACTION, LEASES, PERMISSIONS, SERIAL, WATCHES, counts, judge};
+
+const LEASE: LeaseId = 7;
+const TTL: Time = 100;
+
+fn all() -> Keys {
+    Keys::Prefix("k/".into())
+}
+
+fn put(key: &str, val: Val, lease: LeaseId) -> Op {
+    Op::Put { key: key.into(), val, lease }
+}
+
+fn get(revision: Revision) -> Txn {
+    Txn::of(vec![Op::Get { keys: all(), revision, limit: 0 }])
+}
+
+fn record(key: &str, val: Val, (create_revision, mod_revision, version): (i64, i64, i64), lease: LeaseId) -> Record {
+    Record { key: key.into(), val, create_revision, mod_revision, version, lease }
+}
+
+fn done(revision: Revision) -> Outcome {
+    Outcome::Done { revision, response: None }
+}
+
+fn answered(revision: Revision, responses: Vec<Response>) -> Outcome {
+    Outcome::Done { revision, response: Some(TxnResponse { succeeded: true, responses }) }
+}
+
+fn read(revision: Revision, records: &[&Record]) -> Outcome {
+    let (count, records) = (records.len(), records.iter().copied().cloned().collect());
+    answered(revision, vec![Response::Get { records, count }])
+}
+
+/// A request that takes 5 µs.
+fn at(begin: Time, act: Act, outcome: Outcome) -> Request {
+    Request { node: 0, user: None, begin, end: begin + 5, act, outcome }
+}
+
+fn batch(at: Time, events: &[(&Record, Option<&Record>)], next: Revision) -> Batch {
+    let events =
+        events.iter().map(|(record, previous)| Event { record: (*record).clone(), previous: previous.cloned() });
+    Batch { at, events: events.collect(), next }
+}
+
+/// Revision 2 writes `a`; 3 writes it again, without an answer; 4 gives `b` and `c` a lease, which
+/// expires at 5. Watch 0 sees all of it. Watch 1 belongs to a user, and is resumed by watch 2.
+fn sound() -> History {
+    let (a2, a3) = (record("k/a", 1, (2, 2, 1), 0), record("k/a", 2, (2, 3, 2), 0));
+    let (b, c) = (record("k/b", 3, (4, 4, 1), LEASE), record("k/c", 4, (4, 4, 1), LEASE));
+    let (no_b, no_c) = (record("k/b", 0, (0, 5, 0), 0), record("k/c", 0, (0, 5, 0), 0));
+    let is_first = Compare { keys: Keys::One("k/a".into()), field: Field::Val, relation: Relation::Equal, operand: 1 };
+    let guarded = Txn { compares: vec![is_first], success: vec![put("k/a", 2, 0)], failure: Vec::new() };
+    let nested = Txn::of(vec![put("k/b", 3, LEASE), Op::Txn(Txn::of(vec![put("k/c", 4, LEASE)]))]);
+    let inner = Response::Txn(TxnResponse { succeeded: true, responses: vec![Response::Put] });
+    let requests = vec![
+        at(10, Act::Txn(Txn::of(vec![put("k/a", 1, 0)])), answered(2, vec![Response::Put])),
+        at(20, Act::Txn(guarded), Outcome::Unknown),
+        at(30, Act::Grant { lease: LEASE, ttl: TTL }, done(3)),
+        at(40, Act::Txn(nested), answered(4, vec![Response::Put, inner])),
+        at(50, Act::Txn(get(0)), read(4, &[&a3, &b, &c])),
+        at(60, Act::Txn(get(2)), read(4, &[&a2])),
+        at(70, Act::Renew(LEASE), done(4)),
+        at(80, Act::Compact(3), done(4)),
+        at(90, Act::Txn(get(2)), Outcome::Compacted { oldest: 3 }),
+        at(100, Act::Local(get(0)), read(2, &[&a2])),
+        Request { user: Some(1), ..at(110, Act::Txn(Txn::of(vec![put("k/a", 5, 0)])), Outcome::Denied) },
+        at(200, Act::Lease(LEASE), Outcome::NoLease),
+        at(210, Act::Txn(get(0)), read(5, &[&a3])),
+    ];
+    let batches = vec![
+        batch(16, &[(&a2, None)], 3),
+        batch(26, &[(&a3, Some(&a2))], 4),
+        batch(46, &[(&b, None), (&c, None)], 5),
+        batch(180, &[(&no_b, Some(&b)), (&no_c, Some(&c))], 6),
+    ];
+    let whole =
+        Watch { node: 0, user: None, begin: 0, keys: all(), start: 1, previous: true, batches, compacted: None };
+    let first = Watch { node: 1, user: Some(1), batches: whole.batches[..2].to_vec(), ..whole.clone() };
+    let resumed = Watch { node: 2, begin: 30, start: 4, batches: whole.batches[2..].to_vec(), ..whole.clone() };
+    History {
+        prefix: "k/".into(),
+        requests,
+        watches: vec![whole, first, resumed],
+        bans: vec![Ban { user: 1, from: 35, until: 300 }],
+        calm: Some(Calm { since: 100, grace: 50 }),
+        ..History::default()
+    }
+}
+
+fn violated(change: impl FnOnce(&mut History)) -> Vec<(&'static str, String)> {
+    let mut history = sound();
+    change(&mut history);
+    judge(&history).0.into_iter().filter_map(|(what, verdict)| Some((what, verdict.err()?))).collect()
+}
+
+#[track_caller]
+fn refused(property: &str, words: &str, change: impl FnOnce(&mut History)) {
+    let violated = violated(change);
+    assert!(violated.iter().any(|(what, why)| *what == property && why.contains(words)), "{violated:#?}");
+}
+
+#[track_caller]
+fn accepted(change: impl FnOnce(&mut History)) {
+    assert_eq!(violated(change), []);
+}
+
+/// Changes the events of every watch.
+fn each_batch(history: &mut History, change: impl Fn(&mut Batch)) {
+    history.watches.iter_mut().flat_map(|watch| &mut watch.batches).for_each(change);
+}
+
+#[test]
+fn a_sound_history_is_accepted_and_counted() {
+    accepted(|_| {});
+    let (_, exercised) = judge(&sound());
+    for once in [counts::UNKNOWN_BUT_DONE, counts::NESTED, counts::OLD_READS, counts::EXPIRIES, counts::RESUMED] {
+        assert_eq!(exercised.get(once), Some(&1), "{once}");
+    }
+    assert_eq!(exercised.get(counts::UNCHECKED), None);
+}
+
+#[test]
+fn transactions_that_are_not_strictly_serializable_are_refused() {
+    refused(SERIAL, "was seen before", |it| it.requests[9].act = Act::Txn(get(0)));
+    refused(SERIAL, "the answer is", |it| it.requests[12].outcome = read(5, &[]));
+    refused(SERIAL, "the answer is", |it| it.requests[5].outcome = it.requests[4].outcome.clone());
+    refused(SERIAL, "a future revision", |it| it.requests[4].act = Act::Txn(get(5)));
+    refused(SERIAL, "contradicts the answer", |it| it.requests[1].outcome = Outcome::Refused);
+    refused(SERIAL, "nobody wrote", |it| drop(it.requests.remove(1)));
+    refused(SERIAL, "before its cause", |it| it.requests[1].begin = 28);
+    refused(SERIAL, "two writes", |it| it.requests.push(it.requests[0].clone()));
+    // Half of a transaction, and a branch whose compare does not hold.
+    refused(SERIAL, "watches show", |it| each_batch(it, |it| it.events.retain(|it| it.record.key != "k/c")));
+    refused(SERIAL, "is not Request", |it| {
+        let Act::Txn(txn) = &mut it.requests[1].act else { unreachable!() };
+        txn.compares[0].relation = Relation::NotEqual;
+    });
+    refused(SERIAL, "second time", |it| {
+        let (before, again) = (record("k/a", 2, (2, 3, 2), 0), record("k/a", 2, (2, 6, 3), 0));
+        it.watches[0].batches.push(batch(300, &[(&again, Some(&before))], 7));
+    });
+    let deletion = |it: &mut History| {
+        let (before, deleted) = (record("k/a", 2, (2, 3, 2), 0), record("k/a", 0, (0, 6, 0), 0));
+        it.watches[0].batches.push(batch(300, &[(&deleted, Some(&before))], 7));
+    };
+    refused(SERIAL, "neither a request", deletion);
+    accepted(|it| {
+        deletion(it);
+        it.requests.push(at(290, Act::Txn(Txn::of(vec![Op::Delete(all())])), Outcome::Unknown));
+    });
+}
+
+#[test]
+fn the_check_goes_on_after_a_gap() {
+    let gap = |it: &mut History| {
+        it.watches.remove(1);
+        it.watches[0].batches.truncate(1);
+    };
+    accepted(gap);
+    refused(SERIAL, "the answer is", |it| {
+        gap(it);
+        it.requests[12].outcome = read(5, &[]);
+    });
+    refused(SERIAL, "was read, but its write", |it| {
+        gap(it);
+        it.requests[1].outcome = Outcome::Refused;
+    });
+}
+
+#[test]
+fn watches_that_lose_repeat_or_split_events_are_refused() {
+    refused(WATCHES, "other watches show", |it| drop(it.watches[1].batches.remove(0)));
+    refused(WATCHES, "other watches show", |it| drop(it.watches[2].batches[0].events.pop()));
+    // Progress that overtakes an event.
+    refused(WATCHES, "other watches show", |it| it.watches[1].batches.push(batch(34, &[], 5)));
+    refused(WATCHES, "goes back", |it| it.watches[2].batches.insert(0, batch(31, &[], 3)));
+    refused(WATCHES, "outside", |it| it.watches[2].start = 5);
+    refused(WATCHES, "outside", |it| it.watches[2].keys = Keys::One("k/b".into()));
+    refused(WATCHES, "outside", |it| {
+        let again = it.watches[2].batches[1].clone();
+        it.watches[2].batches.push(again);
+    });
+    refused(WATCHES, "out of order", |it| {
+        let first = it.watches[1].batches.remove(0);
+        it.watches[1].batches[0].events.extend(first.events);
+    });
+    refused(WATCHES, "the record before", |it| it.watches[1].batches[1].events[0].previous = None);
+    refused(WATCHES, "was seen before", |it| {
+        (it.watches[2].start, it.watches[2].batches) = (0, vec![batch(31, &[], 3)])
+    });
+}
+
+#[test]
+fn compaction_must_be_justified_and_take_effect() {
+    refused(COMPACTION, "Compacted", |it| it.requests[7].outcome = Outcome::Refused);
+    refused(COMPACTION, "Compacted", |it| it.requests[8].act = Act::Txn(get(3)));
+    refused(COMPACTION, "Done", |it| it.requests[8].outcome = it.requests[5].outcome.clone());
+    refused(COMPACTION, "FutureRevision", |it| it.requests[8].outcome = Outcome::FutureRevision);
+    refused(COMPACTION, "needs 4", |it| it.watches[1].compacted = Some((95, Some(3))));
+    refused(COMPACTION, "needs 4", |it| it.watches[1].compacted = Some((95, None)));
+    accepted(|it| (it.watches[1].compacted, it.compacts_itself) = (Some((95, Some(5))), true));
+}
+
+#[test]
+fn leases_that_end_early_in_parts_or_never_are_refused() {
+    let early = |it: &mut History| it.watches[0].batches[3].at = 169;
+    refused(LEASES, "has a TTL", early);
+    refused(LEASES, "has a TTL", |it| it.requests.push(at(150, Act::Renew(LEASE), Outcome::NoLease)));
+    accepted(|it| {
+        early(it);
+        it.requests.push(at(160, Act::Revoke(LEASE), Outcome::Unknown));
+    });
+    refused(LEASES, "had ended by 180, before", |it| it.requests.push(at(190, Act::Renew(LEASE), done(5))));
+    refused(LEASES, "without a grant", |it| it.requests[2].outcome = Outcome::Refused);
+    refused(LEASES, "still has", |it| it.requests.push(at(120, Act::Revoke(LEASE), done(4))));
+    refused(SERIAL, "all keys of a lease", |it| {
+        each_batch(it, |batch| batch.events.retain(|event| event.record.version > 0 || event.record.key == "k/b"));
+        it.requests.pop();
+    });
+    let lasting = |it: &mut History, asked: Time| {
+        it.requests.truncate(11);
+        it.requests.push(at(asked, Act::Lease(LEASE), done(4)));
+        it.watches.iter_mut().for_each(|watch| watch.batches.retain(|batch| batch.next < 6));
+    };
+    refused(LEASES, "should have ended", |it| lasting(it, 251));
+    refused(LEASES, "never seen to end", |it| lasting(it, 250));
+}
+
+#[test]
+fn what_is_done_or_shown_without_permission_is_refused() {
+    refused(PERMISSIONS, "done:", |it| it.requests[4].user = Some(1));
+    refused(PERMISSIONS, "is the work of", |it| (it.requests[1].user, it.bans[0].from) = (Some(1), 19));
+    // The watch is older than the removal, and the event is not.
+    refused(PERMISSIONS, "shows", |it| it.watches[2].user = Some(1));
+    accepted(|it| (it.requests[4].user, it.bans[0].until) = (Some(1), 52));
+}

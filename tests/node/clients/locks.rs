@@ -1,0 +1,270 @@
+//! The lock of `kv` and of both libraries, and the examples of `docs/locks.md`.
+
+use super::revisions::{Running, started, store_at};
+use super::{finished, python, urls};
+use crate::kv::proxy::{Way, way};
+use paxos_client::{Lock, Operation, Store, Txn};
+use paxos_harness::programs::{directory, suspend};
+use paxos_harness::{Cluster, PATIENCE, program, send_signal, until};
+use std::path::Path;
+use std::process::Command;
+use std::sync::{Mutex, mpsc};
+use std::thread;
+use std::time::Duration;
+
+const PAGE: &str = include_str!("../../../docs/locks.md");
+const NAME: &str = "locks/counter";
+/// A TTL that does not run out in a test.
+const LONG: Duration = Duration::from_secs(600);
+
+fn example(language: &str) -> &'static str {
+    PAGE.split("```").find_map(|block| block.strip_prefix(language)?.strip_prefix('\n')).expect("an example")
+}
+
+fn kv_lock(cluster: &Cluster, options: &[&str], script: &str) -> Running {
+    let mut command = Command::new(program("kv"));
+    command.args(["lock", NAME, "--timeout-ms=20000"]).args(options).args(["--", "sh", "-c", script]);
+    command.env("PATH", format!("{}:{}", directory().display(), std::env::var("PATH").unwrap_or_default()));
+    // On a terminal the command would get no process group of its own.
+    command.stderr(
+        std::fs::File::options().create(true).append(true).open(cluster.directory.path().join("kv.log")).unwrap(),
+    );
+    Running::start(command.env("PAXOS_ENDPOINTS", urls(cluster).join(",")))
+}
+
+fn until_contenders(store: &Store, count: usize) {
+    until("the contenders", || store.list(format!("{NAME}/")).ok().filter(|queue| queue.records.len() == count));
+}
+
+/// Adds 1 to the counter. Returns whether that is known to be done.
+fn increment(store: &Store, lock: &Lock) -> bool {
+    let count: i64 = until("the counter", || store.get("counter").ok()).val.parse().unwrap_or(0);
+    let put = Operation::put("counter", (count + 1).to_string());
+    store.txn(&Txn::new().when(lock.guard()).then(put)).is_ok_and(|result| result.succeeded)
+}
+
+#[test]
+fn a_counter_is_exact_although_holders_and_the_leader_are_paused() {
+    const PYTHON: &str = r#"
+import sys, paxos_kv
+store = paxos_kv.KVStoreDict(*sys.argv[1:], timeout=20)
+try:
+    with store.lock("locks/counter", ttl=4) as lock:
+        count = store["counter"] or 0
+        print(lock.token, flush=True)
+        input()
+        print(store.txn([lock.guard], [{"put": {"key": "counter", "val": count + 1}}]).succeeded, lock.remaining)
+except paxos_kv.LockLost:
+    print("lost")
+"#;
+    let cluster = started(3);
+    let store = store_at(&cluster.stores);
+    // Two holders read the counter, and are paused before they write it. Of the first only `kv` is
+    // paused, so that it cannot terminate its command.
+    let waits = example("sh").replace("kv txn", "echo $PAXOS_LOCK_TOKEN; read line; trap 'echo $?' EXIT; kv txn");
+    let mut shell = kv_lock(&cluster, &["--ttl=4"], &waits);
+    let mut tokens = vec![shell.line().parse::<i64>().unwrap()];
+    suspend(&shell.child);
+    let mut python = Running::start(python().args(["-c", PYTHON]).args(urls(&cluster)));
+    tokens.push(python.line().parse().unwrap());
+    suspend(&python.child);
+
+    let mut scripts: Vec<_> = (0..3).map(|_| kv_lock(&cluster, &["--ttl=600"], example("sh"))).collect();
+    let (tokens, leader) = (Mutex::new(tokens), cluster.leader(0));
+    let mut done = thread::scope(|scope| {
+        let work = || {
+            let turn = |_: &i32| {
+                let lock = until("the lock", || store.lock(NAME, Duration::from_secs(15)).ok());
+                tokens.lock().unwrap().push(lock.token());
+                increment(&store, &lock)
+            };
+            (0..3).filter(turn).count()
+        };
+        let workers = [scope.spawn(work), scope.spawn(work)];
+        until("a first increment", || store.record("counter").ok()?);
+        cluster.hang(leader);
+        let other = (leader + 1) % 3;
+        until("another leader", || cluster.status(other)?["leader"].as_u64().filter(|new| *new != leader as u64));
+        cluster.signal(leader, "CONT");
+        workers.map(|worker| worker.join().unwrap()).iter().sum::<usize>()
+    });
+    done += scripts.iter_mut().map(Running::status).filter(|status| *status == Some(0)).count();
+
+    shell.go_on();
+    assert_eq!(shell.line(), "3", "the late write is refused");
+    send_signal(&shell.child, "CONT");
+    assert_eq!(shell.status(), Some(124));
+    send_signal(&python.child, "CONT");
+    python.go_on();
+    assert_eq!([python.line(), python.line()], ["False 0.0", "lost"]);
+    // Every write has added 1, also one whose outcome its holder has not learned.
+    let counter = store.record("counter").unwrap().unwrap();
+    assert_eq!(counter.text(), Some(&*counter.version.to_string()));
+    assert!(done > 0 && (done as i64..=9).contains(&counter.version), "{done} of {counter:?}");
+    assert!(tokens.into_inner().unwrap().is_sorted_by(|earlier, later| earlier < later));
+}
+
+/// In each round a holder reads the counter, and is paused together with the leader until another
+/// holder has added 1. Then it writes. Returns the counter, and how many writes were done.
+fn count_with_late_writes(script: &str, rounds: usize) -> (i64, i64) {
+    let cluster = started(3);
+    let store = store_at(&cluster.stores);
+    let waits = script.replace("kv txn", "echo read; read line; trap 'echo $?' EXIT; kv --timeout-ms=20000 txn");
+    for _ in 0..rounds {
+        // `kv` is paused, so it can neither renew the lease nor terminate its command.
+        let mut late = kv_lock(&cluster, &["--ttl=4"], &waits);
+        assert_eq!(late.line(), "read");
+        suspend(&late.child);
+        let leader = cluster.leader(0);
+        cluster.hang(leader);
+        let others: Vec<String> = (1..3).map(|place| cluster.stores[(leader + place) % 3].clone()).collect();
+        let others = store_at(&others);
+        let lock = until("the lock", || others.lock(NAME, LONG).ok());
+        until("an increment", || increment(&others, &lock).then_some(()));
+        // The former leader wakes up with the old lock and an old timer.
+        cluster.signal(leader, "CONT");
+        late.go_on();
+        let status = late.line();
+        assert!(["0", "3"].contains(&&*status), "the late write ends with {status}");
+        send_signal(&late.child, "CONT");
+        assert_eq!(late.status(), Some(124));
+        assert!(until("the queue", || store.list(format!("{NAME}/")).ok()).records[0].lease == lock.lease());
+        lock.release().unwrap();
+    }
+    let counter = until("the counter", || store.record("counter").ok()?);
+    (counter.text().unwrap().parse().unwrap(), counter.version)
+}
+
+/// The tests of the counter can fail: a lock alone does not protect it.
+#[test]
+fn without_the_fencing_token_a_paused_holder_loses_an_increment() {
+    let (before, compare) = example("sh").split_once("\"compare\"").unwrap();
+    let unfenced = format!("{before}{}", compare.split_once('\n').unwrap().1);
+    let (count, writes) = count_with_late_writes(&unfenced, 1);
+    assert!(count < writes, "{count} after {writes} increments");
+}
+
+#[test]
+#[ignore = "a load test: see CONTRIBUTING.md"]
+fn a_counter_stays_exact_while_one_holder_and_leader_after_the_other_is_paused() {
+    let (count, writes) = count_with_late_writes(example("sh"), 6);
+    assert!(count == writes && count >= 6, "{count} after {writes} increments");
+}
+
+#[test]
+fn kv_lock_has_the_status_of_its_command_and_releases_the_lock() {
+    let cluster = started(1);
+    let store = store_at(&cluster.stores);
+    for (script, status) in
+        [("true", 0), ("exit 7", 7), ("kill -KILL $$", 137), ("exec kv delete $PAXOS_LOCK_KEY >&2", 124)]
+    {
+        assert_eq!(kv_lock(&cluster, &["--ttl=600", "--wait=0"], script).status(), Some(status), "{script}");
+    }
+    for (command, status) in [("/no/such/command", 127), ("/", 126)] {
+        assert_eq!(paxos_harness::kv(&cluster.stores, &["lock", NAME, "--", command]).0, status);
+    }
+    assert_eq!(store.leases(), Ok(Vec::new()));
+
+    // A contender that leaves the queue does not let the one behind it pass the holder.
+    let mut holder = kv_lock(&cluster, &["--ttl=600"], "trap 'echo got; read line; exit 9' USR1; echo held; read line");
+    assert_eq!(holder.line(), "held");
+    assert_eq!(kv_lock(&cluster, &["--wait=0"], "echo ran").status(), Some(123));
+    assert!(store.lock_unless(NAME, LONG, || true).unwrap().is_none());
+    let mut leaves = kv_lock(&cluster, &["--ttl=600"], "echo ran");
+    until_contenders(&store, 2);
+    let mut last = kv_lock(&cluster, &["--ttl=600"], "kv list --prefix locks/ | wc -l");
+    until_contenders(&store, 3);
+    send_signal(&leaves.child, "TERM");
+    assert_eq!(leaves.status(), Some(143));
+    send_signal(&holder.child, "USR1");
+    assert_eq!(holder.line(), "got");
+    until_contenders(&store, 2);
+    holder.go_on();
+    assert_eq!((holder.status(), last.line().trim(), last.status()), (Some(9), "1", Some(0)));
+}
+
+#[test]
+fn a_command_ends_when_its_lock_may_be_lost() {
+    let cluster = started(1);
+    let store = store_at(&cluster.stores);
+    let mut broken = kv_lock(&cluster, &["--ttl=600"], "echo $PAXOS_LOCK_KEY; read line");
+    store.delete(&broken.line()).unwrap();
+    assert_eq!(broken.status(), Some(124));
+
+    let mut killed = kv_lock(&cluster, &["--ttl=600"], "echo $PAXOS_LOCK_LEASE; read line");
+    let lease = killed.line().parse().unwrap();
+    send_signal(&killed.child, "KILL");
+    assert_eq!(killed.status(), None);
+    store.revoke(lease).unwrap();
+
+    // The command ignores SIGTERM, and so does a child of it that has the output open.
+    let mut cut_off = kv_lock(&cluster, &["--ttl=4"], "trap '' TERM; sleep 90 & echo $$; wait");
+    let process = Path::new("/proc").join(cut_off.line());
+    assert!(process.exists());
+    cluster.hang(0);
+    until("the command to be killed", || (!process.exists()).then_some(()));
+    cluster.signal(0, "CONT");
+    assert_eq!(cut_off.status(), Some(124));
+}
+
+#[test]
+fn a_contender_whose_lease_has_ended_queues_again() {
+    let cluster = started(1);
+    let store = store_at(&cluster.stores);
+    let holder = store.lock(NAME, LONG).unwrap();
+    let script = "import sys, paxos_kv\n\
+                  store = paxos_kv.KVStoreDict(sys.argv[1], timeout=20)\n\
+                  with store.lock('locks/counter', 600) as lock: print(lock.token)";
+    let mut waiting = [
+        kv_lock(&cluster, &["--ttl=600"], "echo $PAXOS_LOCK_TOKEN"),
+        Running::start(python().args(["-c", script]).args(urls(&cluster))),
+    ];
+    until_contenders(&store, 3);
+    let queue = store.list(NAME).unwrap();
+    for record in queue.records.iter().filter(|record| record.lease != holder.lease()) {
+        store.revoke(record.lease).unwrap();
+    }
+    assert_eq!(holder.release(), Ok(true));
+    for contender in &mut waiting {
+        assert!(contender.line().parse::<i64>().unwrap() > queue.revision);
+        assert_eq!(contender.status(), Some(0));
+    }
+}
+
+/// The answer to each renewal takes a second.
+#[test]
+fn a_lease_is_valid_from_when_its_renewal_was_sent() {
+    const SCRIPT: &str = r#"
+import sys, time, paxos_kv
+kept = paxos_kv.KVStoreDict(sys.argv[1], timeout=20).keep_alive(1)
+first = kept._renewed
+while kept._renewed == first:
+    assert kept.remaining < 5
+    time.sleep(0.01)
+assert kept.remaining < 5
+"#;
+    let cluster = started(1);
+    let slow = way(&cluster.stores[0], |_| {
+        let (_open, never) = mpsc::channel::<()>();
+        let _ = never.recv_timeout(Duration::from_secs(1));
+        let body = r#"{"lease":1,"ttl":6}"#;
+        Way::Answers(format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len()))
+    });
+    let mut python = Running::start(python().args(["-c", SCRIPT, &format!("http://{slow}")]));
+    let kept = store_at(&[slow]).keep_alive(1).unwrap().unwrap();
+    let mut before = PATIENCE;
+    until("a renewal in the background", || {
+        let remaining = kept.remaining();
+        assert!(remaining < Duration::from_secs(5), "{remaining:?}");
+        (remaining > std::mem::replace(&mut before, remaining)).then_some(())
+    });
+    assert_eq!(python.status(), Some(0));
+}
+
+#[test]
+fn the_python_example_does_what_the_page_says() {
+    let cluster = started(1);
+    let file = cluster.directory.path().join("example");
+    std::fs::write(&file, example("python").replace("http://10.0.0.1:4000", &urls(&cluster)[0])).unwrap();
+    finished(&python().args(["-m", "doctest"]).arg(file).output().unwrap());
+}

@@ -1,0 +1,403 @@
+//! `kv` and both libraries at feature level 2: lists, transactions, watches, leases and users.
+
+use super::{finished, python, urls};
+use crate::background::until_registered;
+use crate::kv::proxy::{Way, way};
+use crate::security::node;
+use paxos_client::{Compare, Error, HistoryError, Keys, Operation, Options, Relation, Response, Store, Txn};
+use paxos_harness::{Cluster, PATIENCE, kv, program, until, wait};
+use serde_json::{Value, json};
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc::{self, Receiver};
+use std::thread;
+use std::time::Duration;
+
+pub(super) fn started(nodes: usize) -> Cluster {
+    let cluster = Cluster::started(nodes, &[]);
+    until_registered(&cluster);
+    cluster
+}
+
+pub(super) fn store_at(addresses: &[String]) -> Store {
+    let urls = addresses.iter().map(|address| format!("http://{address}"));
+    Store::new(urls, Options { timeout: PATIENCE, ..Options::default() }).unwrap()
+}
+
+/// A child process whose output is read line by line. It is killed when this is dropped.
+pub(super) struct Running {
+    pub(super) child: Child,
+    lines: Receiver<String>,
+}
+
+impl Running {
+    pub(super) fn start(command: &mut Command) -> Running {
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let (output, (sender, lines)) = (BufReader::new(child.stdout.take().unwrap()), mpsc::channel());
+        thread::spawn(move || output.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
+        Running { child, lines }
+    }
+
+    pub(super) fn line(&self) -> String {
+        self.lines.recv_timeout(3 * PATIENCE).expect("a line")
+    }
+
+    /// Sends a line to the standard input.
+    pub(super) fn go_on(&mut self) {
+        self.child.stdin.as_mut().unwrap().write_all(b"\n").unwrap();
+    }
+
+    /// The exit status, once no process has the output open any more.
+    pub(super) fn status(&mut self) -> Option<i32> {
+        assert_eq!(self.lines.recv_timeout(3 * PATIENCE), Err(mpsc::RecvTimeoutError::Disconnected));
+        self.child.wait().unwrap().code()
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// Runs `kv`, which must succeed, and returns its lines of JSON.
+fn done(addresses: &[String], arguments: &[&str]) -> Vec<Value> {
+    let (status, out, err) = kv(addresses, &[&["--timeout-ms=20000"], arguments].concat());
+    assert_eq!(status, 0, "{arguments:?}: {err}");
+    out.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
+#[test]
+fn the_rust_client_has_transactions_and_leases_for_any_bytes() {
+    let cluster = started(1);
+    let store = store_at(&cluster.stores);
+    let (key, other) = (b"k/\xff\0+", "k/empty");
+    let mut changes = store.watch_keys(&Keys::prefix("k/"), 0, true).unwrap();
+    let create = Txn::new()
+        .when(Compare::version(key, Relation::Equal, 0))
+        .then(Operation::put(key, b"\xfe"))
+        .then(Operation::txn(&Txn::new().then(Operation::put(other, ""))))
+        .otherwise(Operation::get(key));
+    let (first, second) = (store.txn(&create).unwrap(), store.txn(&create).unwrap());
+    let record = store.record(key).unwrap().unwrap();
+    assert_eq!((&record.val[..], record.create_revision), (&b"\xfe"[..], first.revision));
+    assert_eq!(
+        (first.succeeded, second.succeeded, second.responses),
+        (true, false, vec![Response::Get(vec![record.clone()])])
+    );
+    let deleted = store.txn(&Txn::new().then(Operation::delete(Keys::prefix("k/")).with_previous())).unwrap();
+    assert!(matches!(&deleted.responses[..], [Response::Delete { deleted: 2, previous }] if previous[1] == record));
+    assert_eq!(store.list_at("k/", first.revision).unwrap().records.len(), 2);
+    let last = Operation::get(Keys::prefix("k/")).at_revision(first.revision).with("order", "descend").with_limit(1);
+    assert_eq!(store.txn(&Txn::new().then(last)).unwrap().responses, [Response::Get(vec![record.clone()])]);
+
+    let (put, delete) = (changes.next().unwrap().unwrap(), changes.next().unwrap().unwrap());
+    assert_eq!((put.revision, put.events.len(), &put.events[0].record), (first.revision, 2, &record));
+    assert!(delete.events.iter().all(|event| event.deleted) && delete.events[1].previous == Some(record));
+    store.compact(deleted.revision).unwrap();
+    let compacted = Some(HistoryError::Compacted { oldest: deleted.revision });
+    assert_eq!(store.watch_prefix("k/", first.revision).err(), compacted);
+    assert_eq!(store.list_at("k/", first.revision).err(), compacted);
+
+    let lease = store.grant(Duration::from_secs(600)).unwrap();
+    store.txn(&Txn::new().then(Operation::put_with_lease(key, "v", lease))).unwrap();
+    assert_eq!((store.leases().unwrap(), store.lease(lease).unwrap().unwrap().keys), (vec![lease], vec![key.to_vec()]));
+    assert_eq!(store.renew(lease), Ok(Some(Duration::from_secs(600))));
+    store.revoke(lease).unwrap();
+    assert_eq!((store.renew(lease), store.lease(lease), store.record(key)), (Ok(None), Ok(None), Ok(None)));
+    assert!(matches!(store.revoke(lease), Err(Error::Wrong(_))));
+    let mut expiry = store.watch_prefix("brief", 0).unwrap().map(|change| change.unwrap().events.remove(0));
+    let lease = store.put_with_ttl("brief", b"\xfd", Duration::from_secs(2)).unwrap();
+    assert_eq!((expiry.next().unwrap().record.lease, expiry.next().unwrap().deleted), (lease, true));
+
+    // A value that is not text is never shown as an absent one.
+    store.put_bytes("blob", b"\xff").unwrap();
+    assert!(matches!(store.get("blob"), Err(Error::Wrong(_))));
+    assert!(matches!(store.session().put_version("blob", "v", 1), Err(Error::NotDone(_) | Error::Wrong(_))));
+}
+
+#[test]
+fn the_python_client_has_transactions_and_leases_for_any_bytes() {
+    const SCRIPT: &str = r#"
+import sys
+from paxos_kv import Compacted, KVStoreDict, LeaseNotFound
+def raised(kind, call):
+    try:
+        call()
+    except kind as error:
+        return error
+    raise AssertionError(f"no {kind}")
+store = KVStoreDict(*sys.argv[1:], timeout=20)
+key = b"k/\xff\0+"
+changes = store.watch_prefix("k/", previous=True)
+nested = {"txn": {"success": [{"put": {"key": "k/json", "val": {"key": [1]}}}]}}
+is_absent = {"key": key, "op": "=", "version": 0}
+create = [is_absent], [{"put": {"key": key, "val": b"\xfe"}}, nested], [{"get": {"key": key}}]
+first, second = store.txn(*create), store.txn(*create)
+record = store.record(key)
+assert first and not second and second.responses[0]["get"]["records"] == [record], second
+assert record.value == record.raw == b"\xfe" and store.record(record.key) == record
+assert store["k/json"] == store.record("k/json").value == {"key": [1]}
+deleted = store.txn(success=[{"delete": {"prefix": "k/", "previous": True}}])
+assert deleted.responses[0]["delete"]["previous"][1] == record
+assert len(store.records("k/", first.revision).records) == 2 and store.records("k/").records == []
+put, delete = next(changes), next(changes)
+assert (put.revision, len(put.events), put.events[0].record) == (first.revision, 2, record)
+assert delete.events[1].deleted and delete.events[1].previous == record
+store.compact(deleted.revision)
+assert raised(Compacted, lambda: store.watch_prefix("k/", first.revision)).oldest == deleted.revision
+raised(Compacted, lambda: store.records("k/", first.revision))
+lease = store.grant(600)
+assert store.write(key, 1, lease=lease) == lease and store.renew(lease) == 600
+assert store.leases() == [lease] and store.lease(lease).keys == [record.key]
+store.revoke(lease)
+assert store.lease(lease) is None and store.record(key) is None
+raised(LeaseNotFound, lambda: store.renew(lease))
+with store.watch_prefix("brief") as expiry:
+    lease = store.write("brief", b"\xfd", ttl=2)
+    assert next(expiry).events[0].record.lease == lease and next(expiry).events[0].deleted
+store.write("blob", b"\xff")
+assert store["blob"] == b"\xff"
+"#;
+    let cluster = started(1);
+    finished(&python().args(["-c", SCRIPT]).args(urls(&cluster)).output().unwrap());
+}
+
+#[test]
+fn kv_has_binary_values_and_leases() {
+    let cluster = started(1);
+    let (all, file) = (&cluster.stores, cluster.directory.path().join("file"));
+    let path = file.to_str().unwrap();
+    std::fs::write(&file, b"\xff\0\n").unwrap();
+    assert_eq!(kv(all, &["put", "a//b", "--file", path]).0, 2);
+    let lease = done(all, &["put", "a//b", "--binary", "--file", path, "--ttl", "600"])[0]["lease"].to_string();
+    let entry = json!({"key": "a//b", "val_base64": "/wAK", "ver": 1});
+    assert_eq!(done(all, &["get", "a//b"])[0], entry);
+    assert_eq!(done(all, &["list"])[0]["val_base64"], "/wAK");
+    for stale in [&["put", "a//b", "text", "--ver=1"][..], &["put", "a//b", "--binary", "--file", path, "--ver=1"]] {
+        let (status, out, err) = kv(all, stale);
+        assert_eq!((status, out.trim()), (3, &*entry.to_string()), "{err}");
+    }
+    assert_eq!(done(all, &["lease", "show", &lease])[0]["keys"], json!(["a//b"]));
+    let (_, table, _) = kv(all, &["status", "--wide"]);
+    assert_eq!(table.lines().nth(1).unwrap().split_whitespace().skip(7).take(2).collect::<Vec<_>>(), ["2", "2"]);
+
+    let mut keep = Command::new(program("kv"));
+    let mut kept =
+        Running::start(keep.args(["lease", "renew", &lease, "--keep-alive", "--endpoint", &urls(&cluster)[0]]));
+    assert!(kept.line().contains("600") && kept.child.try_wait().unwrap().is_none());
+    done(all, &["lease", "revoke", &lease]);
+    for task in ["show", "renew", "revoke"] {
+        assert_eq!(kv(all, &["lease", task, &lease]).0, 2, "{task}");
+    }
+    for wrong in ["", "[]", r#"{"success": [{"pot": {}}]}"#, r#"{"success": [], "success": []}"#] {
+        std::fs::write(&file, wrong).unwrap();
+        assert_eq!(kv(all, &["txn", path]).0, 2, "{wrong}");
+    }
+}
+
+#[test]
+fn a_listing_of_several_pages_has_one_revision() {
+    let cluster = started(1);
+    let store = store_at(&cluster.stores);
+    for hundred in 0..11 {
+        let puts = (0..100).map(|one| Operation::put(format!("k/{hundred:02}{one:02}"), "v"));
+        store.txn(&puts.fold(Txn::new(), Txn::then)).unwrap();
+    }
+    store.put_bytes("k0", "beyond the prefix").unwrap();
+    // The first key and the last one change together before each page.
+    let writer = store.clone();
+    let proxy = [way(&cluster.stores[0], move |_| {
+        writer.txn(&Txn::new().then(Operation::put("k/0000", "w")).then(Operation::put("k/1099", "w"))).unwrap();
+        Way::Through
+    })];
+    let listing = store_at(&proxy).list("k/").unwrap();
+    assert_eq!(listing, store.list_at("k/", listing.revision).unwrap());
+    assert_eq!((listing.records.len(), listing.records[1099].mod_revision), (1100, listing.records[0].mod_revision));
+    let lines = done(&proxy, &["list", "--prefix", "k/"]);
+    assert_eq!((lines.len(), &lines[1099]["mod_revision"]), (1100, &lines[0]["mod_revision"]));
+    let script = "import sys, paxos_kv; r = paxos_kv.KVStoreDict(sys.argv[1]).records('k/').records\n\
+                  print(len(r), r[0].mod_revision - r[-1].mod_revision)";
+    assert_eq!(finished(&python().args(["-c", script, &format!("http://{}", proxy[0])]).output().unwrap()), "1100 0\n");
+}
+
+#[test]
+fn a_transaction_whose_answer_is_lost_is_done_once() {
+    let cluster = started(1);
+    let (store, node) = (store_at(&cluster.stores), &cluster.stores[0]);
+    let lossy = way(node, |request| if request.starts_with(b"POST /txn") { Way::Loses } else { Way::Through });
+    let (both, file) = ([lossy.clone(), node.clone()], cluster.directory.path().join("txn"));
+    let version = || store.record("n").unwrap().unwrap().version;
+    let put = Txn::new().then(Operation::put("n", "v"));
+    std::fs::write(&file, json!({"success": [{"put": {"key": "n", "val": "v"}}]}).to_string()).unwrap();
+    store_at(&both).txn(&put).unwrap();
+    done(&both, &["txn", file.to_str().unwrap()]);
+    let script = "import sys, paxos_kv\n\
+                  paxos_kv.KVStoreDict(*sys.argv[1:], timeout=20).txn(success=[{'put': {'key': 'n', 'val': 1}}])";
+    finished(&python().args(["-c", script]).args(both.iter().map(|one| format!("http://{one}"))).output().unwrap());
+    assert_eq!(version(), 3);
+    assert!(matches!(store_at(&both[..1]).txn(&put), Err(Error::Unknown(_))));
+    assert_eq!(kv(&both[..1], &["--timeout-ms=20000", "txn", file.to_str().unwrap()]).0, 4);
+    assert_eq!(version(), 5);
+}
+
+/// Starts a watch of `k/` from revision 2 on in each client, at the addresses that `addresses`
+/// returns. Each yields the revision of every event, and at the end perhaps why it has ended.
+fn watchers(addresses: impl Fn() -> Vec<String>) -> [Box<dyn FnMut() -> String>; 3] {
+    const SCRIPT: &str = r#"
+import sys, paxos_kv
+try:
+    for change in paxos_kv.KVStoreDict(*sys.argv[1:], timeout=20).watch_prefix("k/", 2):
+        for event in change.events:
+            print(change.revision, flush=True)
+except paxos_kv.Compacted as error:
+    print("compacted", flush=True)
+"#;
+    let urls = || addresses().iter().map(|address| format!("http://{address}")).collect::<Vec<_>>();
+    let python = Running::start(python().args(["-c", SCRIPT]).args(urls()));
+    let mut kv = Command::new(program("kv"));
+    kv.args(["watch", "--prefix=k/", "--revision=2"]).env("PAXOS_ENDPOINTS", urls().join(","));
+    let mut kv = Running::start(&mut kv);
+    let (changes, (sender, lines)) = (store_at(&addresses()).watch_prefix("k/", 2).unwrap(), mpsc::channel());
+    let shown = changes.flat_map(|change| match change {
+        Ok(change) => vec![change.revision.to_string(); change.events.len()],
+        Err(HistoryError::Compacted { .. }) => vec!["compacted".into()],
+        Err(error) => vec![error.to_string()],
+    });
+    // The thread ends after the four lines that a test reads.
+    thread::spawn(move || shown.take(4).try_for_each(|line| sender.send(line)));
+    [
+        Box::new(move || python.line()),
+        Box::new(move || match kv.lines.recv_timeout(3 * PATIENCE) {
+            Ok(line) => serde_json::from_str::<Value>(&line).unwrap()["mod_revision"].to_string(),
+            Err(_) => if kv.status() == Some(5) { "compacted" } else { "another status" }.into(),
+        }),
+        Box::new(move || lines.recv_timeout(3 * PATIENCE).unwrap()),
+    ]
+}
+
+#[test]
+fn a_watch_goes_on_at_another_node_when_its_own_hangs() {
+    let cluster = started(3);
+    let store = store_at(&cluster.stores[1..]);
+    let mut watchers = watchers(|| cluster.stores.clone());
+    let mut expect = |revision: i64| watchers.iter_mut().for_each(|next| assert_eq!(next(), revision.to_string()));
+    expect(store.put_bytes("k/a", "v").unwrap());
+    cluster.hang(0);
+    let both = Txn::new().when(Compare::version("k/b", Relation::Equal, 0));
+    let both = both.then(Operation::put("k/b", "v")).then(Operation::delete("k/a"));
+    let revision = until("the write", || store.txn(&both).ok()).revision;
+    expect(revision);
+    expect(revision);
+    cluster.signal(0, "CONT");
+    until("the write", || store.put_bytes("k/c", "v").ok());
+    expect(revision + 1);
+}
+
+/// A fake node whose streams break within a line, end with an error, and report a compaction.
+fn breaking() -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (address, connections) = (listener.local_addr().unwrap().to_string(), AtomicUsize::new(0));
+    let line = |revision: i64, next: i64| {
+        let event = json!({"type": "put", "key": "ay9h", "val": "", "mod_revision": revision});
+        json!({"events": [event], "next": next}).to_string()
+    };
+    thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let head: String =
+                BufReader::new(&stream).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+            let body = match head.split_once("revision=").unwrap().1.split_once('&').unwrap().0 {
+                "2" => format!("{{\"next\":2}}\n{}\n{}", line(2, 3), &line(3, 4)[..30]),
+                "3" if connections.fetch_add(1, Ordering::SeqCst) == 0 => "<html>\n".into(),
+                "3" => format!(
+                    "{{\"next\":3}}\n{}\n{{\"next\":7}}\n{}\n",
+                    line(3, 4),
+                    json!({"error": "", "code": "stopping"})
+                ),
+                "7" => format!(
+                    "{{\"next\":7}}\n{}\n{}\n",
+                    line(8, 9),
+                    json!({"error": "", "code": "compacted", "oldest": 20})
+                ),
+                other => format!("{}\n", json!({"error": other, "code": "compacted"})),
+            };
+            let _ = write!(stream, "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n{body}");
+        }
+    });
+    address
+}
+
+#[test]
+fn a_watch_resumes_after_its_last_whole_line_and_reports_a_compaction() {
+    for mut next in watchers(|| vec![breaking()]) {
+        assert_eq!([next(), next(), next(), next()], ["2", "3", "8", "compacted"]);
+    }
+}
+
+#[test]
+fn kv_watch_of_events_ends_when_nobody_reads() {
+    let cluster = started(1);
+    let mut watch = Command::new(program("kv"));
+    watch.args(["watch", "--prefix=", "--endpoint", &urls(&cluster)[0]]).stdout(Stdio::piped());
+    let mut watch = watch.spawn().unwrap();
+    drop(watch.stdout.take());
+    assert!(wait(watch).success());
+}
+
+#[test]
+fn kv_prepares_users_enforces_them_and_rotates_a_token() {
+    let cluster = started(1);
+    let with = |token: &str, arguments: &[&str]| {
+        let file = cluster.directory.path().join("token");
+        std::fs::write(&file, token).unwrap();
+        kv(&cluster.stores, &[&["--timeout-ms=20000", "--token-file", file.to_str().unwrap()], arguments].concat())
+    };
+    let admin = node(&cluster, &["token", "config.json", "0", "--prepare"]);
+    let user = |arguments: &[&str]| {
+        let (status, out, err) = with(&admin, &[&["user"], arguments].concat());
+        assert_eq!(status, 0, "{arguments:?}: {err}");
+        serde_json::from_str::<Value>(&out).unwrap()["token"].as_str().unwrap_or_default().to_owned()
+    };
+    let writes = |token: &str| with(token, &["put", "shop/k", "v"]).0;
+    until("the administrator", || with(&admin, &["user", "list"]).2.contains("not enforced").then_some(()));
+    let old = user(&["set", "shop", "write:shop/"]);
+    assert_eq!([writes(""), writes(&old)], [0, 0]);
+    user(&["enforce"]);
+    let new = user(&["token", "shop", "--add"]);
+    assert_eq!([writes(""), writes(&old), writes(&new)], [2, 0, 0]);
+    assert!(with(&admin, &["user", "list"]).1.contains("two"));
+    user(&["token", "shop", "--drop-old"]);
+    assert_eq!([writes(&old), writes(&new)], [2, 0]);
+    assert_eq!(["shop/lock", "other"].map(|name| with(&new, &["lock", name, "--", "true"]).0), [0, 125]);
+    user(&["enforce", "--off"]);
+    assert_eq!(writes(""), 0);
+}
+
+#[test]
+fn the_longest_key_and_any_bytes_break_no_listing() {
+    const SCRIPT: &str = r#"
+import sys, paxos_kv
+store = paxos_kv.KVStoreDict(sys.argv[1])
+records = store.records("p/").records
+assert len(records) == 1001 and store.record(records[999].key).raw == b"v"
+store.txn(success=[{"put": {"key": b"q\xff", "val": b"v"}}, {"put": {"key": "blob", "val": b"\xff"}}])
+assert len(store) == 1003 and "blob" in store
+store["blob"] = 1
+assert store["blob"] == 1
+"#;
+    let cluster = Cluster::started(1, &[]);
+    let store = store_at(&cluster.stores);
+    let longest = format!("p/998{}", "k".repeat((128 << 10) - 5));
+    let keys: Vec<String> = (0..999).map(|key| format!("p/{key:03}")).chain([longest.clone(), "p/z".into()]).collect();
+    for keys in keys.chunks(100) {
+        store.txn(&keys.iter().map(|key| Operation::put(key, "v")).fold(Txn::new(), Txn::then)).unwrap();
+    }
+    assert_eq!((store.list("p/").unwrap().records.len(), store.record(&longest).unwrap().unwrap().version), (1001, 1));
+    finished(&python().args(["-c", SCRIPT, &format!("http://{}", cluster.stores[0])]).output().unwrap());
+    let file = cluster.directory.path().join("txn.json");
+    std::fs::write(&file, "\u{feff}{\"success\": []}\r\n").unwrap();
+    assert_eq!(done(&cluster.stores, &["txn", file.to_str().unwrap()])[0]["succeeded"], true);
+}

@@ -1,0 +1,72 @@
+//! What clients are told when the node has no quorum, or stops.
+
+use super::grpc::{Client, PUT, RANGE, WATCH, message};
+use super::one_node;
+use crate::levels::raised;
+use paxos_harness::until;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+const NO_LEADER: &str = "etcdserver: no leader";
+
+#[test]
+fn without_a_quorum_deadlines_and_hasleader_end_calls_and_a_refused_write_is_never_done() {
+    let mut cluster = raised(&[]);
+    let own = cluster.leader(0);
+    let client = Client::at(&cluster.stores[own]);
+    let (needs_leader, hurried) = (client.with("hasleader", "true"), client.with("grpc-timeout", "300m"));
+    let [mut patient, mut impatient] = [&client, &needs_leader].map(|client| {
+        let mut stream = client.open(WATCH);
+        stream.send(message().with(1, message().with(1, "quiet")));
+        assert_eq!(stream.next().unwrap().number(3), 1);
+        stream
+    });
+    let lock = |lease| client.begin("/v3lockpb.Lock/Lock", message().with(1, "m").with_number(2, lease));
+    (1..=2).for_each(|lease| client.grant(lease));
+    let (_, mut waiter) = (lock(1).next().unwrap(), lock(2));
+    until("the waiter's key", || (client.keys("m/").len() == 2).then_some(()));
+    let others = [(own + 1) % 3, (own + 2) % 3];
+    others.iter().for_each(|node| cluster.kill(*node));
+    let mut errors = vec![hurried.call(PUT, message().with(1, "k0")).unwrap_err()];
+    assert_eq!(impatient.next(), Err((14, NO_LEADER.into())));
+    assert!(matches!(patient.next(), Err((14, why)) if why != NO_LEADER), "Go clients must resume it");
+    until("the leader to step down", || cluster.status(own)?["leader"].is_null().then_some(()));
+    assert_eq!(needs_leader.call(RANGE, message().with(1, "k")), Err((14, NO_LEADER.into())));
+    assert_eq!(hurried.call(RANGE, message().with(1, "k")).unwrap_err().0, 14);
+    assert!(client.call(RANGE, message().with(1, "k").with_number(7, 1)).is_ok(), "a serializable read");
+    assert_eq!(cluster.ask(own, "GET", "/health?timeout_ms=100", None).unwrap().body["health"], "false");
+    errors.push(hurried.call(PUT, message().with(1, "k1")).unwrap_err());
+
+    others.iter().for_each(|node| cluster.start(*node));
+    until("a write", || client.call(PUT, message().with(1, "after")).ok());
+    until("the release", || client.call("/v3lockpb.Lock/Unlock", message().with(1, "m/1")).ok());
+    assert_eq!(waiter.next().unwrap().text(2), "m/2", "it has waited through the outage");
+    let keys = client.keys("k");
+    for (number, (code, why)) in errors.into_iter().enumerate() {
+        let is_true = why == "etcdserver: request timed out" || !keys.contains(&format!("k{number}"));
+        assert!(code == 14 && is_true, "{code}: {why}: {keys:?}");
+    }
+}
+
+#[test]
+fn a_node_that_stops_ends_its_streams_so_that_clients_go_elsewhere() {
+    let mut cluster = one_node();
+    let mut stream = Client::at(&cluster.stores[0]).open(WATCH);
+    stream.send(message().with(1, message().with(1, "k")));
+    stream.next().unwrap();
+    assert!(cluster.terminate(0).success());
+    assert_eq!(stream.next(), Err((14, "etcdserver: server stopped".into())));
+    assert!(!std::fs::read_to_string(cluster.log(0)).unwrap().contains("still open"));
+}
+
+#[test]
+fn a_removed_node_takes_no_connection_so_that_clients_leave_it_out() {
+    let cluster = raised(&[]);
+    until("the removal", || cluster.ask(0, "DELETE", "/members/2", None).filter(|answer| answer.status == 200));
+    until("a connection to be closed without a frame", || {
+        let mut socket = TcpStream::connect(&cluster.stores[2]).unwrap();
+        socket.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap();
+        (socket.read(&mut [0]).unwrap_or(0) == 0).then_some(())
+    });
+    assert_eq!(cluster.status(2).expect("HTTP/1.1 goes on")["removed"], true);
+}

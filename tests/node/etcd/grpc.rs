@@ -1,0 +1,187 @@
+//! A client of gRPC that knows messages only by their tags, and shares no code with the node.
+
+use bytes::{Buf, Bytes, BytesMut};
+use h2::client::{Builder, ResponseFuture, SendRequest};
+use h2::{RecvStream, SendStream};
+use hyper::http::{HeaderMap, Request};
+use paxos_harness::PATIENCE;
+use percent_encoding::percent_decode;
+use prost::encoding::{decode_varint, encode_varint};
+use std::sync::LazyLock;
+use tokio::net::TcpStream;
+use tokio::runtime::Runtime;
+
+pub(super) const RANGE: &str = "/etcdserverpb.KV/Range";
+pub(super) const PUT: &str = "/etcdserverpb.KV/Put";
+pub(super) const TXN: &str = "/etcdserverpb.KV/Txn";
+pub(super) const WATCH: &str = "/etcdserverpb.Watch/Watch";
+
+static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().expect("a runtime"));
+
+fn wait<T>(future: impl Future<Output = T>) -> T {
+    RUNTIME.block_on(async { tokio::time::timeout(PATIENCE, future).await }).expect("the node answers in time")
+}
+
+/// A message of protobuf.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Message(pub(super) Vec<u8>);
+
+pub(super) fn message() -> Message {
+    Message::default()
+}
+
+impl AsRef<[u8]> for Message {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl Message {
+    pub(super) fn with(mut self, tag: u64, bytes: impl AsRef<[u8]>) -> Message {
+        [tag << 3 | 2, bytes.as_ref().len() as u64].into_iter().for_each(|number| encode_varint(number, &mut self.0));
+        self.0.extend(bytes.as_ref());
+        self
+    }
+
+    pub(super) fn with_number(mut self, tag: u64, number: i64) -> Message {
+        [tag << 3, number as u64].into_iter().for_each(|number| encode_varint(number, &mut self.0));
+        self
+    }
+
+    fn fields(&self, tag: u64) -> Vec<(i64, Message)> {
+        let (mut rest, mut found) = (&self.0[..], Vec::new());
+        while !rest.is_empty() {
+            let (key, number) = (decode_varint(&mut rest).unwrap(), decode_varint(&mut rest).unwrap());
+            let bytes = rest.copy_to_bytes(if key & 7 == 2 { number as usize } else { 0 });
+            found.extend((key >> 3 == tag).then(|| (number as i64, Message(bytes.into()))));
+        }
+        found
+    }
+
+    pub(super) fn number(&self, tag: u64) -> i64 {
+        self.fields(tag).first().map_or(0, |(number, _)| *number)
+    }
+
+    pub(super) fn all(&self, tag: u64) -> Vec<Message> {
+        self.fields(tag).into_iter().map(|(_, message)| message).collect()
+    }
+
+    pub(super) fn at(&self, tag: u64) -> Message {
+        self.all(tag).pop().unwrap_or_default()
+    }
+
+    pub(super) fn text(&self, tag: u64) -> String {
+        String::from_utf8_lossy(&self.at(tag).0).into()
+    }
+
+    /// The revision in the header.
+    pub(super) fn revision(&self) -> i64 {
+        self.at(1).number(3)
+    }
+}
+
+/// The code and the text of a call's end. The code of a stream that was reset is -1.
+pub(super) type Status = (i32, String);
+
+#[derive(Clone)]
+pub(super) struct Client {
+    connection: SendRequest<Bytes>,
+    metadata: Vec<(&'static str, String)>,
+}
+
+impl Client {
+    pub(super) fn at(address: &str) -> Client {
+        Client::built(address, &Builder::new())
+    }
+
+    pub(super) fn built(address: &str, builder: &Builder) -> Client {
+        let (connection, driver) =
+            wait(async { builder.handshake(TcpStream::connect(address).await.unwrap()).await }).unwrap();
+        RUNTIME.spawn(driver);
+        Client { connection, metadata: Vec::new() }
+    }
+
+    pub(super) fn with(&self, name: &'static str, value: &str) -> Client {
+        Client { metadata: [&self.metadata[..], &[(name, value.into())]].concat(), ..self.clone() }
+    }
+
+    pub(super) fn open(&self, path: &str) -> Stream {
+        let request = Request::post(format!("http://node{path}")).header("content-type", "application/grpc");
+        let request = self.metadata.iter().fold(request, |request, (name, value)| request.header(*name, value));
+        let mut connection = wait(self.connection.clone().ready()).expect("the connection is open");
+        let (head, sent) = connection.send_request(request.body(()).unwrap(), false).unwrap();
+        Stream { head: Some(head), sent, body: None, buffer: BytesMut::new() }
+    }
+
+    /// Begins a call of one request.
+    pub(super) fn begin(&self, path: &str, request: Message) -> Stream {
+        let mut stream = self.open(path);
+        stream.send(request);
+        stream.send_bytes(Vec::new(), true);
+        stream
+    }
+
+    pub(super) fn call(&self, path: &str, request: Message) -> Result<Message, Status> {
+        self.begin(path, request).next()
+    }
+
+    /// Returns the revision.
+    pub(super) fn put(&self, key: &str, value: impl AsRef<[u8]>) -> i64 {
+        self.call(PUT, message().with(1, key).with(2, value)).unwrap().revision()
+    }
+
+    /// The keys that begin with `prefix`.
+    pub(super) fn keys(&self, prefix: &str) -> Vec<String> {
+        let found = self.call(RANGE, message().with(1, prefix).with(2, format!("{prefix}~"))).unwrap();
+        found.all(2).iter().map(|kv| kv.text(1)).collect()
+    }
+
+    pub(super) fn grant(&self, id: i64) {
+        self.call("/etcdserverpb.Lease/LeaseGrant", message().with_number(1, 600).with_number(2, id)).unwrap();
+    }
+}
+
+pub(super) struct Stream {
+    head: Option<ResponseFuture>,
+    sent: SendStream<Bytes>,
+    body: Option<RecvStream>,
+    buffer: BytesMut,
+}
+
+fn status(headers: &HeaderMap) -> Option<Status> {
+    let text = |name| headers.get(name).map(|value| percent_decode(value.as_bytes()).decode_utf8_lossy().into_owned());
+    Some((text("grpc-status")?.parse().unwrap(), text("grpc-message").unwrap_or_default()))
+}
+
+impl Stream {
+    pub(super) fn send(&mut self, message: Message) {
+        self.send_bytes([&[0], &(message.0.len() as u32).to_be_bytes()[..], &message.0].concat(), false);
+    }
+
+    /// The node may have answered already, and take no more.
+    pub(super) fn send_bytes(&mut self, bytes: Vec<u8>, is_last: bool) {
+        let _ = self.sent.send_data(bytes.into(), is_last);
+    }
+
+    /// The next message, or else how the call has ended.
+    pub(super) fn next(&mut self) -> Result<Message, Status> {
+        let reset = |error: h2::Error| (-1, error.to_string());
+        if let Some(head) = self.head.take() {
+            let (head, body) = wait(head).map_err(reset)?.into_parts();
+            status(&head.headers).map_or(Ok(()), Err)?;
+            self.body = Some(body);
+        }
+        let body = self.body.as_mut().expect("the call has not ended");
+        loop {
+            let length = self.buffer.get(1..5).map(|mut length| length.get_u32() as usize + 5);
+            if let Some(length) = length.filter(|length| *length <= self.buffer.len()) {
+                return Ok(Message(self.buffer.split_to(length)[5..].into()));
+            }
+            let Some(data) = wait(body.data()).transpose().map_err(reset)? else {
+                return Err(wait(body.trailers()).map_err(reset)?.as_ref().and_then(status).unwrap_or_default());
+            };
+            let _ = body.flow_control().release_capacity(data.len());
+            self.buffer.extend(data);
+        }
+    }
+}

@@ -1,0 +1,18 @@
+//! etcd's API. The programs that use it are tried by the deep jobs in `tests/etcd/`.
+
+mod bounds;
+mod calls;
+mod faults;
+mod gateway;
+mod grpc;
+mod users;
+mod watches;
+
+use crate::levels::until_ready;
+use paxos_harness::Cluster;
+
+fn one_node() -> Cluster {
+    let cluster = Cluster::started(1, &[]);
+    until_ready(&cluster, 0);
+    cluster
+}

@@ -1,0 +1,102 @@
+//! Permissions hold on every call.
+
+use super::grpc::{Client, PUT, RANGE, WATCH, message};
+use super::one_node;
+use crate::security::{node, tls};
+use crate::users;
+use paxos_harness::{Cluster, text};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::process::Command;
+
+#[test]
+fn a_token_is_the_password_and_every_call_needs_one() {
+    let cluster = one_node();
+    let anonymous = Client::at(&cluster.stores[0]);
+    let login =
+        |name, token: &str| anonymous.call("/etcdserverpb.Auth/Authenticate", message().with(1, name).with(2, token));
+    assert_eq!(login("shop", "any"), Err((9, "etcdserver: authentication is not enabled".into())));
+    let admin = users::Client::admin(&cluster);
+    let token =
+        admin.done("PUT", "/users/shop", r#"{"rights": ["write:shop/"]}"#)["token"].as_str().unwrap().to_owned();
+    assert_eq!([login("shop", "wrong"), login("admin", &token)].map(|it| it.unwrap_err().0), [3, 3]);
+    let shop = anonymous.with("token", &login("shop", &token).unwrap().text(2));
+    shop.put("shop/a", "v");
+    shop.grant(1);
+
+    let (secret, nothing) = (|| message().with(1, "secret"), message);
+    let leader = || message().with(1, message().with(2, "secret"));
+    let with_lease = || secret().with_number(2, 1);
+    let url = || message().with_number(1, 0x1000).with(2, "http://127.0.0.1:1");
+    for (path, request, is_for_any_user) in [
+        (RANGE, secret(), false),
+        (PUT, secret(), false),
+        ("/etcdserverpb.KV/DeleteRange", secret(), false),
+        ("/etcdserverpb.KV/Txn", message().with(3, message().with(1, secret())), false),
+        ("/etcdserverpb.KV/Compact", nothing(), false),
+        ("/etcdserverpb.Lease/LeaseGrant", nothing(), true),
+        ("/etcdserverpb.Lease/LeaseKeepAlive", nothing(), true),
+        ("/etcdserverpb.Lease/LeaseTimeToLive", nothing(), true),
+        ("/etcdserverpb.Lease/LeaseLeases", nothing(), true),
+        ("/v3lockpb.Lock/Lock", with_lease(), false),
+        ("/v3lockpb.Lock/Unlock", secret(), false),
+        ("/v3electionpb.Election/Campaign", with_lease(), false),
+        ("/v3electionpb.Election/Proclaim", leader(), false),
+        ("/v3electionpb.Election/Resign", leader(), false),
+        ("/v3electionpb.Election/Leader", secret(), false),
+        ("/v3electionpb.Election/Observe", secret(), false),
+        ("/etcdserverpb.Cluster/MemberList", nothing(), true),
+        ("/etcdserverpb.Cluster/MemberAdd", message().with(1, "http://127.0.0.1:1"), false),
+        ("/etcdserverpb.Cluster/MemberRemove", url(), false),
+        ("/etcdserverpb.Cluster/MemberUpdate", url(), false),
+        ("/etcdserverpb.Maintenance/Status", nothing(), true),
+        ("/etcdserverpb.Maintenance/Alarm", nothing(), true),
+        ("/etcdserverpb.Maintenance/Hash", nothing(), false),
+        ("/etcdserverpb.Maintenance/HashKV", nothing(), false),
+        ("/etcdserverpb.Maintenance/MoveLeader", url(), false),
+        ("/etcdserverpb.Maintenance/Defragment", nothing(), false),
+        ("/etcdserverpb.Maintenance/Snapshot", nothing(), false),
+        ("/etcdserverpb.Auth/AuthStatus", nothing(), true),
+        ("/etcdserverpb.Lease/LeaseRevoke", message().with_number(1, 1), true),
+    ] {
+        let code = |client: &Client| client.call(path, request.clone()).err().map(|(code, _)| code);
+        assert_eq!(anonymous.call(path, request.clone()), Err((3, "etcdserver: user name is empty".into())), "{path}");
+        let expected = (Some(16), (!is_for_any_user).then_some(7));
+        assert_eq!((code(&anonymous.with("token", "wrong")), code(&shop)), expected, "{path}");
+    }
+
+    let mut stream = shop.open(WATCH);
+    let denied = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
+    for (key, why) in [("secret", denied), ("shop/a", "")] {
+        stream.send(message().with(1, message().with(1, key)));
+        assert_eq!(stream.next().unwrap().text(6), why);
+    }
+    admin.done("PUT", "/users/shop", r#"{"rights": ["write:other/"]}"#);
+    admin.done("PUT", "/kvstore/shop/a", r#"{"val": "not for shop"}"#);
+    let last = stream.next().unwrap();
+    assert_eq!((last.number(4), last.text(6), last.all(11).len()), (1, denied.into(), 0));
+}
+
+#[test]
+fn with_tls_only_clients_of_grpc_get_http_2_and_others_are_told_to_encrypt() {
+    const SCRIPT: &str = r#"
+import socket, ssl, sys
+for offered in (["h2"], ["h2", "http/1.1"]):
+    context = ssl.create_default_context(cafile="tls/ca.pem")
+    context.set_alpn_protocols(offered)
+    host, port = sys.argv[1].split(":")
+    with context.wrap_socket(socket.create_connection((host, int(port)), 20), server_hostname=host) as tls:
+        tls.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
+        print(tls.selected_alpn_protocol(), "frame", tls.recv(9)[3])
+"#;
+    let mut cluster = Cluster::new(1, &[("tls", tls("required", "required"))]);
+    node(&cluster, &["certs", "config.json"]);
+    cluster.start(0);
+    let ran = Command::new("python3").args(["-c", SCRIPT, &cluster.stores[0]]).current_dir(&cluster.directory).output();
+    let ran = ran.unwrap();
+    // Frame 4 is SETTINGS.
+    assert_eq!(text(&ran.stdout), "h2 frame 4\nhttp/1.1 frame 4\n", "{}", text(&ran.stderr));
+    // The node closes such a connection after a second, which a slow client may miss.
+    let ask = || Client::at(&cluster.stores[0]).call(RANGE, message()).err().filter(|(code, _)| *code != -1);
+    let refused = paxos_harness::until("an answer", || catch_unwind(AssertUnwindSafe(ask)).ok()?);
+    assert!(refused.0 == 14 && refused.1.contains("https://"), "{refused:?}");
+}

@@ -1,0 +1,121 @@
+//! Streams of watches.
+
+use super::grpc::{Client, Message, Stream, TXN, WATCH, message};
+use super::one_node;
+use paxos_harness::Cluster;
+
+fn create(stream: &mut Stream, request: Message) -> Message {
+    stream.send(message().with(1, request));
+    stream.next().unwrap()
+}
+
+/// The ID of the watch, and each event's key and value.
+fn events(answer: &Message) -> (i64, Vec<(String, String)>) {
+    (answer.number(2), answer.all(11).iter().map(|event| (event.at(2).text(1), event.at(2).text(5))).collect())
+}
+
+#[test]
+fn a_stream_carries_watches_with_their_own_options() {
+    let cluster = one_node();
+    let client = Client::at(&cluster.stores[0]);
+    let (mut stream, a) = (client.open(WATCH), || message().with(1, "a"));
+    let (old, _) = (client.put("a", "1"), client.put("a", "2"));
+    let created = create(&mut stream, a().with_number(3, old + 1).with_number(6, 1).with_number(7, 1));
+    assert_eq!((created.number(2), created.number(3), created.revision()), (1, 1, old + 1));
+    let event = stream.next().unwrap().at(11);
+    assert_eq!((event.at(2).text(5), event.at(3).text(5)), ("2".into(), "1".into()));
+    assert_eq!([(); 2].map(|()| create(&mut stream, a().with(5, [0])).number(2)), [0, 2], "IDs skip those in use");
+    for (request, why) in [(a().with_number(7, 1), "duplicate watch ID"), (a().with(2, "a"), "range is empty")] {
+        let refused = create(&mut stream, request);
+        assert!((refused.number(2), refused.number(4)) == (-1, 1) && refused.text(6).contains(why), "{why}");
+    }
+    for id in [1, 2] {
+        stream.send(message().with(2, message().with_number(1, id)));
+        assert_eq!(stream.next().map(|answer| (answer.number(2), answer.number(4))), Ok((id, 1)));
+    }
+    client.put("a", "a put is filtered");
+    let deleted = client.call("/etcdserverpb.KV/DeleteRange", a()).unwrap().revision();
+    let answer = stream.next().unwrap();
+    assert_eq!((answer.number(2), answer.at(11).number(1), answer.at(11).at(2).number(3)), (0, 1, deleted));
+
+    client.call("/etcdserverpb.KV/Compact", message().with_number(1, deleted)).unwrap();
+    assert_eq!(create(&mut stream, a().with_number(3, old).with_number(7, 7)).number(4), 0);
+    assert_eq!(stream.next().map(|answer| (answer.number(4), answer.number(5))), Ok((1, deleted)));
+    assert!(create(&mut stream, a().with_number(7, 7)).text(6).contains("duplicate"), "until it is canceled");
+    stream.send(message().with(2, message().with_number(1, 7)));
+    assert_eq!((stream.next().unwrap().number(4), create(&mut stream, a().with_number(7, 7)).number(2)), (1, 7));
+}
+
+#[test]
+fn progress_comes_after_all_events_up_to_it_and_before_all_later_ones() {
+    let cluster = one_node();
+    let client = Client::at(&cluster.stores[0]);
+    let mut stream = client.open(WATCH);
+    let keys = ["a", "b", "c"];
+    keys.iter().for_each(|key| drop(create(&mut stream, message().with(1, key))));
+    let mut reports = 0;
+    for round in 0..20 {
+        let last = std::thread::scope(|scope| {
+            let writers = keys.map(|key| scope.spawn(|| (0..3).map(|_| client.put(key, "v")).max()));
+            (0..3).for_each(|_| stream.send(message().with(3, "")));
+            writers.map(|writer| writer.join().unwrap().unwrap()).into_iter().max().unwrap()
+        });
+        stream.send(message().with(3, ""));
+        // Every revision is an event of one watch.
+        let (mut seen, mut progress) = (1 + 9 * round, 0);
+        while progress < last {
+            let answer = stream.next().unwrap();
+            seen += answer.all(11).len() as i64;
+            if answer.number(2) == -1 {
+                (progress, reports) = (answer.revision(), reports + 1);
+                assert_eq!(progress, seen);
+            }
+        }
+    }
+    assert!(reports >= 20);
+}
+
+#[test]
+fn a_quiet_watch_is_told_its_progress_and_one_of_the_future_is_not() {
+    let mut cluster = Cluster::new(1, &[]);
+    cluster.start_with(0, &["--watch-progress-ms", "20"]);
+    crate::levels::until_ready(&cluster, 0);
+    let client = Client::at(&cluster.stores[0]);
+    let mut stream = client.open(WATCH);
+    create(&mut stream, message().with(1, "quiet").with_number(3, 1000).with_number(4, 1));
+    create(&mut stream, message().with(1, "quiet").with_number(4, 1));
+    stream.send(message().with(3, ""));
+    let revision = client.put("other", "v");
+    let mut told = 0;
+    while told < 3 {
+        let answer = stream.next().unwrap();
+        assert_eq!(events(&answer), (1, Vec::new()));
+        told += usize::from(answer.revision() == revision);
+    }
+}
+
+#[test]
+fn only_a_watch_that_takes_fragments_gets_a_revision_in_parts() {
+    let cluster = one_node();
+    let client = Client::at(&cluster.stores[0]);
+    for key in ["k1", "k2", "k3"] {
+        client.put(key, vec![0; 700_000]);
+    }
+    let keys = || message().with(1, "k").with(2, "l");
+    let mut streams = [0, 1].map(|takes_fragments| {
+        let mut stream = client.open(WATCH);
+        create(&mut stream, keys().with_number(6, 1).with_number(8, takes_fragments));
+        stream
+    });
+    client.call(TXN, message().with(2, message().with(3, keys()))).unwrap();
+    // Both share the window of their connection.
+    let parts = std::thread::scope(|scope| {
+        let read = |stream: &mut Stream, count| {
+            (0..count).map(|_| stream.next().map(|it| (it.all(11).len(), it.number(7))).unwrap()).collect::<Vec<_>>()
+        };
+        let [whole, parted] = &mut streams;
+        let whole = scope.spawn(move || read(whole, 1));
+        (read(parted, 3), whole.join().unwrap())
+    });
+    assert_eq!(parts, (vec![(1, 1), (1, 1), (1, 0)], vec![(3, 0)]));
+}
