@@ -184,6 +184,29 @@ def upgrades() -> list[Job]:
     ]
 
 
+def etcd() -> list[Job]:
+    """Programs that were written for etcd, on three nodes. The scripts install what they run."""
+    nodes = "tests/etcd/with_nodes.py tests/etcd"
+    differential = f"tests/etcd/with_etcd.py --nodes 1 --flag=--unsafe-no-fsync {nodes}/differential.py {{}} {{}}"
+    commands = {
+        "etcdctl": f"ETCD_USERS_SKIP=snapshot-file,auth {nodes}/use_etcdctl.py",
+        "kubernetes": f"{nodes}/use_kubernetes.py",
+        "patroni": f"{nodes}/use_patroni.py",
+        "storage": f"ETCD_USERS_PROGRESS=1 {nodes}/use_kubernetes_storage.py",
+        "faults-kubernetes": "tests/etcd/faults_kubernetes.py",
+        "faults-patroni": "tests/etcd/faults_patroni.py",
+        "import": "tests/etcd/move_kubernetes.py",
+        "gateway": f"{differential} --gateway --steps 20000",
+        "differential": f"{differential} --steps 100000",
+    }
+    jobs = []
+    for name, command in commands.items():
+        replay = OF_CHECK if name.startswith("faults-") else ()
+        inputs = (*OF_NODE, *replay, "tests/etcd")
+        jobs.append(rust(f"etcd:{name}", inputs, command, builds=("cargo build --bins",)))
+    return jobs
+
+
 def tlc() -> list[Job]:
     """The abstract protocol in each configuration of TLC. The table in the README is an input."""
     shared = tuple(str(path) for path in sorted(Path("spec/tla").iterdir()) if path.is_file())
@@ -211,6 +234,12 @@ def catalogue() -> list[Job]:
             "cargo test --test node -- --ignored --test-threads 2",
             builds=("cargo test --test node --no-run",),
         ),
+        rust(
+            "fuzz",
+            OF_NODE,
+            "FUZZ_CASES=1000000 cargo test --lib etcd::tests",
+            builds=("cargo test --lib --no-run",),
+        ),
         rust("original", OF_CHECK, f"{CHECK} original", builds=(BUILD_CHECK,)),
         # The default scopes again, by stateright's own checker and with another salt.
         rust("stateright", OF_SEARCH, f"{CHECK} --verify --salt 1 --breadth-first", builds=(BUILD_CHECK, RENEW_RECORD)),
@@ -227,6 +256,7 @@ def catalogue() -> list[Job]:
         rust("fire:accidents", OF_HARNESS, f"{BUILT}/moves --accidents --times 24 --seed 1 --quiet", builds=harness),
         rust("fire:simulation", OF_HARNESS, f"{BUILT}/simulate --seed 1000 --lives 1000", builds=harness),
         *upgrades(),
+        *etcd(),
         rust(
             "slow_tests",
             (*OF_CHECK, "spec/tests", "spec/tla"),
@@ -242,7 +272,7 @@ def catalogue() -> list[Job]:
         ),
         rust(
             "browser",
-            (*OF_CHECK, "spec/tests/browser.py", "tests/released/06fb914.tar.xz"),
+            (*OF_CHECK, "spec/tests/browser.py", "spec/tests/layout.js", "tests/released/06fb914.tar.xz"),
             "spec/tests/browser.py",
             builds=(BUILD_CHECK,),
             installs=apt("command -v chromedriver", "chromium chromium-driver"),
@@ -259,6 +289,7 @@ def catalogue() -> list[Job]:
             "benches",
             ("benches", "clippy.toml", "rustfmt.toml"),
             "benches/delayed --help",
+            "python3 benches/growth --help",
             "cargo fmt --manifest-path benches/Cargo.toml --check",
             "cd benches && cargo clippy --all-targets --locked -- -D warnings",
             comments=True,

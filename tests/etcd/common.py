@@ -1,0 +1,318 @@
+"""What the journeys share: arguments, verdict, installing, ports and child processes.
+
+A journey is called as `SCRIPT HOST:PORT[,HOST:PORT...]` with the client endpoints of a running
+cluster. It exits with 0 (right), 1 (wrong) or 2 (could not be tried); its last line is the verdict.
+Journeys compact the store and some delete every key, so they take loopback endpoints only. Those
+that start a cluster of their own take no argument.
+
+ETCD_USERS_PROGRAMS=DIR     where `node`, `kv` and `check` are (default: target/debug)
+ETCD_USERS_PORTS=LOW-HIGH   the ports that started programs may listen on (default: any free one)
+ETCD_USERS_KEEP=1           keep the folder with the programs' logs
+ETCD_USERS_PATIENCE=2       multiply every time limit, for a busy machine
+"""
+
+import contextlib
+import fcntl
+import ipaddress
+import os
+import random
+import re
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+import traceback
+from pathlib import Path
+
+CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "etcd-users"
+PATIENCE = float(os.environ.get("ETCD_USERS_PATIENCE", "1"))
+# Version of etcd -> the Debian suite that has it.
+ETCD_SUITES = {"3.4.23": "bookworm", "3.5.16": "trixie", "3.5.30": "sid"}
+# The version that nodes claim to be.
+REFERENCE = "3.5.30"
+ETCDCTL_VERSION = os.environ.get("ETCD_USERS_ETCDCTL", "3.5.16")
+
+
+class Wrong(Exception):
+    """The store did not do what etcd does."""
+
+
+class Untried(Exception):
+    """The journey could not be made, through no fault of the store."""
+
+
+def expect(condition, what):
+    if not condition:
+        raise Wrong(what)
+
+
+def same(got, wanted, what):
+    expect(got == wanted, f"{what}: got {got!r:.300}, wanted {wanted!r:.300}")
+
+
+def setup(*command, **options):
+    """Runs a step of an installation and returns its output."""
+    command = [str(word) for word in command]
+    try:
+        done = subprocess.run(
+            command, stdin=subprocess.DEVNULL, capture_output=True, text=True,
+            timeout=3000, **options,
+        )
+    except (OSError, subprocess.TimeoutExpired) as error:
+        raise Untried(f"{command[0]}: {error}") from None
+    if done.returncode:
+        print((done.stdout + done.stderr)[-3000:])
+        raise Untried(f"{Path(command[0]).name} failed while installing")
+    return done.stdout
+
+
+def cached(name, install):
+    """The folder `name` of the cache, which `install(folder)` fills once."""
+    CACHE.mkdir(parents=True, exist_ok=True)
+    folder = CACHE / name
+    with open(CACHE / f"{name}.lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not (folder / ".complete").exists():
+            print(f"installing {name}", flush=True)
+            shutil.rmtree(folder, ignore_errors=True)
+            install(folder)
+            (folder / ".complete").touch()
+    return folder
+
+
+def conda_create(folder, *packages):
+    if not shutil.which("micromamba"):
+        raise Untried(f"put micromamba on the PATH: it installs {packages[0]} from conda-forge")
+    setup("micromamba", "create", "-q", "-y", "-p", folder, "-c", "conda-forge", *packages)
+
+
+def conda(name, *packages):
+    return cached(name, lambda folder: conda_create(folder, *packages))
+
+
+def venv_create(folder, *packages):
+    setup(sys.executable, "-m", "venv", folder)
+    setup(folder / "bin/pip", "install", "-q", "--disable-pip-version-check", *packages)
+
+
+def venv(name, *packages):
+    return cached(name, lambda folder: venv_create(folder, *packages))
+
+
+def debian_unpack(folder, suite, packages, needed_too=None):
+    """Unpacks packages of a Debian suite from the mirror that apt uses; installs nothing.
+
+    With `needed_too`, also those of their dependencies whose names begin with it.
+    """
+    mirrors = setup(
+        "apt-get", "indextargets", "--no-release-info", "--format", "$(REPO_URI)"
+    ).split()
+    mirror = next((m for m in mirrors if m.rstrip("/").endswith("/debian")), None)
+    if not mirror:
+        raise Untried("apt knows no Debian mirror")
+    with tempfile.TemporaryDirectory() as name:
+        apt = Path(name)
+        for part in ("lists/partial", "cache/archives/partial", "parts", "debs"):
+            (apt / part).mkdir(parents=True)
+        (apt / "status").touch()
+        keyring = "/usr/share/keyrings/debian-archive-keyring.gpg"
+        (apt / "list").write_text(f"deb [signed-by={keyring}] {mirror} {suite} main\n")
+        get = ["apt-get", "-qq", "-o", "Acquire::Languages=none"]
+        for option, part in (
+            ("Etc::SourceList", "list"), ("Etc::SourceParts", "parts"), ("Cache", "cache"),
+            ("State::Lists", "lists"), ("State::status", "status"),
+        ):
+            get += ["-o", f"Dir::{option}={apt / part}"]
+        setup(*get, "update")
+        if needed_too:
+            plan = setup(*get, "install", "--print-uris", "--no-install-recommends", *packages)
+            files = [line.split()[1] for line in plan.splitlines() if line.startswith("'")]
+            packages = [file.split("_")[0] for file in files if file.startswith(needed_too)]
+        setup(*get, "download", *packages, cwd=apt / "debs")
+        for deb in (apt / "debs").iterdir():
+            setup("dpkg-deb", "-x", deb, folder)
+
+
+def etcd_programs(version=ETCDCTL_VERSION):
+    """The folder with Debian's etcd, etcdctl and, from 3.5 on, etcdutl."""
+    packages = [f"etcd-server={version}-*", f"etcd-client={version}-*"]
+    return cached(
+        f"etcd-{version}", lambda folder: debian_unpack(folder, ETCD_SUITES[version], packages)
+    ) / "usr/bin"
+
+
+def loopback_endpoints(text):
+    endpoints = []
+    for endpoint in text.split(","):
+        host, _, port = endpoint.rpartition(":")
+        host = "127.0.0.1" if host == "localhost" else host
+        try:
+            fine = ipaddress.IPv4Address(host).is_loopback and 0 < int(port) < 65536
+        except ValueError:
+            fine = False
+        if not fine:
+            raise Untried(f"{endpoint!r} is no HOST:PORT on loopback")
+        endpoints.append(f"{host}:{port}")
+    return endpoints
+
+
+class Journey:
+    def __init__(self, endpoints):
+        self.endpoints = endpoints
+        self.folder = Path(tempfile.mkdtemp(prefix="etcd-users-"))
+        self.name = f"j{random.getrandbits(32):08x}"
+        self.children, self.logs, self.ports, self.cleanups = [], {}, set(), []
+        self.began, self.steps, self.doing = time.monotonic(), 0, "installing"
+        # Programs get no proxy, no settings and no home of the caller.
+        self.env = {"PATH": os.environ["PATH"], "HOME": str(self.folder), "LC_ALL": "C.UTF-8"}
+
+    @property
+    def urls(self):
+        return [f"http://{endpoint}" for endpoint in self.endpoints]
+
+    def step(self, what):
+        self.steps += 1
+        self.doing = what
+        print(f"[{time.monotonic() - self.began:5.1f} s] {what}", flush=True)
+
+    def port(self):
+        low, _, high = os.environ.get("ETCD_USERS_PORTS", "0-0").partition("-")
+        for _ in range(200):
+            with socket.socket() as tcp, socket.socket(type=socket.SOCK_DGRAM) as udp:
+                try:
+                    tcp.bind(("127.0.0.1", random.randint(int(low), int(high))))
+                    port = tcp.getsockname()[1]
+                    udp.bind(("127.0.0.1", port))
+                except OSError:
+                    continue
+            if port not in self.ports:
+                self.ports.add(port)
+                return port
+        raise Untried("no free port")
+
+    def start(self, name, *command, env=None, **options):
+        """Starts a program in a process group of its own; `output(name)` has what it printed."""
+        self.logs[name] = self.folder / f"{name}.log"
+        options.setdefault("stdin", subprocess.DEVNULL)
+        options.setdefault("cwd", self.folder)
+        with open(self.logs[name], "ab") as log:
+            child = subprocess.Popen(
+                [str(word) for word in command], stdout=log, stderr=log,
+                env={**self.env, **(env or {})}, start_new_session=True, **options,
+            )
+        self.children.append(child)
+        return child
+
+    def output(self, name):
+        return self.logs[name].read_text(errors="replace")
+
+    def stop(self, child, how=signal.SIGTERM, seconds=10):
+        for number in (how, signal.SIGKILL):
+            if child.poll() is None:
+                with contextlib.suppress(ProcessLookupError):
+                    os.killpg(child.pid, number)
+                with contextlib.suppress(subprocess.TimeoutExpired):
+                    child.wait(seconds)
+
+    def finish(self, child, seconds):
+        try:
+            return child.wait(seconds * PATIENCE)
+        except subprocess.TimeoutExpired:
+            raise Wrong(f"{Path(child.args[0]).name} did not end in {seconds} s") from None
+
+    def run(self, *command, input="", fails=None, seconds=60, env=None, **options):
+        """Runs a program to its end. With `fails`, it must fail and print that text."""
+        command = [str(word) for word in command]
+        shown = " ".join([Path(command[0]).name, *command[1:]])[:200]
+        try:
+            done = subprocess.run(
+                command, input=input, capture_output=True, text=True, cwd=self.folder,
+                timeout=seconds * PATIENCE, env={**self.env, **(env or {})}, **options,
+            )
+        except subprocess.TimeoutExpired:
+            raise Wrong(f"`{shown}` did not end in {seconds} s") from None
+        said = done.stdout + done.stderr
+        if fails is None:
+            expect(done.returncode == 0, f"`{shown}` failed: {said[-300:]}")
+        else:
+            expect(
+                done.returncode and fails in said,
+                f"`{shown}` should fail with {fails!r}; exit {done.returncode}: {said[-300:]}",
+            )
+        return done.stdout
+
+    def pytest(self, python, at_least, *words, env):
+        """Runs somebody's test suite. Suites skip what they cannot reach, hence `at_least`."""
+        name = f"pytest{self.steps}"
+        code = self.finish(self.start(
+            name, python, "-m", "pytest", "-q", "--tb=line", "--maxfail=5", "-Wignore",
+            "-p", "no:cacheprovider", *words, env={"TMPDIR": str(self.folder), **env}), 300)
+        summary = self.output(name).strip().rpartition("\n")[2]
+        passed = int((re.findall(r"(\d+) passed", summary) or [0])[0])
+        expect(code == 0 and passed >= at_least, f"{summary}; {at_least} should pass")
+        print(f"          {summary}")
+        return passed
+
+    def until(self, what, probe, seconds=30, alive=()):
+        """Asks `probe` until it gives something true, and returns that."""
+        deadline, last = time.monotonic() + seconds * PATIENCE, ""
+        while True:
+            try:
+                if found := probe():
+                    return found
+            except (OSError, Wrong) as error:
+                last = f" ({error})"
+            for child in alive:
+                expect(child.poll() is None, f"{Path(child.args[0]).name} ended before {what}")
+            expect(time.monotonic() < deadline, f"not within {seconds} s: {what}{last}")
+            time.sleep(0.2)
+
+    def close(self, show_logs):
+        for child in reversed(self.children):
+            self.stop(child, signal.SIGKILL)
+        for cleanup in self.cleanups:
+            cleanup()
+        if show_logs:
+            for name in list(self.logs)[-3:]:
+                print(f"--- the end of what {name} printed")
+                for line in self.output(name).splitlines()[-12:]:
+                    print("   ", line[:300])
+        if os.environ.get("ETCD_USERS_KEEP"):
+            print(f"logs are in {self.folder}")
+        else:
+            shutil.rmtree(self.folder, ignore_errors=True)
+
+
+def interrupted(number, _frame):
+    raise Untried(f"stopped by signal {number}")
+
+
+def main(who, travel, own_cluster=False):
+    """Runs `travel(journey)`, which may return a remark for the verdict."""
+    journey = None
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, interrupted)
+    try:
+        if len(sys.argv) != (1 if own_cluster else 2):
+            wanted = "" if own_cluster else "HOST:PORT[,HOST:PORT...]"
+            raise Untried(f"usage: {Path(sys.argv[0]).name} {wanted}")
+        journey = Journey([] if own_cluster else loopback_endpoints(sys.argv[1]))
+        remark = travel(journey) or f"{journey.steps} steps"
+        code, verdict = 0, f"RIGHT {who}: {remark} in {time.monotonic() - journey.began:.0f} s"
+    except Untried as error:
+        code, verdict = 2, f"NOT TRIED {who}: {error}"
+    except Exception as error:
+        # An answer of an unexpected shape is the store's fault; a failed installation is not.
+        if not isinstance(error, Wrong):
+            traceback.print_exc(file=sys.stdout)
+        if journey and journey.steps:
+            code, verdict = 1, f"WRONG {who}: {journey.doing}: {error}"
+        else:
+            code, verdict = 2, f"NOT TRIED {who}: {error}"
+    if journey:
+        journey.close(show_logs=code == 1)
+    print(" ".join(verdict.split()), flush=True)
+    sys.exit(code)

@@ -1,0 +1,163 @@
+#!/usr/bin/env python3
+"""A Kubernetes moves from etcd to this store, and back, by the steps of docs/etcd-moving.md."""
+
+import json
+
+import common
+import use_kubernetes
+from cluster import Cluster
+from common import expect, same
+from use_kubernetes import KINDS, VERSION, WIDGETS, at, thing, version
+from with_etcd import start_cluster
+
+WIDGETS_PATH = "/apis/journey.test/v1/namespaces/shop/widgets"
+EVENT_TTL = "1h"
+
+
+class Etcdctl:
+    def __init__(self, j, endpoint):
+        self.j = j
+        self.command = [common.etcd_programs(common.REFERENCE) / "etcdctl", f"--endpoints={endpoint}"]
+
+    def __call__(self, *words):
+        return self.j.run(*self.command, "--command-timeout=60s", *words)
+
+    def keys(self):
+        return json.loads(self("get", "", "--prefix", "-w", "json")).get("kvs", [])
+
+    def values(self):
+        return {kv["key"]: kv.get("value") for kv in self.keys()}
+
+    def count(self):
+        fields = self("get", "", "--prefix", "--limit", "1", "-w", "fields").splitlines()
+        return next(line for line in fields if line.startswith('"Count"'))
+
+
+def fill(j, k):
+    k.kubectl("create", "namespace", "shop")
+    for kind in KINDS:
+        for number in range(100):
+            k.ask("POST", at(kind), thing(f"item-{number}", number))
+        k.ask("PUT", f"{at(kind)}/item-1", thing("item-1", "x" * 700_000))
+        k.ask("DELETE", f"{at(kind)}/item-2")
+    k.kubectl("create", "deployment", "web", "--image=never-pulled")
+    k.kubectl("create", "--validate=false", "-f", "-", input=json.dumps(WIDGETS))
+    j.until("widgets are served", lambda: k.ask("GET", WIDGETS_PATH))
+    k.ask("POST", WIDGETS_PATH, {"apiVersion": "journey.test/v1", "kind": "Widget", "metadata": {"name": "w"}})
+    k.ask("POST", at("events"), {
+        "metadata": {"name": "leased"}, "reason": "Journey",
+        "involvedObject": {"kind": "ConfigMap", "namespace": "shop", "name": "item-0"},
+    })
+
+
+def objects(j, k):
+    """Every stored object of every resource, but for the lease that an API server renews."""
+    j.until("widgets are served", lambda: k.ask("GET", WIDGETS_PATH))
+    found = {}
+    groups = [f"/apis/{group['preferredVersion']['groupVersion']}" for group in k.ask("GET", "/apis")["groups"]]
+    for group in ["/api/v1", *groups]:
+        for resource in k.ask("GET", group)["resources"]:
+            if "watch" in resource["verbs"]:
+                path = f"{group}/{resource['name']}"
+                for item in j.until(f"{path} is listed", lambda path=path: k.ask("GET", path))["items"]:
+                    metadata = item["metadata"]
+                    if "apiserver.kubernetes.io/identity" not in metadata.get("labels", {}):
+                        found[resource["name"], group, metadata.get("namespace"), metadata["name"]] = item
+    return found
+
+
+def differing(before, after):
+    return [name for name in {**before, **after} if before.get(name) != after.get(name)]
+
+
+def without_versions(found):
+    return {name: {**item, "metadata": {**item["metadata"], "resourceVersion": None}} for name, item in found.items()}
+
+
+def goes_on(k, earlier, name):
+    """Clients that have seen the objects `earlier` can go on writing and watching."""
+    newest = max(int(version(item)) for item in earlier.values())
+    for kind in KINDS:
+        path = at(kind)
+        since = version(k.ask("GET", f"{path}?limit=1"))
+        made = k.ask("POST", path, thing(name, 1))
+        expect(int(version(made)) > newest, f"resource version {version(made)} follows {newest}")
+        same([(e["type"], version(e["object"])) for e in k.watch(path, since)], [("ADDED", version(made))], "the watch")
+        same([(e["type"], e["object"].get("code")) for e in k.watch(path, newest - 1)], [("ERROR", 410)],
+             f"a watch of {kind} from before the move")
+
+
+def fresh_etcd(j, programs, bump):
+    """An empty etcd whose revision is raised by `bump`."""
+    client, peer = f"127.0.0.1:{j.port()}", f"http://127.0.0.1:{j.port()}"
+    etcdctl = Etcdctl(j, client)
+    member = ["--name=back", f"--initial-cluster=back={peer}", f"--initial-advertise-peer-urls={peer}"]
+
+    def start(data):
+        child = j.start(data, programs / "etcd", f"--data-dir={data}", *member, f"--listen-peer-urls={peer}",
+                        f"--listen-client-urls=http://{client}", f"--advertise-client-urls=http://{client}")
+        j.until("etcd is healthy", lambda: etcdctl("endpoint", "health") or True, 60, alive=[child])
+        return child
+
+    empty = start("empty")
+    etcdctl("snapshot", "save", "empty.db")
+    j.stop(empty)
+    j.run(programs / "etcdutl", "snapshot", "restore", "empty.db", "--data-dir", "etcd-data", *member,
+          "--bump-revision", bump, "--mark-compacted")
+    start("etcd-data")
+    return client
+
+
+def travel(j):
+    k, programs = use_kubernetes.Cluster(j), common.etcd_programs(common.REFERENCE)
+    j.step("Kubernetes runs on etcd, and is stopped")
+    j.endpoints = start_cluster(j, programs / "etcd", 1)
+    old_etcd, source = j.children[-1], j.endpoints[0]
+    k.start("0", EVENT_TTL)
+    fill(j, k)
+    on_etcd = objects(j, k)
+    j.stop(k.server, seconds=30)
+
+    j.step("`kv import` copies every key with its revisions and its lease")
+    cluster = Cluster(j)
+    ours = Etcdctl(j, cluster.endpoints[0])
+    print("         ", cluster.kv("import", "--from-etcd", source, seconds=120).strip())
+    keys = Etcdctl(j, source).keys()
+    expect(any("lease" in kv for kv in keys), "no key of etcd has a lease")
+    same(differing(*({kv["key"]: kv for kv in side} for side in (keys, ours.keys()))), [], "keys that differ")
+    j.stop(old_etcd)
+
+    j.step("Kubernetes starts on the nodes, and has every object with its resource version")
+    j.endpoints = cluster.endpoints
+    k.start("0", EVENT_TTL)
+    same(differing(on_etcd, objects(j, k)), [], "objects that differ")
+    goes_on(k, on_etcd, "moved-in")
+    for kind in KINDS:
+        kept = version(on_etcd[kind, "/api/v1", "shop", "item-0"])
+        k.ask("PUT", f"{at(kind)}/item-0", thing("item-0", "changed", resourceVersion=kept))
+    on_nodes = objects(j, k)
+    j.stop(k.server, seconds=30)
+
+    j.step("`etcdctl make-mirror` copies the keys back, into an etcd with a higher revision")
+    header, *rows = (line.split() for line in cluster.kv("status", "--wide").splitlines())
+    revision = max(int(row[header.index("revision")]) for row in rows)
+    j.endpoints = [fresh_etcd(j, programs, revision + 1_000_000_000)]
+    back = Etcdctl(j, j.endpoints[0])
+    mirror = j.start("make-mirror", *ours.command, "make-mirror", j.endpoints[0])
+    j.until("both have as many keys", lambda: back.count() == ours.count(), 120, alive=[mirror])
+    j.stop(mirror)
+    same(differing(ours.values(), back.values()), [], "keys that differ")
+    for leased in ("events", "masterleases"):
+        back("del", "--prefix", f"/{j.name}/{leased}/")
+    cluster.close()
+
+    j.step("Kubernetes starts on etcd again, and has every object but the events")
+    k.start("0", EVENT_TTL)
+    kept = {name: item for name, item in on_nodes.items() if name[0] != "events"}
+    same(differing(without_versions(kept), without_versions(objects(j, k))), [], "objects that differ")
+    goes_on(k, on_nodes, "moved-back")
+    return f"{len(on_etcd)} objects in {len(keys)} keys moved in and back"
+
+
+if __name__ == "__main__":
+    common.main(f"kubernetes {VERSION} moving", travel, own_cluster=True)

@@ -1,0 +1,49 @@
+#!/usr/bin/env python3
+"""Runs a command against a fresh cluster of three nodes of this store.
+
+    with_nodes.py COMMAND [WORD...]
+
+The endpoints replace a word `{}` of the command, or are appended to it. The cluster listens on
+loopback only, and is removed when the command ends. The exit status is that of the command, or 1
+if a node has failed. See common.py for the options.
+"""
+
+import signal
+import subprocess
+import sys
+
+import common
+from cluster import Cluster
+
+
+def main():
+    command = sys.argv[1:]
+    if not command or command[0].startswith("-"):
+        print(__doc__)
+        return 2
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, common.interrupted)
+    journey, child, code = common.Journey([]), None, 1
+    try:
+        cluster = Cluster(journey)
+        command += [] if "{}" in command else ["{}"]
+        command[command.index("{}")] = ",".join(cluster.endpoints)
+        child = subprocess.Popen(command)
+        child.wait()
+        cluster.close()
+        code = child.returncode
+    except common.Wrong as error:
+        print(f"WRONG nodes: {error}")
+    except (common.Untried, OSError) as error:
+        print(f"NOT TRIED nodes: {error}")
+        code = 2
+    finally:
+        if child and child.poll() is None:
+            child.terminate()
+            child.wait()
+        journey.close(show_logs=code == 1)
+    return code
+
+
+if __name__ == "__main__":
+    sys.exit(main())
