@@ -1,5 +1,5 @@
 //! Starts a three-node cluster, either ours or etcd's, on this machine. Each node is a process with
-//! a fresh directory.
+//! a fresh directory. The empty server is a cluster of one process.
 
 use crate::credentials::credentials;
 use crate::http::Connection;
@@ -23,14 +23,18 @@ const STATUS_TIME: Duration = Duration::from_secs(1);
 const STORE_MAX_MIB: u64 = 8192;
 
 /// The system that is measured.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum System {
     Ours,
+    /// At feature level 1, which has no revisions.
+    OursLevel1,
     /// With all connections encrypted.
     OursTls,
     Etcd,
     /// With all connections encrypted.
     EtcdTls,
+    /// The server that does nothing.
+    Empty,
 }
 
 impl System {
@@ -39,7 +43,19 @@ impl System {
     }
 
     pub(crate) fn is_ours(self) -> bool {
-        matches!(self, System::Ours | System::OursTls)
+        matches!(self, System::Ours | System::OursLevel1 | System::OursTls)
+    }
+
+    /// The system's name in the report.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            System::Ours => "ours",
+            System::OursLevel1 => "ours, level 1",
+            System::OursTls => "ours, TLS",
+            System::Etcd => "etcd",
+            System::EtcdTls => "etcd, TLS",
+            System::Empty => "empty server",
+        }
     }
 }
 
@@ -57,39 +73,45 @@ pub(crate) struct Cluster {
     servers: Vec<Server>,
     /// The address of each node for clients, as `HOST:PORT`.
     addresses: Vec<String>,
+    /// The index of the node that led when it was last looked for.
+    leader: usize,
     directory: TempDir,
 }
 
 impl Cluster {
-    /// Starts three nodes, and waits until one of them leads. Returns its index, too.
-    pub(crate) async fn start(system: System, paths: &Paths) -> Result<(Cluster, usize)> {
+    /// Starts the nodes, and waits until one of them leads. The empty server answers reads with a
+    /// value of `bytes` bytes.
+    pub(crate) async fn start(system: System, paths: &Paths, bytes: usize) -> Result<Cluster> {
         let directory = tempfile::Builder::new().prefix("versus-").tempdir_in(&paths.directory)?;
         let ports = free_addresses(2 * NODES)?;
         let (peers, clients) = ports.split_at(NODES);
         let commands = match system {
-            System::Ours | System::OursTls => ours(&paths.node, directory.path(), peers, clients, system.encrypts())?,
+            System::Ours | System::OursLevel1 | System::OursTls => {
+                ours(&paths.node, directory.path(), peers, clients, system)?
+            }
             System::Etcd | System::EtcdTls => etcd(&paths.etcd, directory.path(), peers, clients, system.encrypts())?,
+            System::Empty => vec![empty(&clients[0], bytes)],
         };
-        let mut cluster = Cluster { system, servers: Vec::new(), addresses: clients.to_vec(), directory };
+        let mut cluster = Cluster { system, servers: Vec::new(), addresses: clients.to_vec(), leader: 0, directory };
         for (index, command) in commands.into_iter().enumerate() {
             cluster.servers.push(Server::start(command, &cluster.log(index))?);
         }
-        let leader = cluster.leader().await?;
-        Ok((cluster, leader))
+        cluster.find_leader().await?;
+        Ok(cluster)
     }
 
-    /// Waits until a node says that it leads, and returns its index.
-    pub(crate) async fn leader(&mut self) -> Result<usize> {
+    /// Waits until a node says that it leads. Returns whether it is another one than before.
+    pub(crate) async fn find_leader(&mut self) -> Result<bool> {
         let begin = Instant::now();
         while begin.elapsed() < START_TIME {
-            for index in 0..NODES {
+            for index in 0..self.servers.len() {
                 if self.servers[index].has_ended() {
                     let said = fs::read_to_string(self.log(index)).unwrap_or_default();
                     bail!("node {index} of {:?} ended: {}", self.system, said.trim());
                 }
                 let asked = timeout(STATUS_TIME, leads(self.system, &self.addresses[index]));
                 if matches!(asked.await, Ok(Ok(true))) {
-                    return Ok(index);
+                    return Ok(std::mem::replace(&mut self.leader, index) != index);
                 }
             }
             sleep(Duration::from_millis(20)).await;
@@ -97,14 +119,23 @@ impl Cluster {
         bail!("no node of {:?} leads after {START_TIME:?}", self.system)
     }
 
-    /// The address of node `index` for clients.
-    pub(crate) fn address(&self, index: usize) -> &str {
-        &self.addresses[index]
+    pub(crate) fn system(&self) -> System {
+        self.system
+    }
+
+    /// The index of the leader.
+    pub(crate) fn leader(&self) -> usize {
+        self.leader
+    }
+
+    /// The address of the leader for clients.
+    pub(crate) fn address(&self) -> &str {
+        &self.addresses[self.leader]
     }
 
     /// The addresses of all other nodes for clients.
-    pub(crate) fn others(&self, index: usize) -> Vec<String> {
-        self.addresses.iter().enumerate().filter(|(other, _)| *other != index).map(|(_, it)| it.clone()).collect()
+    pub(crate) fn others(&self) -> Vec<String> {
+        self.addresses.iter().filter(|address| *address != self.address()).cloned().collect()
     }
 
     /// The processes of all nodes.
@@ -112,9 +143,9 @@ impl Cluster {
         &self.servers
     }
 
-    /// Kills node `index`.
-    pub(crate) fn kill(&mut self, index: usize) -> Result<()> {
-        self.servers[index].kill()
+    /// Kills the leader.
+    pub(crate) fn kill_leader(&mut self) -> Result<()> {
+        self.servers[self.leader].kill()
     }
 
     fn log(&self, index: usize) -> PathBuf {
@@ -127,7 +158,7 @@ fn ours(
     directory: &Path,
     peers: &[String],
     clients: &[String],
-    encrypts: bool,
+    system: System,
 ) -> Result<Vec<Command>> {
     let node = |index: usize| {
         let data = directory.join(format!("data{index}"));
@@ -136,7 +167,10 @@ fn ours(
     let nodes: Vec<Value> = (0..NODES).map(node).collect();
     let config = directory.join("config.json");
     let mut options = json!({ "nodes": nodes, "store_max_mib": STORE_MAX_MIB });
-    if encrypts {
+    if system == System::OursLevel1 {
+        options["initial_feature_level"] = 1.into();
+    }
+    if system.encrypts() {
         let file = |name| credentials().map(|made| made.file(name));
         options["tls"] =
             json!({"certificate": file("node{node}.pem")?, "key": file("node{node}.key")?, "ca": file("ca.pem")?});
@@ -185,9 +219,35 @@ fn etcd(
     (0..NODES).map(command).collect()
 }
 
+fn empty(address: &str, bytes: usize) -> Command {
+    // This path is valid even if a build has replaced the file meanwhile.
+    let mut command = Command::new("/proc/self/exe");
+    command.args(["--serve-empty", address, "--values", &bytes.to_string()]);
+    command
+}
+
+/// Fails unless `program` is etcd 3.5 or later.
+pub(crate) fn check_etcd(program: &Path) -> Result<()> {
+    let output = Command::new(program).arg("--version").output().with_context(|| program.display().to_string())?;
+    let text = String::from_utf8_lossy(&output.stdout);
+    let version = text.lines().find_map(|line| line.strip_prefix("etcd Version: "));
+    let version = version.with_context(|| format!("{} does not print a version of etcd", program.display()))?;
+    let numbers: Vec<u32> = version.split('.').map_while(|number| number.parse().ok()).collect();
+    if numbers[..] < [3, 5][..] {
+        bail!(
+            "{} is etcd {version}, but the reference is 3.5 or later: benches/versus_etcd fetches it without --etcd",
+            program.display()
+        );
+    }
+    Ok(())
+}
+
 /// Whether the node at `address` says that it leads.
 async fn leads(system: System, address: &str) -> Result<bool> {
     let mut connection = Connection::open(address, system.encrypts()).await?;
+    if system == System::Empty {
+        return Ok(true);
+    }
     let request = if system.is_ours() {
         crate::http::request("GET", "/status", "")
     } else {

@@ -1,11 +1,10 @@
 //! The load generator, which is the same for each API. Each client sends its next request once the
 //! previous one is answered. If a rate is given, the client also waits until the request is due.
 
-use crate::api::{Api, Caller, Operation, callers, least};
+use crate::api::{Api, Caller, Operation, callers, name};
 use crate::cluster::Cluster;
-use crate::process::{Server, THREADS, machine_cpu, own_cpu};
+use crate::meter::{Measured, Meter};
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use hdrhistogram::Histogram;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
@@ -13,12 +12,12 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Builder;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
-use tokio::time::{sleep_until, timeout, timeout_at};
+use tokio::time::{sleep_until, timeout};
 
 /// The longest time that a request may take.
-const REQUEST_TIME: Duration = Duration::from_secs(15);
-/// The longest latency that is recorded, in microseconds. Longer ones count as this one.
-const LATENCY_MAX_US: u64 = 60_000_000;
+pub(crate) const REQUEST_TIME: Duration = Duration::from_secs(15);
+/// The number of clients that fill a store.
+const FILLERS: usize = 8;
 
 /// The load that is put on a cluster.
 #[derive(Clone, Debug)]
@@ -35,40 +34,14 @@ pub(crate) struct Load {
     pub(crate) channels: usize,
     /// Each request takes a random key below this one.
     pub(crate) keys: u64,
+    /// For updates, the revision at which each key was last written.
+    pub(crate) revisions: Arc<[i64]>,
     /// The value that is written.
     pub(crate) val: Arc<str>,
     /// How long the load runs before it is measured.
     pub(crate) warm: Duration,
     /// How long it is measured.
     pub(crate) time: Duration,
-}
-
-/// The result of a load.
-#[derive(Clone, Debug)]
-pub(crate) struct Measured {
-    /// The latencies of all requests, in microseconds.
-    pub(crate) latencies: Histogram<u64>,
-    /// How long the load was measured.
-    pub(crate) seconds: f64,
-    /// Processor time that was used during the measurement, in seconds: by the generator, the
-    /// leader, the other nodes together, and everything else on the machine.
-    pub(crate) cpu: [f64; 4],
-    /// Processor time of each of our nodes' [`THREADS`], in seconds: first of the leader, then of
-    /// the other nodes together.
-    pub(crate) threads: [[f64; THREADS.len()]; 2],
-}
-
-impl Measured {
-    /// Requests per second.
-    pub(crate) fn rate(&self) -> f64 {
-        self.latencies.len() as f64 / self.seconds
-    }
-}
-
-/// Processor time that was used up to some moment, with the same fields as [`Measured`].
-struct Used {
-    cpu: [Duration; 4],
-    threads: [[Duration; THREADS.len()]; 2],
 }
 
 /// The time in which requests are measured.
@@ -103,14 +76,14 @@ impl Pace {
 }
 
 impl Load {
-    /// Puts the load on node `leader` of `cluster`, and measures it.
-    pub(crate) async fn run(&self, cluster: &Cluster, leader: usize) -> Result<Measured> {
+    /// Puts the load on the leader of `cluster`, and measures it.
+    pub(crate) async fn run(&self, cluster: &Cluster) -> Result<Measured> {
         let (ready, mut readies) = mpsc::channel(self.threads);
         let (start, started) = watch::channel(None);
         let (done, mut results) = mpsc::channel(self.threads);
         for number in 0..self.threads {
             let clients = self.clients / self.threads + usize::from(number < self.clients % self.threads);
-            let (load, address) = (self.clone(), cluster.address(leader).to_owned());
+            let (load, address) = (self.clone(), cluster.address().to_owned());
             let (ready, started, done) = (ready.clone(), started.clone(), done.clone());
             let work = move || {
                 let runtime = Builder::new_current_thread().enable_all().build()?;
@@ -128,19 +101,17 @@ impl Load {
         let end = begin + self.time;
         let _ = start.send(Some(Window { begin, end }));
         sleep_until(begin.into()).await;
-        let before = Used::until_now(cluster.servers(), leader)?;
+        let meter = Meter::start(cluster)?;
         sleep_until(end.into()).await;
-        let after = Used::until_now(cluster.servers(), leader)?;
-        let mut latencies = histogram()?;
+        let mut measured = Measured { seconds: self.time.as_secs_f64(), ..meter.stop(cluster)? };
         for _ in 0..self.threads {
-            let result = timeout(2 * REQUEST_TIME, results.recv()).await.context("the load does not end")?;
-            latencies.add(result.ok_or_else(|| anyhow!("a thread of the load panicked"))??)?;
+            let result = timeout(REQUEST_TIME, results.recv()).await.context("a request takes too long")?;
+            measured.record(&result.ok_or_else(|| anyhow!("a thread of the load panicked"))??)?;
         }
-        let threads = [0, 1].map(|who| since(after.threads[who], before.threads[who]));
-        Ok(Measured { latencies, seconds: self.time.as_secs_f64(), cpu: since(after.cpu, before.cpu), threads })
+        Ok(measured)
     }
 
-    /// Runs the clients of one thread.
+    /// Runs the clients of one thread, and returns their latencies.
     async fn work(
         self,
         number: usize,
@@ -148,18 +119,17 @@ impl Load {
         address: &str,
         ready: mpsc::Sender<()>,
         mut started: watch::Receiver<Option<Window>>,
-    ) -> Result<Histogram<u64>> {
+    ) -> Result<Vec<Duration>> {
         let callers = callers(self.api, address, clients, self.channels).await?;
         let _ = ready.send(()).await;
         let window = started.wait_for(Option::is_some).await?.ok_or_else(|| anyhow!("there is no window"))?;
         let mut tasks = JoinSet::new();
         for (place, caller) in callers.into_iter().enumerate() {
-            let dice = Dice::of(number as u64, place as u64);
-            tasks.spawn(self.clone().client(caller, dice, window, self.pace(place * self.threads + number, window)));
+            tasks.spawn(self.clone().client(caller, place * self.threads + number, window));
         }
-        let mut all = histogram()?;
+        let mut all = Vec::new();
         while let Some(ended) = tasks.join_next().await {
-            all.add(ended??)?;
+            all.extend(ended??);
         }
         Ok(all)
     }
@@ -171,75 +141,60 @@ impl Load {
         Some(Pace { due: window.begin - self.warm + first, each })
     }
 
-    async fn client(
-        self,
-        mut caller: Caller,
-        mut dice: Dice,
-        window: Window,
-        mut pace: Option<Pace>,
-    ) -> Result<Histogram<u64>> {
-        let mut latencies = histogram()?;
-        let end = (window.end + REQUEST_TIME).into();
-        let least = least(self.operation, self.keys, self.val.len());
+    async fn client(self, mut caller: Caller, number: usize, window: Window) -> Result<Vec<Duration>> {
+        let (mut dice, mut pace, mut latencies) = (Dice::of(number as u64), self.pace(number, window), Vec::new());
+        // Each client updates keys of its own, so that no comparison fails.
+        let mut own: Vec<(u64, i64)> =
+            (0..).zip(self.revisions.iter().copied()).skip(number).step_by(self.clients).collect();
         loop {
             let begin = match &mut pace {
                 Some(pace) => pace.next(window.end).await,
                 None => Instant::now(),
             };
-            let sent = Instant::now();
+            let sent = if pace.is_some() { Instant::now() } else { begin };
             if sent >= window.end {
                 return Ok(latencies);
             }
-            let call = caller.call(self.operation, dice.below(self.keys), &self.val);
-            let told = timeout_at(end, call).await.context("a request takes too long")??;
-            ensure!(told >= least, "an answer of {told} bytes, and what was asked for has at least {least}");
+            match self.operation {
+                Operation::Put => caller.put(dice.below(self.keys), &self.val).await?,
+                Operation::Read | Operation::LocalRead => {
+                    let bytes = caller.read(dice.below(self.keys), self.operation == Operation::LocalRead).await?;
+                    ensure!(bytes >= self.val.len(), "an answer of {bytes} bytes is shorter than the value");
+                }
+                Operation::Update => {
+                    let index = dice.below(own.len() as u64) as usize;
+                    let (key, revision) = &mut own[index];
+                    *revision = caller.update(*key, *revision, &self.val).await?;
+                }
+                Operation::Keys => {
+                    let bytes = caller.keys().await? as u64;
+                    ensure!(bytes >= self.keys * name(0).len() as u64, "an answer of {bytes} bytes lacks keys");
+                }
+            }
             let now = Instant::now();
-            if sent >= window.begin && now < window.end {
-                let time = u64::try_from((now - begin).as_micros())?;
-                latencies.record(time.clamp(1, LATENCY_MAX_US))?;
+            // With a rate, an answer after the end counts too, or a stall there would be left out.
+            if sent >= window.begin && (now < window.end || pace.is_some()) {
+                latencies.push(now - begin);
             }
         }
     }
 }
 
-fn histogram() -> Result<Histogram<u64>> {
-    Ok(Histogram::new_with_bounds(1, LATENCY_MAX_US, 3)?)
+/// Writes `val` to each key numbered below `keys`, with many keys in a request.
+pub(crate) async fn fill(cluster: &Cluster, keys: u64, val: &Arc<str>) -> Result<()> {
+    let step = Api::of(cluster.system()).bulk(val.len());
+    write(cluster, FILLERS, keys, step, val).await.context("filling the store")
 }
 
-impl Used {
-    fn until_now(servers: &[Server], leader: usize) -> Result<Used> {
-        let mut used = Used { cpu: Default::default(), threads: Default::default() };
-        used.cpu[0] = own_cpu()?;
-        for (index, server) in servers.iter().enumerate() {
-            let who = usize::from(index != leader);
-            used.cpu[1 + who] += server.cpu()?;
-            let threads = used.threads[who].iter_mut().zip(server.cpu_of_threads()?);
-            threads.for_each(|(sum, one)| *sum += one);
-        }
-        used.cpu[3] = machine_cpu()?.saturating_sub(used.cpu.iter().sum());
-        Ok(used)
-    }
+/// Writes `val` to each key numbered below `keys`, with one put for each, from `clients` clients.
+pub(crate) async fn put_each(cluster: &Cluster, clients: usize, keys: u64, val: &Arc<str>) -> Result<()> {
+    write(cluster, clients, keys, 1, val).await
 }
 
-/// The seconds that were used between two moments.
-fn since<const N: usize>(after: [Duration; N], before: [Duration; N]) -> [f64; N] {
-    std::array::from_fn(|at| after[at].saturating_sub(before[at]).as_secs_f64())
-}
-
-/// Writes `val` once to each key numbered below `keys`, using `clients` concurrent clients. A
-/// request writes [`BULK`](crate::api::BULK) keys if `operation` is `Bulk`, and one key otherwise.
-pub(crate) async fn fill(
-    api: Api,
-    address: &str,
-    operation: Operation,
-    clients: usize,
-    keys: u64,
-    val: &Arc<str>,
-) -> Result<()> {
-    let step = if operation == Operation::Bulk { crate::api::BULK } else { 1 };
+async fn write(cluster: &Cluster, clients: usize, keys: u64, step: u64, val: &Arc<str>) -> Result<()> {
     let next = Arc::new(AtomicU64::new(0));
     let mut tasks = JoinSet::new();
-    for mut caller in callers(api, address, clients, 4).await? {
+    for mut caller in callers(Api::of(cluster.system()), cluster.address(), clients, 4).await? {
         let (next, val) = (next.clone(), val.clone());
         tasks.spawn(async move {
             loop {
@@ -247,9 +202,11 @@ pub(crate) async fn fill(
                 if key >= keys {
                     return anyhow::Ok(());
                 }
-                timeout(REQUEST_TIME, caller.call(operation, key, &val))
-                    .await
-                    .context("a request takes too long")??;
+                let written = match step {
+                    1 => timeout(REQUEST_TIME, caller.put(key, &val)).await,
+                    _ => timeout(REQUEST_TIME, caller.put_all(key..keys.min(key + step), &val)).await,
+                };
+                written.context("a request takes too long")??;
             }
         });
     }
@@ -264,7 +221,7 @@ pub(crate) fn value(bytes: usize) -> Result<Arc<str>> {
     if bytes == 0 {
         bail!("an empty value would delete the key");
     }
-    let mut dice = Dice::of(bytes as u64, 0);
+    let mut dice = Dice::of(bytes as u64);
     let letter = |_| char::from(b"abcdefghijklmnopqrstuvwxyz012345"[dice.below(32) as usize]);
     Ok((0..bytes).map(letter).collect::<String>().into())
 }
@@ -273,8 +230,8 @@ pub(crate) fn value(bytes: usize) -> Result<Arc<str>> {
 struct Dice(u64);
 
 impl Dice {
-    fn of(thread: u64, place: u64) -> Dice {
-        Dice((thread << 32 | place).wrapping_add(1).wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1)
+    fn of(seed: u64) -> Dice {
+        Dice(seed.wrapping_add(1).wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1)
     }
 
     fn below(&mut self, end: u64) -> u64 {

@@ -12,7 +12,8 @@ const TICK_MS: u64 = 10;
 
 /// The threads of our nodes: their names in `/proc`, and their names in the report. etcd's
 /// processes have none of them.
-pub(crate) const THREADS: [(&str, &str); 3] = [("tokio-rt-worker", "HTTP, peers"), ("actor", "loop"), ("disk", "disk")];
+pub(crate) const THREADS: [(&str, &str); 4] =
+    [("tokio-rt-worker", "clients"), ("peers", "peers"), ("actor", "loop"), ("disk", "disk")];
 
 /// A running server. It is killed when this is dropped.
 pub(crate) struct Server {

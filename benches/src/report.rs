@@ -1,12 +1,13 @@
 //! The results of all benchmarks, as tables in Markdown and as JSON.
 
-use crate::api::Api;
+use crate::api::{Api, Protocol};
 use crate::cluster::System;
-use crate::load::Measured;
-use crate::plan::{Benchmark, Plan};
+use crate::meter::Measured;
+use crate::plan::{Case, Kind, Plan};
 use crate::process::THREADS;
+use crate::{goals, pages};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::fs;
 use std::path::Path;
@@ -15,9 +16,7 @@ use std::time::Duration;
 
 /// The result of one load, through one API, in one round.
 pub(crate) struct Cell {
-    pub(crate) benchmark: Benchmark,
-    pub(crate) bytes: usize,
-    pub(crate) clients: usize,
+    pub(crate) case: Case,
     pub(crate) api: Api,
     pub(crate) measured: Measured,
 }
@@ -43,8 +42,7 @@ pub(crate) struct Memory {
 /// All results, and the conditions under which they were measured.
 pub(crate) struct Report {
     conditions: Vec<(&'static str, String)>,
-    held: u64,
-    listed: u64,
+    pub(crate) plan: Plan,
     pub(crate) cells: Vec<Cell>,
     pub(crate) failovers: Vec<(System, Duration)>,
     pub(crate) disks: Vec<Disk>,
@@ -53,60 +51,18 @@ pub(crate) struct Report {
     pub(crate) leader_changes: usize,
 }
 
-/// The results of one load, by API.
-type Row<'a> = BTreeMap<Api, Vec<&'a Measured>>;
-
-/// All rounds of one load through one API, taken together.
-struct Summary {
-    rate: f64,
-    /// The quantiles 50%, 99% and 99.9%, in milliseconds.
-    latencies: [f64; 3],
-    /// Processor time of all three nodes for each request, in microseconds. Of all the figures,
-    /// this one is least affected by other programs on the machine.
-    cost_us: f64,
-    /// Processor time for each request, in microseconds: of the generator, the leader, and the
-    /// other nodes.
-    each_us: [f64; 3],
-    /// Processor time for each request, in microseconds, split by our nodes' [`THREADS`]. The first
-    /// row is for the leader, the second for the other nodes together.
-    threads_us: [[f64; THREADS.len()]; 2],
-    /// Processor time in percent of one core: of the generator, the leader, the other nodes, and
-    /// everything else on the machine.
-    cpu: [f64; 4],
-}
-
-impl Summary {
-    fn of(rounds: &[&Measured]) -> Option<Summary> {
-        let (first, others) = rounds.split_first()?;
-        let mut all = (*first).clone();
-        for round in others {
-            // All histograms have the same bounds, so this does not fail.
-            all.latencies.add(&round.latencies).ok()?;
-            all.seconds += round.seconds;
-            all.cpu.iter_mut().zip(round.cpu).for_each(|(sum, one)| *sum += one);
-            let threads = all.threads.iter_mut().flatten().zip(round.threads.iter().flatten());
-            threads.for_each(|(sum, one)| *sum += one);
-        }
-        let each_us = |seconds: f64| seconds * 1e6 / all.latencies.len().max(1) as f64;
-        let latency = |quantile| all.latencies.value_at_quantile(quantile) as f64 / 1000.0;
-        Some(Summary {
-            rate: all.rate(),
-            latencies: [latency(0.5), latency(0.99), latency(0.999)],
-            cost_us: each_us(all.cpu[1] + all.cpu[2]),
-            each_us: [all.cpu[0], all.cpu[1], all.cpu[2]].map(each_us),
-            threads_us: all.threads.map(|threads| threads.map(each_us)),
-            cpu: all.cpu.map(|seconds| seconds / all.seconds * 100.0),
-        })
-    }
-}
-
-fn title(benchmark: Benchmark) -> &'static str {
-    match benchmark {
-        Benchmark::Puts => "puts",
-        Benchmark::Reads => "linearizable reads",
-        Benchmark::Local => "local reads",
-        Benchmark::Keys => "listings of all keys",
-        Benchmark::Failover | Benchmark::Disk | Benchmark::Memory => "",
+fn title(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Puts => "puts",
+        Kind::Reads => "linearizable reads",
+        Kind::Local => "local reads",
+        Kind::Updates => "Kubernetes' updates",
+        Kind::Events => "events of watchers",
+        Kind::Unwatched => "puts without watchers",
+        Kind::Watched => "puts beside watchers of other keys",
+        Kind::Leases => "renewals of leases",
+        Kind::Keys => "listings of all keys",
+        Kind::Pages => "pages of listings",
     }
 }
 
@@ -122,8 +78,8 @@ impl Report {
             (
                 "load",
                 format!(
-                    "{} rounds of {} s a cell, {}{} keys, {} thread(s), up to {} connections of gRPC a thread; all at the leader, HTTP/1.1 with \
-                     keep-alive; both systems sync each write on a majority, with the settings that they ship with",
+                    "{} rounds of {} s a cell, {}{} keys, {} thread(s), up to {} connections of gRPC a thread; \
+                     all at the leader; both systems sync each write on a majority, with the settings that they ship with",
                     plan.rounds,
                     plan.time.as_secs_f64(),
                     plan.rate.map_or_else(String::new, |rate| format!("{rate} requests a second, ")),
@@ -135,8 +91,7 @@ impl Report {
         ];
         Report {
             conditions,
-            held: plan.held,
-            listed: plan.listed,
+            plan: plan.clone(),
             cells: Vec::new(),
             failovers: Vec::new(),
             disks: Vec::new(),
@@ -145,14 +100,45 @@ impl Report {
         }
     }
 
-    /// The results by benchmark, size of values in bytes, and number of clients.
-    fn rows(&self) -> BTreeMap<(Benchmark, usize, usize), Row<'_>> {
-        let mut rows = BTreeMap::<_, Row<'_>>::new();
-        for cell in &self.cells {
-            let row = rows.entry((cell.benchmark, cell.bytes, cell.clients)).or_default();
-            row.entry(cell.api).or_default().push(&cell.measured);
+    /// All loads that were measured.
+    pub(crate) fn cases(&self) -> BTreeSet<Case> {
+        self.cells.iter().map(|cell| cell.case).collect()
+    }
+
+    /// All rounds of one load through one API, taken together.
+    pub(crate) fn total(&self, case: Case, api: Api) -> Option<Measured> {
+        let mut rounds = self.cells.iter().filter(|cell| (cell.case, cell.api) == (case, api));
+        let mut total = rounds.next()?.measured.clone();
+        rounds.for_each(|round| total.add(&round.measured));
+        Some(total)
+    }
+
+    /// Half of the highest rate that etcd has had for the requests of `case`, with any number of
+    /// clients.
+    pub(crate) fn tail_rate(&self, case: Case) -> f64 {
+        let etcd =
+            |clients: &usize| self.total(Case { tail: false, clients: *clients, ..case }, Api::grpc(System::Etcd));
+        self.plan.clients.iter().filter_map(etcd).map(|it| it.rate()).fold(0.0, f64::max) / 2.0
+    }
+
+    /// The name of a load in the tables.
+    pub(crate) fn describe(&self, case: Case) -> String {
+        let (title, listed) = (title(case.kind), self.plan.listed);
+        let size = match case.bytes {
+            bytes if bytes.is_multiple_of(1024) => format!("{} KiB", bytes >> 10),
+            bytes => format!("{bytes} B"),
+        };
+        match case.kind {
+            Kind::Events => format!("{} watchers of one prefix", self.plan.watchers),
+            Kind::Watched => format!("puts beside {} watchers of other keys", self.plan.idle_watchers),
+            Kind::Unwatched => title.into(),
+            Kind::Leases => format!("{} leases kept alive", self.plan.leases),
+            Kind::Keys => format!("listings of {listed} keys"),
+            Kind::Pages => format!("{listed} keys of {size} in pages of {}", pages::PAGE),
+            _ if case.tail => format!("{title}, {size}, {:.0} a second", self.tail_rate(case)),
+            _ if case.clients == 1 => format!("{title}, {size}, 1 client"),
+            _ => format!("{title}, {size}, {} clients", case.clients),
         }
-        rows
     }
 
     /// The report as Markdown.
@@ -170,6 +156,7 @@ impl Report {
             writeln!(text, "- the leader changed under load {} times", self.leader_changes)?;
         }
         self.write_loads(text)?;
+        self.write_levels(text)?;
         self.write_threads(text)?;
         let milliseconds = |system| {
             let all = self.failovers.iter().filter(|(of, _)| *of == system).map(|(_, time)| time.as_millis());
@@ -180,13 +167,8 @@ impl Report {
         if !self.failovers.is_empty() {
             writeln!(text, "\nFailover, from kill -9 of the leader to the first acknowledged write:\n")?;
             writeln!(text, "| | median, ms | all, ms |\n|---|---|---|")?;
-            for (name, system) in [
-                ("ours", System::Ours),
-                ("ours, TLS", System::OursTls),
-                ("etcd", System::Etcd),
-                ("etcd, TLS", System::EtcdTls),
-            ] {
-                let all = milliseconds(system);
+            for system in [System::Ours, System::OursLevel1, System::OursTls, System::Etcd, System::EtcdTls] {
+                let (name, all) = (system.name(), milliseconds(system));
                 if let Some(median) = all.get(all.len() / 2) {
                     writeln!(text, "| {name} | {median} | {all:?} |")?;
                 }
@@ -206,7 +188,7 @@ impl Report {
             }
         }
         if !self.memories.is_empty() {
-            writeln!(text, "\nMemory of a node with {} keys and values of 32 B, MiB:\n", self.held)?;
+            writeln!(text, "\nMemory of a node with {} keys and values of 32 B, MiB:\n", self.plan.held)?;
             writeln!(text, "| | peak: leader | peak: others | beside mapped files: leader | others | filled in, s |")?;
             writeln!(text, "|---|---|---|---|---|---|")?;
             for memory in &self.memories {
@@ -217,8 +199,8 @@ impl Report {
                 };
                 writeln!(
                     text,
-                    "| {:?} | {} | {} | {} | {} | {:.0} |",
-                    memory.system,
+                    "| {} | {} | {} | {} | {} | {:.0} |",
+                    memory.system.name(),
                     mib(|node| node.0, true),
                     mib(|node| node.0, false),
                     mib(|node| node.1, true),
@@ -227,78 +209,75 @@ impl Report {
                 )?;
             }
         }
-        Ok(())
+        goals::write(self, text)
     }
 
     fn write_loads(&self, text: &mut String) -> std::fmt::Result {
-        let mut last = None;
-        for ((benchmark, bytes, clients), row) in self.rows() {
-            if last != Some((benchmark, bytes)) {
-                last = Some((benchmark, bytes));
-                let of = if benchmark == Benchmark::Keys { format!(" ({})", self.listed) } else { String::new() };
-                writeln!(text, "\n{}{of}, values of {bytes} B:\n", title(benchmark))?;
+        if !self.cells.is_empty() {
+            writeln!(text, "\nLoads; what is counted is a request, an event, a renewal or a page:\n")?;
+            writeln!(
+                text,
+                "| load | API | per second | to etcd | p50, ms | p99 | p99.9 | CPU µs each, nodes | CPU %: generator, \
+                 leader, others, all else |\n|---|---|---|---|---|---|---|---|---|"
+            )?;
+        }
+        let apis: BTreeSet<Api> = self.cells.iter().map(|cell| cell.api).collect();
+        for case in self.cases() {
+            let mut load = self.describe(case);
+            for (api, it) in apis.iter().filter_map(|api| Some((api, self.total(case, *api)?))) {
+                // Connections with and without TLS are compared with their like.
+                let etcd = Api::grpc(if api.system.encrypts() { System::EtcdTls } else { System::Etcd });
+                let theirs = self.total(case, etcd).filter(|_| *api != etcd);
+                let latency = |quantile| match it.latencies.is_empty() {
+                    true => String::new(),
+                    false => format!("{:.2}", it.latency_ms(quantile)),
+                };
                 writeln!(
                     text,
-                    "| clients | API | per second | ratio to etcd's better | p50, ms | p99 | p99.9 | p50 to etcd's better | CPU µs each, nodes | CPU %: \
-                     generator, leader, others, all else |\n|---|---|---|---|---|---|---|---|---|---|"
-                )?;
-            }
-            let summaries: BTreeMap<Api, Summary> =
-                row.iter().filter_map(|(api, rounds)| Some((*api, Summary::of(rounds)?))).collect();
-            for (api, it) in &summaries {
-                // Encrypted and plain connections are compared with their like.
-                let is_like =
-                    |other: &Api| !other.system().is_ours() && other.system().encrypts() == api.system().encrypts();
-                let theirs = || summaries.iter().filter(|(other, _)| is_like(other)).map(|(_, it)| it);
-                let best_rate = theirs().map(|it| it.rate).fold(0.0, f64::max);
-                let best_p50 = theirs().map(|it| it.latencies[0]).fold(f64::INFINITY, f64::min);
-                let ours = api.system().is_ours() && best_rate > 0.0;
-                let ratio = |value: f64| if ours { format!("**{value:.2}**") } else { String::new() };
-                writeln!(
-                    text,
-                    "| {clients} | {} | {:.0} | {} | {:.2} | {:.2} | {:.2} | {} | {:.0} | {} |",
+                    "| {} | {} | {:.0} | {} | {} | {:.1} | {} |",
+                    std::mem::take(&mut load),
                     api.name(),
-                    it.rate,
-                    ratio(it.rate / best_rate),
-                    it.latencies[0],
-                    it.latencies[1],
-                    it.latencies[2],
-                    ratio(it.latencies[0] / best_p50),
-                    it.cost_us,
-                    it.cpu.map(|percent| format!("{percent:.0}")).join(", ")
+                    it.rate(),
+                    theirs.map_or_else(String::new, |theirs| format!("{:.2}", it.rate() / theirs.rate())),
+                    [0.5, 0.99, 0.999].map(latency).join(" | "),
+                    it.cost_us(),
+                    it.cpu.map(|seconds| format!("{:.0}", seconds / it.seconds * 100.0)).join(", ")
                 )?;
             }
         }
         Ok(())
     }
 
-    /// Writes a table of the processor time that each thread of our nodes takes for a request.
-    fn write_threads(&self, text: &mut String) -> std::fmt::Result {
-        let rows = self.rows();
-        let ours = rows.iter().filter_map(|(load, row)| Some((load, Summary::of(row.get(&Api::Ours)?)?)));
-        let mut ours = ours.peekable();
-        if ours.peek().is_none() {
-            return Ok(());
+    /// Writes a table that compares feature level 2 with level 1, if that was measured.
+    fn write_levels(&self, text: &mut String) -> std::fmt::Result {
+        let of = |case, system| self.total(case, Api::http(system));
+        let both = |case| Some((case, of(case, System::Ours)?, of(case, System::OursLevel1)?));
+        for (at, (case, new, old)) in self.cases().into_iter().filter_map(both).enumerate() {
+            if at == 0 {
+                writeln!(text, "\nFeature level 2 divided by level 1, through our HTTP API:\n")?;
+                writeln!(text, "| load | per second | CPU µs each, nodes |\n|---|---|---|")?;
+            }
+            let (rate, cost) = (new.rate() / old.rate(), new.cost_us() / old.cost_us());
+            writeln!(text, "| {} | {rate:.2} | {cost:.2} |", self.describe(case))?;
         }
+        Ok(())
+    }
+
+    /// Writes a table of the CPU time that each thread of our nodes takes for a request: over gRPC,
+    /// or through our HTTP API if only that was measured.
+    fn write_threads(&self, text: &mut String) -> std::fmt::Result {
+        let is_measured = |api: &Api| self.cells.iter().any(|cell| cell.api == *api);
+        let Some(api) = [Api::grpc(System::Ours), Api::http(System::Ours)].into_iter().find(is_measured) else {
+            return Ok(());
+        };
         let names = |who: &str| THREADS.map(|(_, does)| format!("{who}: {does}")).join(" | ");
-        writeln!(text, "\nProcessor time for each request with our nodes, µs; the other nodes taken together:\n")?;
-        writeln!(
-            text,
-            "| | value, B | clients | generator | leader | {} | others | {} |",
-            names("leader"),
-            names("others")
-        )?;
-        writeln!(text, "|---|---|---|---|---|{0}---|{0}", "---|".repeat(THREADS.len()))?;
-        for ((benchmark, bytes, clients), it) in ours {
-            let of = |who: usize| it.threads_us[who].map(|us| format!("{us:.1}")).join(" | ");
-            let [generator, leader, others] = it.each_us;
-            writeln!(
-                text,
-                "| {} | {bytes} | {clients} | {generator:.1} | {leader:.1} | {} | {others:.1} | {} |",
-                title(*benchmark),
-                of(0),
-                of(1)
-            )?;
+        writeln!(text, "\nCPU µs each by thread ({}); the other nodes taken together:\n", api.name())?;
+        writeln!(text, "| load | generator | leader | {} | others | {} |", names("leader"), names("others"))?;
+        writeln!(text, "|---|---|---|{0}---|{0}", "---|".repeat(THREADS.len()))?;
+        for (case, it) in self.cases().into_iter().filter_map(|case| Some((case, self.total(case, api)?))) {
+            let us = |seconds| format!("{:.1}", it.each_us(seconds));
+            let of = |who: usize| format!("{} | {}", us(it.cpu[1 + who]), it.threads[who].map(us).join(" | "));
+            writeln!(text, "| {} | {} | {} | {} |", self.describe(case), us(it.cpu[0]), of(0), of(1))?;
         }
         Ok(())
     }
@@ -309,20 +288,21 @@ impl Report {
             let latency = |quantile| cell.measured.latencies.value_at_quantile(quantile);
             let does = || THREADS.iter().map(|(_, does)| *does);
             let threads = |who: usize| does().zip(cell.measured.threads[who]).collect::<BTreeMap<_, _>>();
+            let Case { tail, kind, bytes, clients } = cell.case;
+            // Readers of this file know our HTTP API by the name of the system alone.
+            let door =
+                if cell.api.protocol == Protocol::Http { cell.api.system.name().into() } else { cell.api.name() };
+            let what = format!("{}{}", title(kind), if tail { " at half of etcd's rate" } else { "" });
             json!({
-                "what": title(cell.benchmark), "value_bytes": cell.bytes, "clients": cell.clients, "door": cell.api.name(),
-                "per_second": cell.measured.rate(), "p50_us": latency(0.5), "p99_us": latency(0.99), "p999_us": latency(0.999),
+                "what": what, "value_bytes": bytes, "clients": clients, "door": door,
+                "per_second": cell.measured.rate(), "p50_us": latency(0.5), "p99_us": latency(0.99),
+                "p999_us": latency(0.999),
                 "seconds": cell.measured.seconds,
                 "threads_cpu_seconds": { "leader": threads(0), "others": threads(1) },
                 "cpu_seconds": { "generator": cell.measured.cpu[0], "leader": cell.measured.cpu[1], "others": cell.measured.cpu[2], "all_else": cell.measured.cpu[3] },
             })
         };
-        let name = |system: System| match system {
-            System::Ours => "ours",
-            System::OursTls => "ours, TLS",
-            System::Etcd => "etcd",
-            System::EtcdTls => "etcd, TLS",
-        };
+        let name = System::name;
         let failover =
             |(system, time): &(System, Duration)| json!({ "system": name(*system), "ms": time.as_secs_f64() * 1000.0 });
         let disk = |disk: &Disk| {

@@ -1,0 +1,142 @@
+//! Keeps many leases alive as etcd's Go client does: all leases of a client share one stream, and
+//! twice a second it renews those that were last renewed a third of their TTL ago or earlier.
+
+use crate::api::{connect, endpoint};
+use crate::cluster::Cluster;
+use crate::load::REQUEST_TIME;
+use crate::meter::{Measured, Meter};
+use anyhow::{Context, Result, ensure};
+use etcd_client::LeaseGrantOptions;
+use prost::Message;
+use std::time::{Duration, Instant};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{sleep_until, timeout};
+use tonic::codegen::http::uri::PathAndQuery;
+use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
+use tonic::transport::Endpoint;
+use tonic::{Request, Streaming};
+use tonic_prost::ProstCodec;
+
+/// The number of streams that renew the leases, each on a connection of its own.
+pub(crate) const STREAMS: usize = 4;
+const GRANTERS: usize = 128;
+const TTL_SECONDS: i64 = 10;
+const TICK: Duration = Duration::from_millis(500);
+/// The number of ticks between two renewals of a lease.
+const PERIOD: usize = 7;
+/// The number of ticks that are measured. They last longer than the TTL, so a lease whose renewals
+/// have no effect expires.
+const TICKS: usize = 3 * PERIOD + 1;
+
+/// etcd's `LeaseKeepAliveRequest`.
+#[derive(Message)]
+struct Renewal {
+    #[prost(int64, tag = "1")]
+    id: i64,
+}
+
+/// The fields of `LeaseKeepAliveResponse` that are verified.
+#[derive(Message)]
+struct Renewed {
+    #[prost(int64, tag = "2")]
+    id: i64,
+    #[prost(int64, tag = "3")]
+    ttl: i64,
+}
+
+/// A stream of `LeaseKeepAlive`. The crate `etcd-client` takes a stream for each lease, so this one
+/// is opened with `tonic`, on which that crate is built.
+struct Keeper {
+    leases: Vec<i64>,
+    requests: mpsc::Sender<Renewal>,
+    answers: Streaming<Renewed>,
+}
+
+impl Keeper {
+    async fn open(cluster: &Cluster, leases: Vec<i64>) -> Result<Keeper> {
+        let (url, tls) = endpoint(cluster.system(), cluster.address())?;
+        let mut endpoint = Endpoint::from_shared(url)?;
+        if let Some(tls) = tls {
+            endpoint = endpoint.tls_config(tls)?;
+        }
+        let mut client = tonic::client::Grpc::new(endpoint.connect().await?);
+        let (requests, queue) = mpsc::channel(leases.len());
+        // etcd sends the headers of the stream only with its first answer.
+        requests.send(Renewal { id: leases[0] }).await?;
+        client.ready().await?;
+        let path = PathAndQuery::from_static("/etcdserverpb.Lease/LeaseKeepAlive");
+        let call = client.streaming(Request::new(ReceiverStream::new(queue)), path, ProstCodec::default());
+        let mut answers = call.await?.into_inner();
+        renewed(&mut answers).await?;
+        Ok(Keeper { leases, requests, answers })
+    }
+
+    /// Renews the leases from `begin` on, and returns the latencies.
+    async fn run(mut self, begin: Instant) -> Result<Vec<Duration>> {
+        let mut latencies = Vec::new();
+        let batches = self.leases.chunks(self.leases.len().div_ceil(PERIOD)).cycle();
+        for (tick, batch) in (0..).zip(batches.take(TICKS)) {
+            sleep_until((begin + TICK * tick).into()).await;
+            let sent = Instant::now();
+            for id in batch {
+                self.requests.send(Renewal { id: *id }).await?;
+            }
+            for _ in batch {
+                renewed(&mut self.answers).await?;
+                latencies.push(sent.elapsed());
+            }
+        }
+        Ok(latencies)
+    }
+}
+
+async fn renewed(answers: &mut Streaming<Renewed>) -> Result<()> {
+    let answer = answers.message().await?.context("a stream of renewals has ended")?;
+    ensure!(answer.ttl > 0, "lease {} has expired", answer.id);
+    Ok(())
+}
+
+/// Grants `leases` leases, and measures their renewals. Fails if a lease expires.
+pub(crate) async fn keep_alive(cluster: &Cluster, leases: usize) -> Result<Measured> {
+    let limit = TICK * u32::try_from(TICKS)? + 4 * REQUEST_TIME;
+    timeout(limit, grant_and_renew(cluster, leases)).await.context("the leases take too long")?
+}
+
+async fn grant_and_renew(cluster: &Cluster, leases: usize) -> Result<Measured> {
+    let share = |part: usize, parts: usize| (1..=leases as i64).skip(part).step_by(parts);
+    let mut client = connect(cluster.system(), cluster.address()).await?;
+    let (mut granters, granting) = (JoinSet::new(), Instant::now());
+    for granter in 0..GRANTERS {
+        let (mut client, ids) = (client.lease_client(), share(granter, GRANTERS));
+        granters.spawn(async move {
+            for id in ids {
+                client.grant(TTL_SECONDS, Some(LeaseGrantOptions::new().with_id(id))).await?;
+            }
+            anyhow::Ok(())
+        });
+    }
+    while let Some(ended) = granters.join_next().await {
+        ended??;
+    }
+    let seconds = granting.elapsed().as_secs_f64();
+    ensure!(seconds < TTL_SECONDS as f64, "granting took {seconds:.0} s, longer than the TTL: is the machine busy?");
+    let mut keepers = Vec::new();
+    for stream in 0..STREAMS {
+        keepers.push(Keeper::open(cluster, share(stream, STREAMS).collect()).await?);
+    }
+    let (meter, begin) = (Meter::start(cluster)?, Instant::now());
+    let mut running = JoinSet::new();
+    for (stream, keeper) in keepers.into_iter().enumerate() {
+        running.spawn(keeper.run(begin + TICK.mul_f64(stream as f64 / STREAMS as f64)));
+    }
+    let mut latencies = Vec::new();
+    while let Some(ended) = running.join_next().await {
+        latencies.extend(ended??);
+    }
+    let mut measured = meter.stop(cluster)?;
+    measured.record(&latencies)?;
+    let alive = client.leases().await?.leases().len();
+    ensure!(alive == leases, "only {alive} of {leases} leases are left");
+    Ok(measured)
+}

@@ -1,0 +1,108 @@
+//! What is measured of each load: how much was done, its latencies, and who used the CPUs.
+
+use crate::cluster::Cluster;
+use crate::process::{THREADS, machine_cpu, own_cpu};
+use anyhow::Result;
+use hdrhistogram::Histogram;
+use std::time::{Duration, Instant};
+
+/// The longest latency that is recorded, in microseconds. Longer ones count as this one.
+const LATENCY_MAX_US: u64 = 60_000_000;
+
+/// The result of a load.
+#[derive(Clone, Debug)]
+pub(crate) struct Measured {
+    /// How many requests were answered, or how many events arrived.
+    pub(crate) count: u64,
+    /// The latencies of all requests, in microseconds.
+    pub(crate) latencies: Histogram<u64>,
+    /// How long the load was measured.
+    pub(crate) seconds: f64,
+    /// CPU time that was used during the measurement, in seconds: by the generator, the leader, the
+    /// other nodes together, and everything else on the machine.
+    pub(crate) cpu: [f64; 4],
+    /// CPU time of each of our nodes' [`THREADS`], in seconds: first of the leader, then of the
+    /// other nodes together.
+    pub(crate) threads: [[f64; THREADS.len()]; 2],
+}
+
+impl Measured {
+    /// Adds requests that took `latencies`.
+    pub(crate) fn record(&mut self, latencies: &[Duration]) -> Result<()> {
+        for latency in latencies {
+            self.latencies.record(u64::try_from(latency.as_micros())?.clamp(1, LATENCY_MAX_US))?;
+            self.count += 1;
+        }
+        Ok(())
+    }
+
+    /// Adds another round of the same load.
+    pub(crate) fn add(&mut self, round: &Measured) {
+        self.count += round.count;
+        self.latencies.add(&round.latencies).expect("all histograms have the same bounds");
+        self.seconds += round.seconds;
+        self.cpu.iter_mut().zip(round.cpu).for_each(|(sum, one)| *sum += one);
+        self.threads.iter_mut().flatten().zip(round.threads.iter().flatten()).for_each(|(sum, one)| *sum += one);
+    }
+
+    /// Requests or events per second.
+    pub(crate) fn rate(&self) -> f64 {
+        self.count as f64 / self.seconds
+    }
+
+    /// A quantile of the latencies, in milliseconds.
+    pub(crate) fn latency_ms(&self, quantile: f64) -> f64 {
+        self.latencies.value_at_quantile(quantile) as f64 / 1000.0
+    }
+
+    /// Divides `seconds` among the requests or events, and returns microseconds.
+    pub(crate) fn each_us(&self, seconds: f64) -> f64 {
+        seconds * 1e6 / self.count.max(1) as f64
+    }
+
+    /// CPU time of all nodes for each request or event, in microseconds. Of all the figures, this
+    /// one is least affected by other programs on the machine.
+    pub(crate) fn cost_us(&self) -> f64 {
+        self.each_us(self.cpu[1] + self.cpu[2])
+    }
+}
+
+/// CPU time that was used up to some moment, with the same fields as [`Measured`].
+pub(crate) struct Meter {
+    at: Instant,
+    cpu: [Duration; 4],
+    threads: [[Duration; THREADS.len()]; 2],
+}
+
+impl Meter {
+    /// Begins a measurement.
+    pub(crate) fn start(cluster: &Cluster) -> Result<Meter> {
+        let mut used = Meter { at: Instant::now(), cpu: Default::default(), threads: Default::default() };
+        used.cpu[0] = own_cpu()?;
+        for (index, server) in cluster.servers().iter().enumerate() {
+            let who = usize::from(index != cluster.leader());
+            used.cpu[1 + who] += server.cpu()?;
+            let threads = used.threads[who].iter_mut().zip(server.cpu_of_threads()?);
+            threads.for_each(|(sum, one)| *sum += one);
+        }
+        used.cpu[3] = machine_cpu()?.saturating_sub(used.cpu.iter().sum());
+        Ok(used)
+    }
+
+    /// Ends the measurement. The caller adds what was done in it.
+    pub(crate) fn stop(self, cluster: &Cluster) -> Result<Measured> {
+        let after = Meter::start(cluster)?;
+        Ok(Measured {
+            count: 0,
+            latencies: Histogram::new_with_bounds(1, LATENCY_MAX_US, 3)?,
+            seconds: (after.at - self.at).as_secs_f64(),
+            cpu: since(after.cpu, self.cpu),
+            threads: [0, 1].map(|who| since(after.threads[who], self.threads[who])),
+        })
+    }
+}
+
+/// The seconds that were used between two moments.
+fn since<const N: usize>(after: [Duration; N], before: [Duration; N]) -> [f64; N] {
+    std::array::from_fn(|at| after[at].saturating_sub(before[at]).as_secs_f64())
+}

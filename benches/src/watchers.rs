@@ -1,0 +1,187 @@
+//! Watchers that verify what they get: each revision of the store exactly once and in order, or no
+//! event at all if they watch keys that nobody writes.
+
+use crate::api::{MESSAGE_MAX, PREFIX, connect, name, revision};
+use crate::cluster::Cluster;
+use crate::load::{REQUEST_TIME, put_each};
+use crate::meter::{Measured, Meter};
+use anyhow::{Context, Result, bail, ensure};
+use etcd_client::{KvClient, WatchOptions, WatchResponse, WatchResponseStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::time::{Duration, Instant};
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+/// The watchers share this many streams, each on a connection of its own. etcd's Go client also
+/// puts many watches on one stream.
+const STREAMS: usize = 10;
+/// The number of puts in a burst of [`fan_out`], and the number of clients that send them.
+const BURST: u64 = 500;
+pub(crate) const WRITERS: usize = 16;
+/// The longest time until all watches are created, or until all events have arrived.
+const CATCH_UP_TIME: Duration = Duration::from_secs(120);
+
+/// What a group of watchers watches.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Interest {
+    /// All keys. Their values have `bytes` bytes.
+    Prefix { bytes: usize, prev_kv: bool },
+    /// Single keys and prefixes, half of each, that sort between the keys that are written.
+    OtherKeys,
+}
+
+impl Interest {
+    /// The request of watcher `number`, but for its ID.
+    fn request(self, number: usize) -> (String, WatchOptions) {
+        let (key, prefix) = (WatchOptions::new(), WatchOptions::new().with_prefix());
+        match self {
+            Interest::Prefix { prev_kv, .. } => (PREFIX.into(), if prev_kv { prefix.with_prev_key() } else { prefix }),
+            Interest::OtherKeys => (name(number as u64) + "/", if number.is_multiple_of(2) { key } else { prefix }),
+        }
+    }
+}
+
+/// The events that have arrived at all watchers together.
+#[derive(Default)]
+struct Tally {
+    events: AtomicU64,
+    /// `reached` is notified once there are this many events.
+    awaited: AtomicU64,
+    reached: Notify,
+}
+
+/// Running watchers. They end when this is dropped. Each write must change one key meanwhile.
+pub(crate) struct Watchers {
+    /// The number of events that each revision causes.
+    events_each: u64,
+    /// The revision of the store when the watches were created.
+    began: i64,
+    client: KvClient,
+    tally: Arc<Tally>,
+    streams: JoinSet<Result<()>>,
+}
+
+impl Watchers {
+    /// Creates `count` watches at the leader, and waits until all are confirmed.
+    pub(crate) async fn start(cluster: &Cluster, interest: Interest, count: usize) -> Result<Watchers> {
+        let mut client = connect(cluster.system(), cluster.address()).await?.kv_client();
+        let began = current_revision(&mut client).await?;
+        let (tally, mut streams) = (Arc::<Tally>::default(), JoinSet::new());
+        let each = count.div_ceil(STREAMS);
+        for first in (0..count).step_by(each) {
+            let watches = each.min(count - first);
+            let client = connect(cluster.system(), cluster.address()).await?;
+            let mut requests = (0..watches).map(|index| {
+                let (key, options) = interest.request(first + index);
+                // The ID 0 would let the server choose.
+                (key, Some(options.with_watch_id(index as i64 + 1)))
+            });
+            let create = async {
+                let (key, options) = requests.next().context("a stream without watches")?;
+                let mut watch = client.watch_client().max_decoding_message_size(MESSAGE_MAX);
+                let (mut sender, mut answers) = watch.watch(key, options).await?.split();
+                let send = async {
+                    for (key, options) in requests {
+                        sender.watch(key, options).await?;
+                    }
+                    anyhow::Ok(())
+                };
+                let confirm = async {
+                    for _ in 0..watches {
+                        ensure!(next(&mut answers).await?.created(), "a watch answers before it is created");
+                    }
+                    Ok(())
+                };
+                tokio::try_join!(send, confirm)?;
+                anyhow::Ok((sender, answers))
+            };
+            let (sender, answers) =
+                timeout(CATCH_UP_TIME, create).await.context("creating watches takes too long")??;
+            let verified = verify(answers, interest, vec![began; watches], tally.clone());
+            streams.spawn(async move {
+                let _open = (client, sender);
+                verified.await
+            });
+        }
+        let events_each = if matches!(interest, Interest::OtherKeys) { 0 } else { count as u64 };
+        Ok(Watchers { events_each, began, client, tally, streams })
+    }
+
+    /// Waits until each watcher has every event so far, and returns the number of all events. Fails
+    /// if a watcher has got a wrong event, or has ended.
+    pub(crate) async fn caught_up(&mut self) -> Result<u64> {
+        let awaited = self.events_each * u64::try_from(current_revision(&mut self.client).await? - self.began)?;
+        self.tally.awaited.store(awaited, SeqCst);
+        let arrived = async {
+            while self.tally.events.load(SeqCst) < awaited {
+                self.tally.reached.notified().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            Some(ended) = self.streams.join_next() => ended?.and_then(|()| bail!("a stream of watches has ended")),
+            arrived = timeout(CATCH_UP_TIME, arrived) => {
+                let events = self.tally.events.load(SeqCst);
+                arrived.with_context(|| format!("only {events} of {awaited} events arrived"))?;
+                Ok(awaited)
+            }
+        }
+    }
+}
+
+async fn current_revision(client: &mut KvClient) -> Result<i64> {
+    revision(timeout(REQUEST_TIME, client.get(PREFIX, None)).await.context("a request takes too long")??.header())
+}
+
+async fn next(answers: &mut WatchResponseStream) -> Result<WatchResponse> {
+    let answer = answers.message().await?.context("a stream of watches has ended")?;
+    let (reason, compacted) = (answer.cancel_reason(), answer.compact_revision());
+    ensure!(!answer.canceled(), "a watch was canceled: {reason:?}, compacted revision {compacted}");
+    Ok(answer)
+}
+
+/// Reads a stream until something is wrong. `seen` has the last revision of each of its watches.
+async fn verify(
+    mut answers: WatchResponseStream,
+    interest: Interest,
+    mut seen: Vec<i64>,
+    tally: Arc<Tally>,
+) -> Result<()> {
+    loop {
+        let answer = next(&mut answers).await?;
+        for event in answer.events() {
+            let Interest::Prefix { bytes, prev_kv } = interest else { bail!("an event of a key that nobody wrote") };
+            let index = usize::try_from(answer.watch_id() - 1).ok();
+            let last = index.and_then(|index| seen.get_mut(index)).context("an event of an unknown watch")?;
+            let entry = event.kv().context("an event without a key")?;
+            ensure!(entry.mod_revision() == *last + 1, "revision {} follows {last} in a watch", entry.mod_revision());
+            ensure!(entry.value().len() == bytes, "an event with a wrong value");
+            let previous = event.prev_kv().map(|previous| previous.value().len());
+            ensure!(previous == prev_kv.then_some(bytes), "an event with a wrong prev_kv");
+            *last += 1;
+        }
+        let events = answer.events().len() as u64;
+        let before = tally.events.fetch_add(events, SeqCst);
+        if (before + 1..=before + events).contains(&tally.awaited.load(SeqCst)) {
+            tally.reached.notify_one();
+        }
+    }
+}
+
+/// Measures the events that `count` watchers of one prefix get, for at least `time`. The puts come
+/// in bursts, and a burst ends when every watcher has all its events, so no backlog is left out.
+pub(crate) async fn fan_out(cluster: &Cluster, count: usize, val: &Arc<str>, time: Duration) -> Result<Measured> {
+    let mut watchers = Watchers::start(cluster, Interest::Prefix { bytes: val.len(), prev_kv: false }, count).await?;
+    put_each(cluster, WRITERS, BURST / 10, val).await?;
+    let warm = watchers.caught_up().await?;
+    let (meter, begin) = (Meter::start(cluster)?, Instant::now());
+    loop {
+        put_each(cluster, WRITERS, BURST, val).await?;
+        let count = watchers.caught_up().await? - warm;
+        if begin.elapsed() >= time {
+            return Ok(Measured { count, ..meter.stop(cluster)? });
+        }
+    }
+}
