@@ -56,7 +56,7 @@ fn last_found(mut response: mvcc::TxnResponse) -> Option<Record> {
 /// Waits until one of `keys` changes after `revision`, or a compaction hides whether one has.
 async fn until_changed(call: &Call, keys: KeyRange, revision: Revision) -> Result<(), Status> {
     let mut group = call.service().watch_group();
-    group.add(&call.context(), keys, revision + 1).await?;
+    group.add(&call.context(), keys, revision + 1, false).await?;
     match group.next().await.1 {
         Ok(_) | Err(Error::Store(mvcc::Error::Compacted(_))) => Ok(()),
         Err(error) => Err(error.into()),
@@ -212,7 +212,7 @@ pub(super) async fn observe(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> 
     let LeaderRequest { name } = inbox.only().await?;
     let (mut leader, mut revision) = leader_at(call, &name, 0).await?;
     let mut group = call.service().watch_group();
-    group.add(&call.context(), contenders(&name), revision + 1).await?;
+    group.add(&call.context(), contenders(&name), revision + 1, false).await?;
     outbox.open()?;
     let (mut events, mut shown) = (Vec::new().into_iter(), None);
     loop {
