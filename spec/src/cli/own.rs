@@ -12,9 +12,9 @@ pub(super) fn run(catalogue: &dyn Catalogue, given: OwnArguments, console: &mut 
         Some(file) => super::bounds::or_in(bounds, events, file)?,
         None => (bounds, events),
     };
-    let has_options = given.explore
-        || [threads.is_some(), seconds.is_some(), memory_mib.is_some(), property.is_some(), json.is_some()]
-            .contains(&true);
+    // Bare `run` suggests `--explore`, which must then show the same scope.
+    let has_options = [threads.is_some(), seconds.is_some(), memory_mib.is_some(), property.is_some(), json.is_some()]
+        .contains(&true);
     // A search with the default bounds takes minutes, which is too long for a first try.
     if bounds == Bounds::default() && events == Events::default() && !has_options {
         bounds.lose = Some("heartbeats".into());
@@ -24,7 +24,7 @@ pub(super) fn run(catalogue: &dyn Catalogue, given: OwnArguments, console: &mut 
     let own = catalogue.own_with(&bounds, &events)?;
     let is_unchecked = events.rejoin == Some(Rejoin::Unchecked);
     // A counterexample does not describe its scope, and this one must not pass for a bug.
-    for scope in own.scopes().iter().filter(|_| is_unchecked) {
+    for scope in own.scopes().iter().filter(|_| is_unchecked && json.as_ref().is_none_or(|json| json != "-")) {
         let _ = writeln!(console.err, "{}", scope.description);
     }
     if given.explore {

@@ -31,6 +31,9 @@ pub(super) fn run(paths: &[PathBuf], address: Option<&str>, console: &mut Consol
     console.say(&summary(&replayed, begin.elapsed().as_secs_f64()));
     match record::fingerprint(console.root) {
         Ok(here) if here.protocol == replayed.protocol => (),
+        Ok(_) if replayed.broken.is_empty() => {
+            console.say("The nodes were built from other sources of the protocol than this binary.")
+        }
         Ok(_) => console.say(
             "The nodes were built from other sources of the protocol than this binary. That may be why steps differ.",
         ),

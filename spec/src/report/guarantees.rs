@@ -14,6 +14,11 @@ pub(crate) struct Guarantee {
 }
 
 impl Guarantee {
+    /// The properties that state the claim. Each of the two key-value machines has its own.
+    pub(crate) fn stated_by(&self) -> impl Iterator<Item = &'static str> {
+        std::iter::once(self.property).chain((self.property == "machine-as-specified").then_some("store-as-specified"))
+    }
+
     /// Whether `property` belongs to this guarantee.
     pub(crate) fn has(&self, property: &str) -> bool {
         self.property == property || self.supporting.contains(&property)
@@ -56,12 +61,19 @@ pub(crate) const GUARANTEES: &[Guarantee] = &[
         topic: "transactions",
         sentence: "Transactions and ranges are strictly serializable.",
         property: "strictly-serializable",
-        supporting: &[
-            "revisions-never-go-back",
-            "removed-permission-holds",
-            "watches-show-history",
-            "watch-progress-is-true",
-        ],
+        supporting: &["revisions-never-go-back"],
+    },
+    Guarantee {
+        topic: "watches",
+        sentence: "A watch shows each change once and in order, wherever it resumes.",
+        property: "watches-show-history",
+        supporting: &["watch-progress-is-true"],
+    },
+    Guarantee {
+        topic: "permissions",
+        sentence: "A request that begins after its permission was removed is refused.",
+        property: "removed-permission-holds",
+        supporting: &[],
     },
     Guarantee {
         topic: "leases",

@@ -66,6 +66,10 @@ fn exercising<'a>(scopes: &[&'a ScopeReport], property: &str, context: &Context<
     scopes.iter().copied().filter(|scope| was_sought && holds(scope)).collect()
 }
 
+fn showing<'a>(scopes: &[&'a ScopeReport], guarantee: &Guarantee, context: &Context<'_>) -> Vec<&'a ScopeReport> {
+    guarantee.stated_by().flat_map(|property| exercising(scopes, property, context)).collect()
+}
+
 fn having(scope: &ScopeReport, verdict: Verdict) -> impl Iterator<Item = &str> {
     scope.properties.iter().filter(move |property| property.verdict == verdict).map(|property| property.name.as_str())
 }
@@ -82,15 +86,14 @@ fn shown(text: &mut Text, run: &RunReport, ended: &[&ScopeReport], context: &Con
         _ => format!("{} scopes: small, bounded models that run the code that nodes run.", ended.len()),
     };
     text.say("", &format!("Visited every state of {visited}"));
-    let rows = GUARANTEES.iter().map(|guarantee| (guarantee, exercising(ended, guarantee.property, context)));
+    let rows = GUARANTEES.iter().map(|guarantee| (guarantee, showing(ended, guarantee, context)));
     let rows: Vec<(&Guarantee, _)> = rows.filter(|(_, scopes)| !scopes.is_empty()).collect();
     text.gap();
     if !rows.is_empty() {
-        text.row("What holds", "", "scopes", "states");
+        text.row("What holds", "(with the scopes that exercised it, and all their states)", "scopes", "states");
         for (guarantee, scopes) in &rows {
             text.row(guarantee.topic, guarantee.sentence, &scopes.len().to_string(), &thousands(states(scopes)));
         }
-        text.say("", "(scopes: those in which some step exercised the guarantee; states: all states of those scopes)");
         text.gap();
     }
     let held: BTreeSet<&str> = ended.iter().flat_map(|scope| having(scope, Verdict::Holds)).collect();
@@ -123,7 +126,7 @@ fn not_checked(text: &mut Text, ended: &[&ScopeReport], context: &Context<'_>) {
     } else {
         let is_shown = |topic: &&str| {
             let mut of_topic = GUARANTEES.iter().filter(|guarantee| guarantee.topic == *topic);
-            of_topic.any(|guarantee| !exercising(ended, guarantee.property, context).is_empty())
+            of_topic.any(|guarantee| !showing(ended, guarantee, context).is_empty())
         };
         let mut missing: Vec<&str> = GUARANTEES.iter().map(|one| one.topic).filter(|topic| !is_shown(topic)).collect();
         missing.dedup();
