@@ -77,6 +77,8 @@ pub(crate) fn start_boxed<M: Hosted>(
     }
     let usage = store.usage();
     let router = Arc::new(OutputRouter::new(settings.id, peers, trace));
+    let store_router = router.clone();
+    store.0.on_long_commit(Box::new(move || store_router.keepalive().set_writes_snapshot(true)));
     let clients = router.clients().clone();
     let (orders, for_disk) = bounded(1);
     let (done, reports) = bounded(1);

@@ -5,8 +5,8 @@
 //! changed since the previous snapshot in one transaction. In two cases it instead keeps the older
 //! snapshot and applies some log entries to it with each transaction:
 //!
-//! - *The snapshot has many changes.* One transaction would take long. Meanwhile no message would
-//!   leave the node, and its peers might consider it dead.
+//! - *The snapshot has many changes, and no checkpoint can write it.* One transaction would take
+//!   long, and no message would leave the node meanwhile.
 //! - *The disk has little room.* The new data might not fit twice, in the log and in the snapshot.
 //!   Here the store also drops the entries that it has applied. See [`super::space_budget`].
 //!
@@ -39,7 +39,7 @@ const OPERATION_PART: u64 = 1024;
 /// How a store writes the snapshots of its replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pace {
-    /// Each one at once, because it makes room for values.
+    /// Each one at once, because it makes room for values, or because no commit waits for it.
     AtOnce,
     /// Those with many changes in parts.
     InParts,
@@ -191,7 +191,7 @@ impl<M: Hosted> Compaction<M> {
 }
 
 /// Drops the log before slot `first`, except for what the snapshot needs.
-fn drop_before<M: Hosted>(value: &mut Durable<M>, first: Slot) {
+pub(super) fn drop_before<M: Hosted>(value: &mut Durable<M>, first: Slot) {
     let first = first.min(value.snapshot.applied);
     while let Some(slot) = value.log.get_min().map(|(slot, _)| *slot).filter(|slot| *slot < first) {
         value.log.remove(&slot);

@@ -10,13 +10,13 @@ use imbl::ordmap::DiffItem;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::Entry;
-use paxos_model::replica::operation::entry_level;
+use paxos_model::replica::operation::{entry_bytes, entry_level};
 use serde::{Deserialize, Serialize};
 
-/// Most journal records fit into this many bytes, so their memory need not grow.
+/// Most journal records fit into this many bytes beside their entries, so their memory need not grow.
 const USUAL_BYTES: usize = 8 << 10;
 
-/// The difference between two durable values whose current and incoming snapshots are the same.
+/// The difference between two durable values, but for their snapshots.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(bound = "")]
 pub(super) struct Delta<M: Hosted> {
@@ -31,13 +31,26 @@ pub(super) struct Delta<M: Hosted> {
 impl<M: Hosted> Delta<M> {
     /// The change from `before` to `after`; none if their snapshots differ.
     pub(super) fn of(before: &Durable<M>, after: &Durable<M>) -> Option<Delta<M>> {
-        if changes_snapshots(before, after) {
+        (!changes_snapshots(before, after)).then(|| Delta::beside_snapshots(before, after))
+    }
+
+    /// The same for a store that keeps its snapshot and its log until a checkpoint. None if the log
+    /// does not lead to the snapshot of `after`, which then is a peer's.
+    pub(super) fn before_checkpoint(before: &Durable<M>, after: &Durable<M>) -> Option<Delta<M>> {
+        let first = after.first();
+        if first > before.decided || changes_arriving(before, after) {
             return None;
         }
+        let mut delta = Delta::beside_snapshots(before, after);
+        delta.log.retain(|(slot, _)| *slot >= first);
+        Some(delta)
+    }
+
+    fn beside_snapshots(before: &Durable<M>, after: &Durable<M>) -> Delta<M> {
         let Durable { promised, promised_at, decided, incarnation, .. } = *after;
         let log = changes(&before.log, &after.log);
         let votes = changes(&before.accepted, &after.accepted);
-        Some(Delta { promised, promised_at, decided, incarnation, log, votes })
+        Delta { promised, promised_at, decided, incarnation, log, votes }
     }
 
     /// Changes `value` accordingly.
@@ -61,7 +74,8 @@ impl<M: Hosted> Delta<M> {
 
     /// The change as bytes of a journal record.
     pub(super) fn encode(&self) -> Vec<u8> {
-        in_bytes(self, Vec::with_capacity(USUAL_BYTES))
+        let entries: usize = self.log.iter().filter_map(|(_, entry)| entry.as_ref()).map(entry_bytes::<M>).sum();
+        in_bytes(self, Vec::with_capacity(USUAL_BYTES + entries))
     }
 
     /// Reads the change from a journal record. An error says what is wrong with the record.

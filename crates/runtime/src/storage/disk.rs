@@ -12,6 +12,9 @@
 //! between two LMDB commits, LMDB stores only the decided entry and never the vote. An LMDB commit
 //! may also move a part of the log into the snapshot: see `compaction.rs`.
 //!
+//! From format 7 on, a store with ample room keeps LMDB out of the way of commits: a checkpoint
+//! writes the node's own snapshot, and empties a journal that is half full. See `checkpoint.rs`.
+//!
 //! To load the replica's durable state, the store reads LMDB's last transaction and applies the
 //! records of the journal.
 //!
@@ -20,8 +23,9 @@
 //! commits until it has written and synced the affected files again. After that, the disk has
 //! either all of the failed commit or none of it, and the next [`Store::load`] tells which.
 
+use super::checkpoint::with_short_tail;
 use super::compaction::{Compaction, Pace};
-use super::delta::Delta;
+use super::delta::{Delta, changes_snapshots};
 use super::full_disk::is_full;
 use super::identity::{Identity, format_at};
 use super::journal::{self, AppendError, Journal};
@@ -41,6 +45,12 @@ use std::sync::Arc;
 /// that follows a successful one is twice as large, and at least this many bytes.
 const COMPACTED_BYTES_MIN: u64 = 256 << 10;
 
+/// A journal that is half full grows by this factor, up to so many MiB and such a part of the
+/// store's limit. Every start reads and writes it whole.
+const JOURNAL_GROWTH: usize = 8;
+const JOURNAL_MIB_MAX: u64 = 32;
+const JOURNAL_PART: u64 = 32;
+
 /// A store in a directory of its own.
 pub struct DiskStore<M: Hosted = Machine> {
     path: PathBuf,
@@ -50,12 +60,13 @@ pub struct DiskStore<M: Hosted = Machine> {
     /// The records that the journal held when it was opened. `None` after the first load or commit.
     unread_records: Option<Vec<Vec<u8>>>,
     /// The replica's last committed durable state, from LMDB and the journal together. `None`
-    /// before the first load or commit.
+    /// before the first load or commit. Until a checkpoint, the disk may have an older snapshot
+    /// with the log since.
     committed: Option<StoredOf<M>>,
     /// The value that the last call of `commit` was given, if that call succeeded.
     last_given: Option<StoredOf<M>>,
-    /// How many bytes of LMDB the records of the journal will take, at most. This is an estimate.
-    journal_usage: u64,
+    /// See [`Store::on_long_commit`].
+    announce_long_commit: Box<dyn Fn() + Send + Sync>,
     /// None if the store keeps the log as the replica saved it.
     compaction: Option<Compaction<M>>,
     /// Whether the disk may have the last failed commit or not.
@@ -63,6 +74,12 @@ pub struct DiskStore<M: Hosted = Machine> {
     /// The error of a failed commit. The store then refuses all further commits, because the failed
     /// commit may have reached the disk after all.
     failed: Option<String>,
+}
+
+/// A commit as the journal stores it.
+struct Record {
+    bytes: Vec<u8>,
+    brings_entries: bool,
 }
 
 impl DiskStore {
@@ -81,7 +98,6 @@ impl<M: Hosted> DiskStore<M> {
         let (journal, records) = with_reserve(path, || open_journal(path, &lmdb, false))?;
         lmdb.budget.take_reserve();
         lmdb.measure_disk();
-        let journal_usage = journal_usage(&records);
         Ok(DiskStore {
             path: path.into(),
             lmdb,
@@ -89,7 +105,7 @@ impl<M: Hosted> DiskStore<M> {
             unread_records: Some(records),
             committed: None,
             last_given: None,
-            journal_usage,
+            announce_long_commit: Box::new(|| ()),
             compaction: None,
             is_unsettled: false,
             failed: None,
@@ -121,14 +137,16 @@ impl<M: Hosted> DiskStore<M> {
     /// records can only be estimated, and that is not accurate enough near the limit.
     fn is_far_from_full(&self, record: usize) -> bool {
         let Usage { used, limit } = self.usage();
-        !Usage { used: used + bytes_in_lmdb(record), limit }.is_nearly_full()
+        !Usage { used: used + bytes_in_lmdb((1, journal::bytes_for(record))), limit }.is_nearly_full()
     }
 
     /// Appends `record` to the journal. Returns false if there is no room for it.
-    fn append(&mut self, record: &[u8]) -> Result<bool, CommitError> {
+    fn append(&mut self, Record { bytes: record, brings_entries }: &Record) -> Result<bool, CommitError> {
+        if *brings_entries && record.len() > self.journal.bytes_for_entries() {
+            return Ok(false);
+        }
         match self.journal.append(record) {
             Ok(()) => {
-                self.journal_usage += bytes_in_lmdb(record.len());
                 self.lmdb.budget.count_commit();
                 Ok(true)
             }
@@ -145,30 +163,120 @@ impl<M: Hosted> DiskStore<M> {
     }
 
     /// Encodes the change from the committed state to `value` as a journal record. Returns `None`
-    /// if no record can express the change, or if the change needs a newer store format. Also
-    /// returns `None` if the record adds log entries and the journal has too little space left for
-    /// entries.
-    fn record_of(&self, value: &Durable<M>) -> Option<Vec<u8>> {
-        let delta = Delta::of(self.committed.as_ref()?, value)?;
+    /// if no record can express the change, or if the change needs a newer store format.
+    fn record_of(&self, value: &Durable<M>) -> Option<Record> {
+        let committed = self.committed.as_ref()?;
+        let may_lag = self.compaction.is_some() && self.lmdb.format() >= journal::RING_SINCE_FORMAT;
+        let delta = if may_lag && (self.takes_checkpoints() || !changes_snapshots(committed, value)) {
+            Delta::before_checkpoint(committed, value)?
+        } else {
+            Delta::of(committed, value)?
+        };
         // LMDB raises the format of the store, before any record has such an entry.
         if self.lmdb.format() < format_at(delta.level()) {
             return None;
         }
-        let record = delta.encode();
-        (!delta.brings_entries() || record.len() <= self.journal.bytes_for_entries()).then_some(record)
+        Some(Record { bytes: delta.encode(), brings_entries: delta.brings_entries() })
+    }
+
+    /// Whether LMDB is written in the background. Near a limit it is not, since a commit must know
+    /// then whether it fits.
+    fn takes_checkpoints(&self) -> bool {
+        let Usage { used, limit } = self.usage();
+        let has_ample_room = used < limit / 4 * 3 && !self.lmdb.budget.is_tight() && !self.lmdb.has_failed();
+        self.lmdb.format() >= journal::RING_SINCE_FORMAT && has_ample_room
+    }
+
+    fn is_journal_half_full(&self, with_bytes: usize) -> bool {
+        2 * (self.journal.held().1 + with_bytes) >= self.journal.capacity()
+    }
+
+    fn begin_checkpoint_if_due(&mut self) {
+        let (Some(slot), Some(value)) = (self.lmdb.snapshot_slot(), &self.committed) else { return };
+        if (slot != value.snapshot.applied || self.is_journal_half_full(0)) && self.takes_checkpoints() {
+            let value = if self.compaction.is_some() { with_short_tail(value) } else { value.clone() };
+            self.lmdb.begin_checkpoint(&value, self.journal.next());
+            self.committed = Some(value);
+        }
+    }
+
+    /// Waits for the checkpoint, and returns whether there was one. One that found no room has lost
+    /// nothing, and leaves its work to a later commit.
+    fn end_checkpoint(&mut self) -> Result<bool, CommitError> {
+        if self.lmdb.is_writing() {
+            (self.announce_long_commit)();
+        }
+        match self.lmdb.end_checkpoint() {
+            None => return Ok(false),
+            Some(Ok(())) => self.journal.advance(self.lmdb.journal_start()),
+            Some(Err(CommitError::Full(why))) if !self.lmdb.is_unusable() => {
+                tracing::warn!(why, "a checkpoint found no free space");
+            }
+            Some(Err(error)) => {
+                match &error {
+                    CommitError::Full(_) => self.is_unsettled = true,
+                    CommitError::Failed(why) => self.failed = Some(why.clone()),
+                }
+                return Err(error);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Extends the file of the journal, if it may grow. The next commit to LMDB puts that to use.
+    fn grow_journal(&mut self) -> Result<bool, CommitError> {
+        let mib_max = ((self.usage().limit / JOURNAL_PART) >> 20).min(JOURNAL_MIB_MAX);
+        let bytes = (JOURNAL_GROWTH * self.journal.capacity()).min((mib_max as usize) << 20);
+        if bytes <= self.lmdb.journal_sectors * journal::SECTOR_BYTES || !self.may_hold(bytes) {
+            return Ok(false);
+        }
+        (self.announce_long_commit)();
+        match self.journal.extend(bytes) {
+            Ok(()) => self.lmdb.journal_sectors = bytes / journal::SECTOR_BYTES,
+            // The commit to LMDB finds out how full the disk is.
+            Err(error) if is_full(&error) => {}
+            Err(error) => return Err(CommitError::Failed(format!("the {} could not grow: {error}", journal::FILE))),
+        }
+        Ok(true)
+    }
+
+    /// Commits `value` to the journal. Returns false if it must go to LMDB.
+    fn write_to_journal(&mut self, value: &StoredOf<M>) -> Result<bool, CommitError> {
+        let Some(record) = self.is_far_from_full(0).then(|| self.record_of(value)).flatten() else { return Ok(false) };
+        if self.is_journal_half_full(record.bytes.len()) && self.grow_journal()? {
+            return Ok(false);
+        }
+        Ok(self.append_if_it_may_wait(&record)? || self.end_checkpoint()? && self.append_if_it_may_wait(&record)?)
+    }
+
+    /// Appends `record`, unless LMDB might have no room for the journal's content later.
+    fn append_if_it_may_wait(&mut self, record: &Record) -> Result<bool, CommitError> {
+        let is_little = self.journal.held().1 + record.bytes.len() <= journal::BYTES;
+        let may_wait =
+            self.is_far_from_full(record.bytes.len()) && (is_little || self.may_hold(self.journal.capacity()));
+        Ok(may_wait && self.append(record)?)
+    }
+
+    /// Whether a journal that has grown to `bytes` may be filled.
+    fn may_hold(&mut self, bytes: usize) -> bool {
+        self.takes_checkpoints() && self.lmdb.budget.reserve_for_journal(bytes)
     }
 
     /// Commits `value` to the journal or to LMDB.
     fn write(&mut self, value: &StoredOf<M>) -> Result<(), CommitError> {
         self.unread_records = None;
+        // A failed checkpoint has given up the reserve. LMDB must take that room before others do.
+        let is_urgent = !self.lmdb.is_writing() && self.end_checkpoint()? && self.lmdb.has_failed();
         let mut next = self.continued(value);
-        if self.is_far_from_full(0)
-            && let Some(record) = self.record_of(&next)
-            && self.is_far_from_full(record.len())
-            && self.append(&record)?
-        {
+        if !is_urgent && self.write_to_journal(&next)? {
             self.committed = Some(next);
+            self.begin_checkpoint_if_due();
             return Ok(());
+        }
+        self.end_checkpoint()?;
+        let stored = self.committed.as_ref().map(|committed| committed.snapshot.applied);
+        if self.journal.held().1 > journal::BYTES || self.lmdb.snapshot_slot() != stored {
+            (self.announce_long_commit)();
         }
         let empty = Durable::default();
         let class = SpaceClass::of(self.committed.as_deref().unwrap_or(&empty), &next);
@@ -195,8 +303,7 @@ impl<M: Hosted> DiskStore<M> {
         let written = self.lmdb.commit_of_class(class, value);
         match &written {
             Ok(()) => {
-                self.journal.restart(self.lmdb.transaction());
-                self.journal_usage = 0;
+                self.journal.advance(self.lmdb.journal_start());
                 self.committed = Some(value.clone());
             }
             // If LMDB failed while writing its meta page, the commit may still have reached the
@@ -225,7 +332,7 @@ impl<M: Hosted> DiskStore<M> {
     fn pace(&self) -> Pace {
         if self.lmdb.budget.is_tight() {
             Pace::Compacting(self.lmdb.budget.step())
-        } else if self.usage().is_nearly_full() {
+        } else if self.usage().is_nearly_full() || self.takes_checkpoints() {
             Pace::AtOnce
         } else {
             Pace::InParts
@@ -278,6 +385,9 @@ impl<M: Hosted> DiskStore<M> {
 
     /// Reads the committed value from the disk. Settles the store first if it is unsettled.
     fn read(&mut self) -> Result<Option<StoredOf<M>>, OpenError> {
+        if let Err(CommitError::Failed(why)) = self.end_checkpoint() {
+            return Err(OpenError::Directory(self.path.clone(), why));
+        }
         if self.is_unsettled {
             self.lmdb.reopen()?;
         }
@@ -290,7 +400,6 @@ impl<M: Hosted> DiskStore<M> {
                 records
             }
         };
-        self.journal_usage = journal_usage(&records);
         self.committed = replay(&self.path, stored, records)?;
         if std::mem::take(&mut self.is_unsettled) {
             tracing::info!("the disk has synced the files of the store again: it is certain what was committed");
@@ -339,7 +448,7 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
 
     fn usage(&self) -> Usage {
         let Usage { used, limit } = self.lmdb.budget.usage();
-        Usage { used: used + self.journal_usage, limit }
+        Usage { used: used + bytes_in_lmdb(self.journal.held()), limit }
     }
 
     fn has_room(&mut self) -> bool {
@@ -349,6 +458,10 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
     fn allow_compaction(&mut self, configurations: Configurations) {
         self.compaction = Some(Compaction::new(configurations, self.committed.clone()));
     }
+
+    fn on_long_commit(&mut self, announce: Box<dyn Fn() + Send + Sync>) {
+        self.announce_long_commit = announce;
+    }
 }
 
 /// Whether an error from reopening the store may go away by itself: the disk has no room, or
@@ -357,15 +470,10 @@ fn is_temporary(error: &OpenError) -> bool {
     matches!(error, OpenError::NoRoom(..) | OpenError::InUse(_))
 }
 
-/// Estimates the most bytes that a journal record of `record` bytes will take once it is moved into
-/// LMDB. Assumes that pages are at least half full, and that a long entry gets its own pages.
-fn bytes_in_lmdb(record: usize) -> u64 {
-    2 * record as u64 + 4096
-}
-
-/// How many bytes of LMDB all `records` will take, at most.
-fn journal_usage(records: &[Vec<u8>]) -> u64 {
-    records.iter().map(|record| bytes_in_lmdb(record.len())).sum()
+/// Estimates the most bytes that so many journal records of so many bytes will take in LMDB.
+/// Assumes that pages are at least half full, and that a long entry gets its own pages.
+fn bytes_in_lmdb((records, bytes): (u64, usize)) -> u64 {
+    2 * bytes as u64 + 4096 * records
 }
 
 /// Opens the journal, and returns it with its records of the commits since LMDB's last transaction.
@@ -375,9 +483,9 @@ fn open_journal<M: Hosted>(
     lmdb: &LmdbStore<M>,
     synced: bool,
 ) -> Result<(Journal, Vec<Vec<u8>>), OpenError> {
-    let (store, base) = (lmdb.identity().store, lmdb.transaction());
-    let (bytes, contents) = read_journal(path, store, base, false)?;
-    let journal = Journal::open(path, (store, base), bytes, &contents, synced)
+    let (store, start) = (lmdb.identity().store, lmdb.journal_start());
+    let (bytes, contents) = read_journal(path, store, start, false)?;
+    let journal = Journal::open(path, (store, start), bytes, &contents, synced)
         .map_err(|error| OpenError::from_io(path, &error))?;
     Ok((journal, contents.records))
 }
@@ -391,17 +499,26 @@ pub fn peek(path: &Path) -> Result<(Identity, Option<Stored>), OpenError> {
 
 /// The same for any state machine.
 pub fn peek_of<M: Hosted>(path: &Path) -> Result<(Identity, Option<StoredOf<M>>), OpenError> {
-    let (identity, stored, records) = lmdb_peek::peek(path, |identity, transaction, has_writer| {
+    let (identity, stored, records) = lmdb_peek::peek(path, |identity, start, has_writer| {
         if identity.format < journal::SINCE_FORMAT {
             return Ok(Vec::new());
         }
-        Ok(read_journal(path, identity.store, transaction, has_writer)?.1.records)
+        Ok(read_journal(path, identity.store, start, has_writer)?.1.records)
     })?;
     Ok((identity, replay(path, stored, records)?))
 }
 
 #[cfg(test)]
-impl DiskStore {
+impl<M: Hosted> DiskStore<M> {
+    /// Returns whether there was one.
+    pub(super) fn await_checkpoint(&mut self) -> bool {
+        self.end_checkpoint().expect("the store goes on")
+    }
+
+    pub(super) fn env(&self) -> heed::Env<heed::WithoutTls> {
+        self.lmdb.env()
+    }
+
     /// Treats the disk as tight from now on, or not.
     pub(super) fn set_tight(&mut self, is_tight: bool) {
         self.lmdb.budget.set_tight(is_tight);
@@ -413,7 +530,7 @@ impl DiskStore {
     }
 
     /// What the store holds, which may differ from what the replica saved.
-    pub(super) fn committed(&self) -> &Stored {
+    pub(super) fn committed(&self) -> &StoredOf<M> {
         self.committed.as_ref().expect("something was committed")
     }
 

@@ -12,7 +12,7 @@ use std::fmt;
 /// The latest disk format. This program also reads all earlier ones except format 5, which was
 /// never released. Format 2 added snapshots, format 3 the journal, and format 4 the splitting of
 /// long records. Formats up to 4 do not store the cluster's settings. Format 7 has the tables of
-/// format 6, with entries and items of feature level 2.
+/// format 6, with entries and items of feature level 2, and its journal is a ring.
 pub const FORMAT: u32 = 7;
 /// Versions between two releases wrote this format. Its settings have another layout.
 pub(super) const FORMAT_UNRELEASED: u32 = 5;

@@ -1,10 +1,13 @@
-//! The journal: a file of fixed size that takes a commit with one write and one sync.
+//! The journal: a file that takes a commit with one write and one sync.
 //!
 //! The journal holds one record for each commit since the last LMDB transaction, in order. That
 //! transaction is the journal's *base*, and each record carries the base's transaction number. A
 //! record is written only after the previous one is synced. When LMDB commits again, the new
 //! transaction becomes the base. Records of the old base are then ignored, and new records
 //! overwrite them.
+//!
+//! From format 7 on the file is a ring, and may grow when it gets a new base. A checkpoint
+//! (`checkpoint.rs`) keeps the base, and moves the [`Start`] past the records that it covers.
 //!
 //! The file is divided into sectors of 512 bytes. A disk writes each sector whole or not at all. So
 //! after a crash, some sectors of the last record may be written while the others still have their
@@ -32,6 +35,7 @@
 use super::full_disk::is_full;
 use super::identity::StoreId;
 use crate::util::private_files;
+use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -39,9 +43,11 @@ use std::path::Path;
 
 /// The first format of stores with a journal.
 pub(super) const SINCE_FORMAT: u32 = 3;
+/// The first format whose journal is a ring.
+pub(super) const RING_SINCE_FORMAT: u32 = 7;
 /// The name of the file in the directory of a store.
 pub(super) const FILE: &str = "journal";
-/// The length of the file, in bytes. The whole file is written at its creation, so that appends
+/// The length of a new file, in bytes. The whole file is written at its creation, so that appends
 /// still succeed on a full disk. This does not help on copy-on-write file systems, which need free
 /// space to overwrite a block.
 pub(super) const BYTES: usize = 1 << 20;
@@ -53,15 +59,51 @@ const HEADER_BYTES: usize = 28;
 const PAYLOAD_BYTES: usize = SECTOR_BYTES - HEADER_BYTES;
 const SECTORS: usize = BYTES / SECTOR_BYTES;
 
+/// Where the records begin that LMDB lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Start {
+    base: u64,
+    /// The number of the first record, and the index of its first sector.
+    record: u32,
+    sector: usize,
+    /// The number of sectors, if the file is a ring. An interrupted growth leaves it longer.
+    ring: Option<usize>,
+}
+
+impl Start {
+    /// That of a journal which begins again after the LMDB transaction `base`.
+    pub(super) fn after(base: u64, ring: Option<usize>) -> Start {
+        Start { base, record: 0, sector: 0, ring }
+    }
+
+    pub(super) fn sectors(self) -> usize {
+        self.ring.unwrap_or(SECTORS)
+    }
+
+    /// The index in the file of the sector that is `offset` sectors further on.
+    fn index(self, offset: usize) -> usize {
+        (self.sector + offset) % self.sectors()
+    }
+}
+
+/// The bytes of the file that a record of `record` bytes takes.
+pub(super) fn bytes_for(record: usize) -> usize {
+    record.div_ceil(PAYLOAD_BYTES) * SECTOR_BYTES
+}
+
 /// Creates an empty journal in `directory`, in the place of any other.
 pub(super) fn create(directory: &Path) -> io::Result<()> {
-    const PAGE: [u8; 4096] = [0; 4096];
     let mut options = File::options();
     let file = private_files::open(options.create(true).write(true).truncate(true), &directory.join(FILE))?;
+    write_zeros(&file, 0, BYTES)
+}
+
+fn write_zeros(file: &File, from: usize, to: usize) -> io::Result<()> {
+    const PAGE: [u8; 4096] = [0; 4096];
     // Write page by page. The kernel caches the file in units as large as these writes, and scans a
     // whole unit whenever a later record touches it. Larger writes here would therefore slow down
     // appends.
-    for at in (0..BYTES).step_by(PAGE.len()) {
+    for at in (from..to).step_by(PAGE.len()) {
         file.write_all_at(&PAGE, at as u64)?;
     }
     file.sync_all()
@@ -98,9 +140,9 @@ impl SectorHeader {
         sector[..4].copy_from_slice(&sum);
     }
 
-    /// Reads the header of sector number `at`; none if the sector was never written.
-    fn read(store: StoreId, at: usize, sector: &[u8]) -> Result<Option<SectorHeader>, String> {
-        if sector.iter().all(|byte| *byte == 0) {
+    /// Reads the header of sector number `at` of `sectors`; none if the sector was never written.
+    fn read(store: StoreId, (at, sectors): (usize, usize), sector: &[u8]) -> Result<Option<SectorHeader>, String> {
+        if sector == [0; SECTOR_BYTES] {
             return Ok(None);
         }
         if sector[..4] != checksum(store, at, sector) {
@@ -111,7 +153,7 @@ impl SectorHeader {
         let header =
             SectorHeader { base, record: number(12), index: number(16), sectors: number(20), used: number(24) };
         let fits = header.index < header.sectors
-            && header.sectors as usize <= SECTORS
+            && header.sectors as usize <= sectors
             && header.used as usize <= PAYLOAD_BYTES;
         if fits { Ok(Some(header)) } else { Err(format!("the header of sector {at} is impossible")) }
     }
@@ -132,7 +174,7 @@ pub(super) struct JournalContents {
     pub(super) records: Vec<Vec<u8>>,
     /// How many sectors they take.
     end: usize,
-    /// The end of a torn record after the complete records, in sectors from the start of the file.
+    /// The end of a torn record after the complete records, in sectors from the [`Start`].
     torn_end: Option<usize>,
 }
 
@@ -141,20 +183,32 @@ pub(super) fn read_bytes(directory: &Path) -> io::Result<Vec<u8>> {
     std::fs::read(directory.join(FILE))
 }
 
-/// Parses `bytes`, the content of a journal, and returns the records of the commits since LMDB
-/// transaction `base`.
+/// Parses `bytes`, the content of a journal, and returns the records from `start` on.
 ///
 /// If another process may be writing the journal, the caller reads the file twice and passes the
 /// second copy as `later`. A sector that has a wrong checksum and differs between the copies was
 /// read during a write, so it counts as unwritten and not as damaged. The result ends before the
 /// first incomplete record.
-pub(super) fn parse(bytes: &[u8], store: StoreId, base: u64, later: Option<&[u8]>) -> Result<JournalContents, String> {
-    if bytes.len() != BYTES {
-        return Err(format!("it has {} bytes, and should have {BYTES}", bytes.len()));
+pub(super) fn parse(
+    bytes: &[u8],
+    store: StoreId,
+    start: Start,
+    later: Option<&[u8]>,
+) -> Result<JournalContents, String> {
+    let (base, length) = (start.base, start.sectors().saturating_mul(SECTOR_BYTES));
+    if bytes.len() < length || bytes.len() > length && start.ring.is_none() {
+        return Err(format!("it has {} bytes, and should have {length}", bytes.len()));
     }
-    let mut headers = Vec::with_capacity(SECTORS);
-    for (at, sector) in bytes.chunks_exact(SECTOR_BYTES).enumerate() {
-        let header = match SectorHeader::read(store, at, sector) {
+    if start.sector >= start.sectors() {
+        return Err(format!("it has no sector {}", start.sector));
+    }
+    let sector_at = |offset| &bytes[start.index(offset) * SECTOR_BYTES..][..SECTOR_BYTES];
+    let mut headers = Vec::with_capacity(start.sectors());
+    for offset in 0..start.sectors() {
+        let (at, sector) = (start.index(offset), sector_at(offset));
+        let header = match SectorHeader::read(store, (at, start.sectors()), sector) {
+            // At the start of a ring, the writer may be a whole lap ahead.
+            Err(why) if offset == 0 && start.ring.is_some() => return Err(why),
             Err(_)
                 if later.is_some_and(|later| later.get(at * SECTOR_BYTES..(at + 1) * SECTOR_BYTES) != Some(sector)) =>
             {
@@ -165,28 +219,29 @@ pub(super) fn parse(bytes: &[u8], store: StoreId, base: u64, later: Option<&[u8]
         if let Some(later) = header.filter(|header| header.base > base) {
             return Err(format!("it continues commit {}, and the last commit of the store is {base}", later.base));
         }
-        // Records of an earlier base no longer count.
-        headers.push(header.filter(|header| header.base == base));
+        // LMDB has the records of an earlier base, and those before the start.
+        headers.push(header.filter(|header| header.base == base && header.record >= start.record));
     }
     let mut contents = JournalContents { records: Vec::new(), end: 0, torn_end: None };
-    while let Some(sectors) = sectors_of_whole_record(&headers[contents.end..], contents.records.len()) {
+    let mut number = start.record as usize;
+    while let Some(sectors) = sectors_of_whole_record(&headers[contents.end..], number) {
         let end = contents.end + sectors;
-        let pieces =
-            headers[contents.end..end].iter().zip(bytes[contents.end * SECTOR_BYTES..].chunks_exact(SECTOR_BYTES));
-        let piece = |(header, sector): (&Option<SectorHeader>, &[u8])| {
-            let used = header.map_or(0, |header| header.used as usize);
-            sector[HEADER_BYTES..HEADER_BYTES + used].to_vec()
-        };
-        contents.records.push(pieces.flat_map(piece).collect());
-        contents.end = end;
+        let piece = |at: usize| &sector_at(at)[HEADER_BYTES..][..headers[at].map_or(0, |header| header.used as usize)];
+        contents.records.push((contents.end..end).map(piece).collect::<Vec<_>>().concat());
+        (contents.end, number) = (end, number + 1);
     }
-    for (at, header) in headers.iter().enumerate().skip(contents.end) {
-        let Some(header) = header else { continue };
-        let (last, first) = (contents.records.len(), contents.end);
-        if (header.record as usize, header.index as usize) != (last, at - first) && later.is_none() {
-            return Err(format!("sector {at} belongs to record {}, and record {last} is not whole", header.record));
+    for (offset, header) in headers.iter().enumerate().skip(contents.end) {
+        let header = match header {
+            Some(header) => header,
+            // The writer may have appended further records after this sector was read.
+            None if later.is_some() => break,
+            None => continue,
+        };
+        if (header.record as usize, header.index as usize) != (number, offset - contents.end) {
+            let at = start.index(offset);
+            return Err(format!("sector {at} belongs to record {}, and record {number} is not whole", header.record));
         }
-        contents.torn_end = Some(at + 1);
+        contents.torn_end = Some(offset + 1);
     }
     Ok(contents)
 }
@@ -218,10 +273,10 @@ pub(super) enum AppendError {
 pub(super) struct Journal {
     file: File,
     store: StoreId,
-    base: u64,
-    /// The number of records that continue the base.
+    start: Start,
+    /// The number of the next record.
     records: u32,
-    /// How many sectors they take.
+    /// How many sectors the records from the start on take.
     end: usize,
     /// Whether appends are blocked until the next LMDB commit, because a failed write may have left
     /// a partial record.
@@ -232,8 +287,7 @@ pub(super) struct Journal {
 
 impl Journal {
     /// Opens the journal in `directory` for appending. `bytes` is the whole file as the caller read
-    /// it. `contents` is parsed from `bytes`, and holds the records of the commits since LMDB
-    /// transaction `base`.
+    /// it. `contents` is parsed from `bytes`, and holds the records from `start` on.
     ///
     /// Erases a partly written last record, then rewrites the whole file and syncs it. The rewrite
     /// is needed because the records may exist only in the page cache, if their writer died before
@@ -244,37 +298,37 @@ impl Journal {
     /// refuses appends until the next LMDB commit.
     pub(super) fn open(
         directory: &Path,
-        (store, base): (StoreId, u64),
+        (store, start): (StoreId, Start),
         mut bytes: Vec<u8>,
         contents: &JournalContents,
         synced: bool,
     ) -> io::Result<Journal> {
         let file = File::options().write(true).open(directory.join(FILE))?;
-        let (records, end) = (contents.records.len() as u32, contents.end);
+        let (records, end) = (start.record.saturating_add(contents.records.len() as u32), contents.end);
         if let Some(torn_end) = contents.torn_end {
             tracing::info!(record = records, "a record that a crash cut off is dropped: its commit had not returned");
-            bytes[end * SECTOR_BYTES..torn_end * SECTOR_BYTES].fill(0);
+            (end..torn_end).for_each(|offset| bytes[start.index(offset) * SECTOR_BYTES..][..SECTOR_BYTES].fill(0));
         }
         let closed = match file.write_all_at(&bytes, 0) {
-            Err(error) if is_full(&error) && (synced || records == 0) => true,
+            Err(error) if is_full(&error) && (synced || end == 0) => true,
             written => {
                 written?;
                 false
             }
         };
         file.sync_data()?;
-        Ok(Journal { file, store, base, records, end, closed, buffer: Vec::new() })
+        Ok(Journal { file, store, start, records, end, closed, buffer: Vec::new() })
     }
 
     /// How many bytes the next record may have if it brings entries.
     pub(super) fn bytes_for_entries(&self) -> usize {
-        (SECTORS - self.end).saturating_sub(BYTES_FOR_MARKS / SECTOR_BYTES) * PAYLOAD_BYTES
+        (self.start.sectors() - self.end).saturating_sub(BYTES_FOR_MARKS / SECTOR_BYTES) * PAYLOAD_BYTES
     }
 
     /// Appends `record`, which has at least one byte, and syncs it.
     pub(super) fn append(&mut self, record: &[u8]) -> Result<(), AppendError> {
         let sectors = record.len().div_ceil(PAYLOAD_BYTES);
-        if self.closed || self.end + sectors > SECTORS {
+        if self.closed || self.end + sectors > self.start.sectors() || self.records == u32::MAX {
             return Err(AppendError::NoRoom);
         }
         self.buffer.clear();
@@ -284,10 +338,13 @@ impl Journal {
         {
             sector[HEADER_BYTES..HEADER_BYTES + piece.len()].copy_from_slice(piece);
             let (index, sectors, used) = (index as u32, sectors as u32, piece.len() as u32);
-            let header = SectorHeader { base: self.base, record: self.records, index, sectors, used };
-            header.write(self.store, self.end + index as usize, sector);
+            let header = SectorHeader { base: self.start.base, record: self.records, index, sectors, used };
+            header.write(self.store, self.start.index(self.end + index as usize), sector);
         }
-        if let Err(error) = self.file.write_all_at(&self.buffer, (self.end * SECTOR_BYTES) as u64) {
+        let at = self.start.index(self.end);
+        let (head, wrapped) = self.buffer.split_at(sectors.min(self.start.sectors() - at) * SECTOR_BYTES);
+        let written = self.file.write_all_at(head, (at * SECTOR_BYTES) as u64);
+        if let Err(error) = written.and_then(|()| self.file.write_all_at(wrapped, 0)) {
             self.closed = true;
             return Err(if is_full(&error) { AppendError::NoRoom } else { AppendError::Failed(error) });
         }
@@ -316,9 +373,34 @@ impl Journal {
         self.closed = true;
     }
 
-    /// Starts the journal afresh after LMDB has committed transaction `base`. The current records
-    /// are discarded, so that transaction must include all their changes.
-    pub(super) fn restart(&mut self, base: u64) {
-        (self.base, self.records, self.end, self.closed) = (base, 0, 0, false);
+    /// The number of records that LMDB lacks, and the bytes that they take.
+    pub(super) fn held(&self) -> (u64, usize) {
+        ((self.records - self.start.record).into(), self.end * SECTOR_BYTES)
+    }
+
+    /// The size in bytes.
+    pub(super) fn capacity(&self) -> usize {
+        self.start.sectors() * SECTOR_BYTES
+    }
+
+    /// Where the next record will begin.
+    pub(super) fn next(&self) -> Start {
+        Start { record: self.records, sector: self.start.index(self.end), ..self.start }
+    }
+
+    /// Makes the file `bytes` long, for a later base.
+    pub(super) fn extend(&self, bytes: usize) -> io::Result<()> {
+        let written = write_zeros(&self.file, self.capacity(), bytes);
+        written.or_else(|error| self.file.set_len(self.capacity() as u64).and(Err(error)))
+    }
+
+    /// Discards the records before `start`. LMDB must have synced all their changes.
+    pub(super) fn advance(&mut self, start: Start) {
+        if start.base != self.start.base {
+            (self.records, self.closed) = (0, false);
+        }
+        let passed = (start.sector + self.start.sectors() - self.start.sector) % self.start.sectors();
+        self.end = if start.record == self.records { 0 } else { self.end - passed };
+        self.start = start;
     }
 }

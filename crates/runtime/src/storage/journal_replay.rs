@@ -2,7 +2,7 @@
 
 use super::delta::Delta;
 use super::identity::StoreId;
-use super::journal::{self, JournalContents};
+use super::journal::{self, JournalContents, Start};
 use super::{OpenError, schema};
 use crate::StoredOf;
 use crate::machine::Hosted;
@@ -12,12 +12,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// Reads the journal of the store in `path`. Returns its bytes, and the records of the commits
-/// since LMDB transaction `base`. `has_writer` says whether another process may be writing the
-/// journal.
+/// from `start` on. `has_writer` says whether another process may be writing the journal.
 pub(super) fn read_journal(
     path: &Path,
     store: StoreId,
-    base: u64,
+    start: Start,
     has_writer: bool,
 ) -> Result<(Vec<u8>, JournalContents), OpenError> {
     let read = || {
@@ -28,7 +27,7 @@ pub(super) fn read_journal(
     };
     let bytes = read()?;
     let later = if has_writer { Some(read()?) } else { None };
-    let contents = journal::parse(&bytes, store, base, later.as_deref()).map_err(|why| damaged(path, &why))?;
+    let contents = journal::parse(&bytes, store, start, later.as_deref()).map_err(|why| damaged(path, &why))?;
     Ok((bytes, contents))
 }
 
@@ -40,7 +39,7 @@ pub(super) fn replay_since<M: Hosted>(
     base: u64,
     stored: Option<StoredOf<M>>,
 ) -> Result<Option<StoredOf<M>>, OpenError> {
-    let records = read_journal(path, store, base, false)?.1.records;
+    let records = read_journal(path, store, Start::after(base, None), false)?.1.records;
     if records.is_empty() { Ok(None) } else { replay(path, stored, records) }
 }
 

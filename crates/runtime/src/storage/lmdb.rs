@@ -8,11 +8,14 @@
 //! syncs them. It then writes and syncs one of its two meta pages, which makes the new pages valid.
 //! LMDB has options to skip these syncs, and the store uses none of them.
 
+use super::checkpoint::Checkpoint;
 use super::directory::{self, Lock};
 use super::identity::{FORMAT, FORMAT_AT_LEVEL_0, Identity, format_at};
+use super::journal::Start;
 use super::lmdb_create::create;
 use super::lmdb_files::FILE;
 use super::lmdb_map::{allocate_reader_table, environment};
+use super::lmdb_transaction::{Committed, Failure, JournalAfter, Transaction};
 use super::open_check::{complete, find_unnumbered, sync_before_use, verify};
 use super::reserve::{self, with_reserve};
 use super::schema::{Tables, level_of_change};
@@ -22,7 +25,6 @@ use super::{CommitError, OpenError, SpaceClass};
 use crate::machine::Hosted;
 use crate::{Machine, StoredOf};
 use heed::{Env, MdbError, WithoutTls};
-use paxos_model::replica::durable::Durable;
 use std::cmp::Ordering;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -37,12 +39,18 @@ struct Environment {
 pub(super) struct LmdbStore<M: Hosted = Machine> {
     path: PathBuf,
     identity: Identity,
+    /// While there is one, it has `committed`, and no other transaction may begin.
+    checkpoint: Option<Checkpoint<Checkpointed<M>>>,
+    /// Whether the last transaction has failed.
+    has_failed: bool,
     /// None if it was closed after a failed commit, and could not be opened again yet.
     environment: Option<Environment>,
     /// The value of the last transaction; none before the first commit and before [`Self::load`].
     committed: Option<StoredOf<M>>,
-    /// The number of the last transaction.
-    transaction: u64,
+    /// Where the journal has the commits after the last transaction.
+    journal_start: Start,
+    /// The number of sectors with which the journal begins again after the next commit.
+    pub(super) journal_sectors: usize,
     /// Whether the committed snapshot lies in the second pair of state tables.
     snapshot_in_second: bool,
     pub(super) budget: SpaceBudget,
@@ -50,18 +58,8 @@ pub(super) struct LmdbStore<M: Hosted = Machine> {
     _lock: Lock,
 }
 
-/// Why a transaction was not committed.
-enum Failure {
-    /// The store would have exceeded its limit for this class.
-    Limit(SpaceClass, String),
-    Heed(heed::Error),
-}
-
-impl From<heed::Error> for Failure {
-    fn from(error: heed::Error) -> Failure {
-        Failure::Heed(error)
-    }
-}
+/// The result of a checkpoint. After a failure it has the value that LMDB still holds.
+type Checkpointed<M> = Result<Committed<M>, (Failure, StoredOf<M>)>;
 
 impl<M: Hosted> LmdbStore<M> {
     /// Opens the store of node `node` of `cluster` in the directory `path`. Creates it if there is
@@ -76,13 +74,16 @@ impl<M: Hosted> LmdbStore<M> {
         }
         directory::make_private(path).map_err(unusable)?;
         let (identity, env) = open_verified::<M>(path, cluster, node, bytes_max)?;
-        let (environment, transaction, used) = Environment::of(path, env)?;
+        let (environment, journal_start, used) = Environment::of(path, env)?;
         Ok(LmdbStore {
             path: path.into(),
             identity,
             environment: Some(environment),
             committed: None,
-            transaction,
+            checkpoint: None,
+            has_failed: false,
+            journal_start,
+            journal_sectors: journal_start.sectors(),
             snapshot_in_second: false,
             budget: SpaceBudget::new(path, used, bytes_max as u64),
             _lock: lock,
@@ -95,10 +96,12 @@ impl<M: Hosted> LmdbStore<M> {
     pub(super) fn reopen(&mut self) -> Result<(), OpenError> {
         self.environment = None;
         let Identity { cluster, node, .. } = &self.identity;
-        let (_, env) = open_verified::<M>(&self.path, cluster, *node, self.budget.configured_limit() as usize)?;
-        let (environment, transaction, used) = Environment::of(&self.path, env)?;
+        let (identity, env) = open_verified::<M>(&self.path, cluster, *node, self.budget.configured_limit() as usize)?;
+        let (environment, journal_start, used) = Environment::of(&self.path, env)?;
         self.environment = Some(environment);
-        self.transaction = transaction;
+        // The failed commit may have raised the format.
+        self.identity = identity;
+        self.journal_start = journal_start;
         self.budget.set_used(used);
         Ok(())
     }
@@ -118,9 +121,14 @@ impl<M: Hosted> LmdbStore<M> {
         self.environment.as_ref().ok_or_else(closed)
     }
 
-    /// The number of the last transaction.
-    pub(super) fn transaction(&self) -> u64 {
-        self.transaction
+    /// Where the journal has the commits after the last transaction.
+    pub(super) fn journal_start(&self) -> Start {
+        self.journal_start
+    }
+
+    #[cfg(test)]
+    pub(super) fn env(&self) -> Env<WithoutTls> {
+        self.environment().expect("it is open").env.clone()
     }
 
     /// Whether anything was ever committed to the store.
@@ -160,9 +168,9 @@ impl<M: Hosted> LmdbStore<M> {
         let txn = env.read_txn().map_err(|error| OpenError::from_lmdb(&self.path, error))?;
         let loaded = tables.read(&txn).map_err(|why| OpenError::Damaged(self.path.clone(), why))?;
         let (committed, in_second) = loaded.unzip();
-        let transaction = txn.id() as u64;
+        let journal_start = tables.journal_start(&txn).map_err(|why| OpenError::Damaged(self.path.clone(), why))?;
         drop(txn);
-        self.transaction = transaction;
+        self.journal_start = journal_start;
         self.committed = committed.map(Arc::new);
         self.snapshot_in_second = in_second.unwrap_or_default();
         Ok(self.committed.clone())
@@ -182,34 +190,79 @@ impl<M: Hosted> LmdbStore<M> {
     /// class only from data that is new to the store. Entries that merely move from the journal
     /// (the write-ahead log) to LMDB do not count.
     pub(super) fn commit_of_class(&mut self, class: SpaceClass, value: &StoredOf<M>) -> Result<(), CommitError> {
-        self.measure_disk();
-        let mut bytes = 0;
-        let Err(failure) = self.try_commit(class, value, &mut bytes) else {
-            self.budget.count_commit();
-            return Ok(());
-        };
+        let transaction = self.transaction(class, value, JournalAfter::Empty(self.journal_sectors));
+        match transaction.and_then(Transaction::commit).map_err(|failure| self.note_failure(failure)) {
+            Ok(committed) => {
+                self.note_commit(committed);
+                Ok(())
+            }
+            // There was a reserve, and now there is none: this happens once.
+            Err((_, true)) if class < SpaceClass::Values && !self.is_unusable() => self.commit_of_class(class, value),
+            Err((error, _)) => Err(error),
+        }
+    }
+
+    /// Begins to write `value`, to which the journal's records before `next` lead.
+    pub(super) fn begin_checkpoint(&mut self, value: &StoredOf<M>, next: Start) {
+        let transaction = self.transaction(SpaceClass::Snapshot, value, JournalAfter::From(next));
+        self.checkpoint = transaction.ok().and_then(|transaction| {
+            let before = transaction.before.clone();
+            let begun = Checkpoint::begin(move || transaction.commit().map_err(|failure| (failure, before)));
+            begun.inspect_err(|error| tracing::warn!(%error, "no thread for a checkpoint: a commit will do it")).ok()
+        });
+        match self.checkpoint {
+            // Freeing the old value takes time, so that is left to the thread.
+            Some(_) => self.committed = None,
+            None => self.has_failed = true,
+        }
+    }
+
+    /// Whether [`Self::end_checkpoint`] would have to wait.
+    pub(super) fn is_writing(&self) -> bool {
+        self.checkpoint.as_ref().is_some_and(|checkpoint| !checkpoint.is_finished())
+    }
+
+    /// Waits for the checkpoint, if there is one.
+    pub(super) fn end_checkpoint(&mut self) -> Option<Result<(), CommitError>> {
+        let result = self.checkpoint.take()?.wait().map(|committed| self.note_commit(committed));
+        Some(result.map_err(|(failure, before)| {
+            self.committed = Some(before);
+            self.note_failure(failure).0
+        }))
+    }
+
+    /// The slot of the stored snapshot. None until a checkpoint is ended.
+    pub(super) fn snapshot_slot(&self) -> Option<u64> {
+        self.committed.as_ref().map(|committed| committed.snapshot.applied)
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.has_failed
+    }
+
+    fn note_commit(&mut self, Committed { value, in_second, format, journal, used }: Committed<M>) {
+        (self.committed, self.snapshot_in_second, self.has_failed) = (Some(value), in_second, false);
+        (self.identity.format, self.journal_start) = (format, journal);
+        self.budget.set_used(used);
+        self.budget.count_commit();
+    }
+
+    /// Returns the error, and whether the reserve was deleted because of it.
+    fn note_failure(&mut self, failure: Failure) -> (CommitError, bool) {
+        self.has_failed = true;
         let (error, shortage) = match failure {
             Failure::Limit(SpaceClass::Values, why) => (CommitError::Full(why), Shortage::Values),
             Failure::Limit(SpaceClass::Marks | SpaceClass::Entries | SpaceClass::Snapshot, why) => {
                 (CommitError::Full(why), Shortage::Other)
             }
-            Failure::Heed(error) => {
-                let shortage =
-                    if matches!(error, heed::Error::Io(_)) { self.disk_shortage(bytes) } else { Shortage::Other };
-                (CommitError::from_lmdb(&self.path, error), shortage)
-            }
+            Failure::Disk(error, bytes) => (error, self.disk_shortage(bytes)),
+            Failure::Other(error) => (error, Shortage::Other),
         };
-        if let CommitError::Full(_) = &error {
-            if matches!(shortage, Shortage::Disk { .. }) {
-                self.renew_descriptors();
-            }
-            let has_given_up = self.budget.ran_out(shortage);
-            // There was a reserve, and now there is none: this happens once.
-            if has_given_up && class < SpaceClass::Values && !self.is_unusable() {
-                return self.commit_of_class(class, value);
-            }
+        let is_full = matches!(error, CommitError::Full(_));
+        if is_full && matches!(shortage, Shortage::Disk { .. }) {
+            self.renew_descriptors();
         }
-        Err(error)
+        (error, is_full && self.budget.ran_out(shortage))
     }
 
     /// Notes that the disk had no room for a commit of `bytes` bytes to the journal.
@@ -237,47 +290,36 @@ impl<M: Hosted> LmdbStore<M> {
         }
     }
 
-    /// Commits `value` in one transaction. Leaves the number of bytes that it wrote in `bytes`,
-    /// even if the commit fails.
-    fn try_commit(&mut self, class: SpaceClass, value: &StoredOf<M>, bytes: &mut u64) -> Result<(), Failure> {
-        let Some(Environment { env, tables }) = &self.environment else {
-            return Err(Failure::Heed(heed::Error::Mdb(MdbError::Panic)));
-        };
-        // LMDB does not reuse pages that a registered reader may still need. Unregister readers
-        // whose process has died, so that their pages can be reused.
-        env.clear_stale_readers()?;
-        let mut txn = env.write_txn()?;
-        let empty = Durable::default();
-        let before = self.committed.as_deref().unwrap_or(&empty);
+    fn transaction(
+        &mut self,
+        class: SpaceClass,
+        value: &StoredOf<M>,
+        journal: JournalAfter,
+    ) -> Result<Transaction<M>, Failure> {
+        assert!(self.checkpoint.is_none(), "LMDB has one writer");
+        self.measure_disk();
+        let Environment { env, tables } =
+            self.environment.as_ref().ok_or_else(|| Failure::of(&self.path, MdbError::Panic.into(), 0))?;
+        let before = self.committed.clone().unwrap_or_default();
         // Until the store needs the next format, the programs of earlier releases can open it.
         let raised = (self.identity.format < format_at(M::highest_level()))
-            .then(|| format_at(level_of_change(before, value)))
+            .then(|| format_at(level_of_change(&before, value)))
             .filter(|format| *format > self.identity.format)
             .map(|format| Identity { format, ..self.identity.clone() });
-        if let Some(identity) = &raised {
-            tables.write_identity(&mut txn, identity)?;
-        }
-        let in_second;
-        (in_second, *bytes) = tables.write(&mut txn, (before, self.snapshot_in_second), value)?;
-        let used = tables.used(&txn)?;
         self.budget.set_history(value.snapshot.machine.history_bytes());
-        let limit = self.budget.limit(class);
-        if used > limit {
-            return Err(Failure::Limit(
-                class,
-                format!("the store would hold {used} bytes, and a commit of this kind may fill it up to {limit}"),
-            ));
-        }
-        let transaction = txn.id() as u64;
-        txn.commit()?;
-        if let Some(identity) = raised {
-            self.identity = identity;
-        }
-        self.transaction = transaction;
-        self.committed = Some(value.clone());
-        self.snapshot_in_second = in_second;
-        self.budget.set_used(used);
-        Ok(())
+        Ok(Transaction {
+            path: self.path.clone(),
+            env: env.clone(),
+            tables: *tables,
+            before,
+            in_second: self.snapshot_in_second,
+            value: value.clone(),
+            format: raised.as_ref().unwrap_or(&self.identity).format,
+            raised,
+            journal,
+            class,
+            limit: self.budget.limit(class),
+        })
     }
 
     /// Finds out how much room the disk has.
@@ -299,17 +341,17 @@ impl<M: Hosted> LmdbStore<M> {
 }
 
 impl Environment {
-    /// Opens the tables of `env`. Returns the environment, the number of its last transaction, and
+    /// Opens the tables of `env`. Returns the environment, the start of the journal, and
     /// the bytes that its tables use.
-    fn of(path: &Path, env: Env<WithoutTls>) -> Result<(Environment, u64, u64), OpenError> {
+    fn of(path: &Path, env: Env<WithoutTls>) -> Result<(Environment, Start, u64), OpenError> {
         let unreadable = |error| OpenError::from_lmdb(path, error);
         let txn = env.read_txn().map_err(unreadable)?;
         let tables = Tables::open(&env, &txn, FORMAT).map_err(|why| OpenError::Damaged(path.into(), why))?;
         let used = tables.used(&txn).map_err(unreadable)?;
-        let transaction = txn.id() as u64;
+        let journal_start = tables.journal_start(&txn).map_err(|why| OpenError::Damaged(path.into(), why))?;
         // LMDB closes the handles of the tables if the transaction that opened them is dropped.
         txn.commit().map_err(unreadable)?;
-        Ok((Environment { env, tables }, transaction, used))
+        Ok((Environment { env, tables }, journal_start, used))
     }
 }
 

@@ -54,8 +54,8 @@ pub(super) fn map(path: &Path, bytes_max: Option<usize>) -> heed::Result<Env<Wit
         flags |= EnvFlags::NO_LOCK;
     }
     // SAFETY: `READ_ONLY` only forbids writes. `NO_LOCK` turns off LMDB's writer lock and reader
-    // table, and neither is needed: our own lock file admits one writing process, which reads only
-    // between its write transactions, and other processes read a clone of the file.
+    // table, and neither is needed: our own lock file admits one writing process, whose threads
+    // never have two transactions at once, and other processes read a clone of the file.
     unsafe { options.flags(flags) };
     // SAFETY: only the process that holds the lock file changes the data file, through this
     // environment. Other processes either read a clone of the file, or register in LMDB's reader

@@ -3,6 +3,7 @@
 use super::OpenError;
 use super::directory::is_in_use;
 use super::identity::Identity;
+use super::journal::Start;
 use super::lmdb_files::FILE;
 use super::lmdb_map::{allocate_reader_table, map_beside_writer};
 use super::open_check::{decode_identity, find_unnumbered, verify_beside_writer};
@@ -20,12 +21,12 @@ type Seen<M, T> = (Identity, Option<StoredOf<M>>, T);
 /// durable state as of the last LMDB transaction, and the result of `read_journal`.
 ///
 /// Commits after that transaction are in the journal, and `read_journal` must read them. Its
-/// arguments are the identity, the transaction's number, and whether another process has the store
+/// arguments are the identity, the start of the records, and whether another process has the store
 /// open for writing. Such a writer may overwrite the journal during the read. So if `read_journal`
 /// fails while there is a writer, this function starts over with the latest transaction.
 pub(super) fn peek<M: Hosted, T>(
     path: &Path,
-    mut read_journal: impl FnMut(&Identity, u64, bool) -> Result<T, OpenError>,
+    mut read_journal: impl FnMut(&Identity, Start, bool) -> Result<T, OpenError>,
 ) -> Result<Seen<M, T>, OpenError> {
     const TRIES: u32 = 100;
     if !path.join(FILE).is_file() {
@@ -54,7 +55,7 @@ pub(super) fn peek<M: Hosted, T>(
 /// so the caller tries again.
 fn read_once<M: Hosted, T>(
     path: &Path,
-    read_journal: &mut impl FnMut(&Identity, u64, bool) -> Result<T, OpenError>,
+    read_journal: &mut impl FnMut(&Identity, Start, bool) -> Result<T, OpenError>,
 ) -> Result<Option<Seen<M, T>>, OpenError> {
     let damaged = |why| OpenError::Damaged(path.into(), why);
     let env = map_beside_writer(path)?;
@@ -63,13 +64,13 @@ fn read_once<M: Hosted, T>(
     // format, so read it in the same transaction as the durable state.
     let identity = decode_identity(path, schema::identity_record(&env, &txn).map_err(damaged)?)?;
     identity.check_format::<M>(path)?;
+    let tables = Tables::open(&env, &txn, identity.format).map_err(damaged)?;
     let has_writer = is_in_use(path);
-    let records = match read_journal(&identity, txn.id() as u64, has_writer) {
+    let records = match read_journal(&identity, tables.journal_start(&txn).map_err(damaged)?, has_writer) {
         Ok(records) => records,
         Err(error) if !has_writer && !is_in_use(path) => return Err(error),
         Err(_) => return Ok(None),
     };
-    let tables = Tables::open(&env, &txn, identity.format).map_err(damaged)?;
     let stored = tables.read(&txn).map_err(damaged)?.map(|(value, _)| Arc::new(value));
     Ok(Some((identity, stored, records)))
 }

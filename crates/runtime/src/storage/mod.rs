@@ -19,6 +19,7 @@
 //! This module decides nothing about the protocol. The node decides what to refuse while a store is
 //! full.
 
+mod checkpoint;
 mod codec;
 mod compaction;
 mod delta;
@@ -36,6 +37,7 @@ mod lmdb_files;
 mod lmdb_layout;
 mod lmdb_map;
 mod lmdb_peek;
+mod lmdb_transaction;
 mod lmdb_verify;
 pub mod memory;
 mod open_check;
@@ -93,6 +95,10 @@ pub trait Store<M: Hosted = Machine>: Send + 'static {
     /// replica reaches the same state from the returned snapshot and log as from the committed
     /// ones, once it has applied the decided entries.
     fn allow_compaction(&mut self, _configurations: Configurations) {}
+
+    /// Gives the store a function to call when a commit is about to wait for much earlier data to
+    /// be written. The node then keeps its peers from taking it for dead.
+    fn on_long_commit(&mut self, _announce: Box<dyn Fn() + Send + Sync>) {}
 }
 
 /// Whose store there is in the directory `path`. This only reads.

@@ -9,7 +9,7 @@ use super::identity::{FORMAT, FORMAT_UNRELEASED, Identity, format_at};
 use super::lmdb_files::FILE;
 use super::lmdb_layout;
 use super::lmdb_verify::{self, CommitSummary, UnnumberedCommit};
-use super::schema::{self, IDENTITY, MARKS, SETTINGS, STAMP};
+use super::schema::{self, IDENTITY, JOURNAL, MARKS, SETTINGS, STAMP};
 use crate::machine::Hosted;
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -25,7 +25,7 @@ pub(super) fn verify(path: &Path) -> Result<(Identity, u64), OpenError> {
         checked_identity(path, summary)?;
     }
     let identity = checked_identity(path, &newest)?;
-    let known = |key: &[u8]| [IDENTITY, MARKS, SETTINGS, STAMP].contains(&key);
+    let known = |key: &[u8]| [IDENTITY, JOURNAL, MARKS, SETTINGS, STAMP].contains(&key);
     if identity.format <= FORMAT && !newest.meta.keys().all(|key| known(key)) {
         return Err(damaged("a record of meta has an unknown name".into()));
     }

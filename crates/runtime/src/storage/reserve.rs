@@ -7,7 +7,7 @@
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
-use super::full_disk::incompressible;
+use super::full_disk::{free_bytes, incompressible};
 use super::{OpenError, journal};
 use crate::util::private_files;
 use rustix::fs::FallocateFlags;
@@ -48,6 +48,21 @@ pub(super) fn take(path: &Path) -> io::Result<()> {
         let _ = if before == 0 { fs::remove_file(&file) } else { opened.set_len(before) };
     }
     taken
+}
+
+/// Extends the reserve by what a journal that has grown to `journal_bytes` may take in LMDB.
+/// Returns whether it has that size. On a disk without ample room it stays as it is.
+pub(super) fn extend(path: &Path, journal_bytes: usize) -> io::Result<bool> {
+    let wanted = (BYTES + 2 * (journal_bytes - journal::BYTES)) as u64;
+    let file = fs::File::options().write(true).open(path.join(FILE))?;
+    let before = file.metadata()?.len();
+    if before >= wanted || free_bytes(path) < 4 * wanted {
+        return Ok(before >= wanted);
+    }
+    match rustix::fs::fallocate(&file, FallocateFlags::empty(), before, wanted - before) {
+        Ok(()) => Ok(true),
+        Err(_) => file.set_len(before).map(|()| false),
+    }
 }
 
 fn occupy(file: &mut fs::File) -> io::Result<()> {

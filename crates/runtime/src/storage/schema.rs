@@ -7,6 +7,7 @@
 //! | `meta` | `marks` | the [`Marks`]: all fields of the durable value that are not maps |
 //! | `meta` | `stamp` | the number of the transaction |
 //! | `meta` | `settings` | from feature level 1 on, the settings of each snapshot below |
+//! | `meta` | `journal` | from format 7 on, the [`Start`] of the journal's records |
 //! | `log` | slot, big-endian for the order | the entry that was voted for or decided |
 //! | `votes` | slot, big-endian | the ballot of the vote |
 //! | `items0`, `sessions0` | see [`super::state_tables`] | a snapshot |
@@ -25,6 +26,7 @@
 use super::codec::{decode, encode};
 use super::delta::{changes, level_of};
 use super::identity::Identity;
+use super::journal::Start;
 use super::split_table::{SplitTable, Table, write_changes};
 use super::state_tables::{StateHeader, StateTables};
 use crate::machine::Hosted;
@@ -41,6 +43,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 pub(super) const IDENTITY: &[u8] = b"identity";
+pub(super) const JOURNAL: &[u8] = b"journal";
 pub(super) const MARKS: &[u8] = b"marks";
 pub(super) const STAMP: &[u8] = b"stamp";
 pub(super) const SETTINGS: &[u8] = b"settings";
@@ -185,6 +188,18 @@ impl Tables {
     pub(super) fn write_stamp(&self, txn: &mut RwTxn<'_>) -> heed::Result<()> {
         let number = txn.id() as u64;
         self.meta.put(txn, STAMP, &encode(STAMP, &number))
+    }
+
+    pub(super) fn write_journal_start(&self, txn: &mut RwTxn<'_>, start: Start) -> heed::Result<()> {
+        self.meta.put(txn, JOURNAL, &encode(JOURNAL, &start))
+    }
+
+    /// Where the journal has the commits that follow the transaction which `txn` reads.
+    pub(super) fn journal_start(&self, txn: &RoTxn<'_, WithoutTls>) -> Result<Start, String> {
+        match self.meta.get(txn, JOURNAL).map_err(text)? {
+            Some(record) => decode(JOURNAL, record).map_err(|why| format!("the start of its journal: {why}")),
+            None => Ok(Start::after(txn.id() as u64, None)),
+        }
     }
 
     /// How many bytes of the data file all tables take.

@@ -63,6 +63,8 @@ pub(super) struct SpaceBudget {
     /// What was lacking when a commit last found no room. None once there is room again.
     shortage: Option<Shortage>,
     has_reserve: bool,
+    /// The size of the journal for which the reserve is known to suffice, in bytes.
+    reserved_journal: usize,
     commits_without_reserve: u32,
 }
 
@@ -95,6 +97,7 @@ impl SpaceBudget {
             small_disk: SMALL_DISK,
             shortage: None,
             has_reserve: false,
+            reserved_journal: 0,
             commits_without_reserve: 0,
         }
     }
@@ -186,6 +189,14 @@ impl SpaceBudget {
         self.has_reserve = reserve::take(&self.path).is_ok();
     }
 
+    /// Whether the reserve makes room for a full journal of `bytes`. Extends it if need be.
+    pub(super) fn reserve_for_journal(&mut self, bytes: usize) -> bool {
+        if self.has_reserve && self.reserved_journal < bytes && reserve::extend(&self.path, bytes).unwrap_or(false) {
+            self.reserved_journal = bytes;
+        }
+        self.reserved_journal >= bytes
+    }
+
     /// Counts a successful commit, and tries to write a missing reserve now and then.
     pub(super) fn count_commit(&mut self) {
         if !self.has_reserve {
@@ -203,7 +214,7 @@ impl SpaceBudget {
         let gives_up = matches!(shortage, Shortage::Disk { .. });
         self.shortage = Some(shortage);
         if gives_up {
-            self.has_reserve = false;
+            (self.has_reserve, self.reserved_journal) = (false, 0);
         }
         gives_up && reserve::give_up(&self.path)
     }

@@ -62,6 +62,7 @@ fn make_before(path: &Path, identity: &Identity, value: Option<&Durable<Machine>
         trees.write(txn, (&Durable::default(), false), &before).unwrap();
     });
     if has_journal {
+        let base = journal::Start::after(base, None);
         let bytes = journal::read_bytes(path).unwrap();
         let found = journal::parse(&bytes, identity.store, base, None).unwrap();
         let mut journal = Journal::open(path, (identity.store, base), bytes, &found, true).unwrap();

@@ -241,7 +241,7 @@ fn the_usage_of_a_store_counts_the_records_of_its_journal() {
 fn a_journal_that_cannot_be_written_again_is_refused() {
     let subject = with_records();
     let lmdb = open_lmdb(subject.path());
-    let of = (lmdb.identity().store, lmdb.transaction());
+    let of = (lmdb.identity().store, lmdb.journal_start());
     let bytes = journal::read_bytes(subject.path()).unwrap();
     let found = journal::parse(&bytes, of.0, of.1, None).unwrap();
     assert!(!found.records.is_empty());

@@ -1,5 +1,6 @@
 //! Tests of the stores. They use private items, so they are a part of the library's own tests.
 
+mod checkpoints;
 mod compaction;
 mod conformance;
 mod crashes;

@@ -18,7 +18,7 @@ use paxos_model::replica::snapshot::Arriving;
 use std::path::Path;
 use std::sync::Arc;
 
-fn entry(act: Act<Command>) -> Entry<Command> {
+pub(super) fn entry(act: Act<Command>) -> Entry<Command> {
     let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence: 1 };
     Entry::Batch([Operation::InSession { id, by_node: true, acknowledged_below: 1, act }].into())
 }
@@ -36,7 +36,7 @@ fn txn(step: Step) -> Command {
     Call::new(Caller::Anonymous, Request::Txn(Txn::of(vec![step]))).into()
 }
 
-fn put(key: &[u8], value: &[u8]) -> Command {
+pub(super) fn put(key: &[u8], value: &[u8]) -> Command {
     txn(Step::Put(Put { key: key.into(), value: value.into(), ..Put::default() }))
 }
 

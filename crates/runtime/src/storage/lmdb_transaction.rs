@@ -1,0 +1,95 @@
+//! One write transaction of LMDB. It owns all that it needs, so any thread can commit it.
+
+use super::identity::Identity;
+use super::journal::{self, Start};
+use super::schema::Tables;
+use super::{CommitError, SpaceClass};
+use crate::StoredOf;
+use crate::machine::Hosted;
+use heed::{Env, WithoutTls};
+use std::path::{Path, PathBuf};
+
+/// Changes the tables from `before` to `value`.
+pub(super) struct Transaction<M: Hosted> {
+    pub(super) path: PathBuf,
+    pub(super) env: Env<WithoutTls>,
+    pub(super) tables: Tables,
+    pub(super) before: StoredOf<M>,
+    /// Whether the snapshot of `before` is in the second pair of state tables.
+    pub(super) in_second: bool,
+    pub(super) value: StoredOf<M>,
+    /// The identity of the store, if its format rises.
+    pub(super) raised: Option<Identity>,
+    /// The format of the store afterwards.
+    pub(super) format: u32,
+    pub(super) journal: JournalAfter,
+    pub(super) class: SpaceClass,
+    /// The most bytes that the tables may take afterwards.
+    pub(super) limit: u64,
+}
+
+/// What becomes of the journal.
+#[derive(Clone, Copy)]
+pub(super) enum JournalAfter {
+    /// No record counts any more. The journal begins again, with this many sectors.
+    Empty(usize),
+    /// The records from here on still count.
+    From(Start),
+}
+
+/// What the store holds after a transaction.
+pub(super) struct Committed<M: Hosted> {
+    pub(super) value: StoredOf<M>,
+    pub(super) in_second: bool,
+    pub(super) format: u32,
+    pub(super) journal: Start,
+    pub(super) used: u64,
+}
+
+/// Why a transaction was not committed.
+pub(super) enum Failure {
+    /// The store would have exceeded its limit for this class.
+    Limit(SpaceClass, String),
+    /// With the number of bytes that the transaction has written.
+    Disk(CommitError, u64),
+    Other(CommitError),
+}
+
+impl Failure {
+    /// This may probe whether the disk is full, so it must follow the `error` at once.
+    pub(super) fn of(path: &Path, error: heed::Error, bytes: u64) -> Failure {
+        let is_of_disk = matches!(error, heed::Error::Io(_));
+        let error = CommitError::from_lmdb(path, error);
+        if is_of_disk { Failure::Disk(error, bytes) } else { Failure::Other(error) }
+    }
+}
+
+impl<M: Hosted> Transaction<M> {
+    pub(super) fn commit(self) -> Result<Committed<M>, Failure> {
+        let Transaction { path, env, tables, before, in_second, value, raised, format, journal, class, limit } = self;
+        let failed = |error| Failure::of(&path, error, 0);
+        // LMDB does not reuse pages that a registered reader may still need. Unregister readers
+        // whose process has died, so that their pages can be reused.
+        env.clear_stale_readers().map_err(failed)?;
+        let mut txn = env.write_txn().map_err(failed)?;
+        if let Some(identity) = &raised {
+            tables.write_identity(&mut txn, identity).map_err(failed)?;
+        }
+        let is_ring = format >= journal::RING_SINCE_FORMAT;
+        let journal = match journal {
+            JournalAfter::Empty(sectors) => Start::after(txn.id() as u64, is_ring.then_some(sectors)),
+            JournalAfter::From(start) => start,
+        };
+        if is_ring {
+            tables.write_journal_start(&mut txn, journal).map_err(failed)?;
+        }
+        let (in_second, bytes) = tables.write(&mut txn, (&before, in_second), &value).map_err(failed)?;
+        let used = tables.used(&txn).map_err(failed)?;
+        if used > limit {
+            let why = format!("the store would hold {used} bytes, and a commit of this kind may fill it up to {limit}");
+            return Err(Failure::Limit(class, why));
+        }
+        txn.commit().map_err(|error| Failure::of(&path, error, bytes))?;
+        Ok(Committed { value, in_second, format, journal, used })
+    }
+}
