@@ -45,6 +45,16 @@ impl Service {
         self.status.borrow().leader.is_some()
     }
 
+    /// Whether this node has known a leader since its start.
+    pub(crate) fn has_known_leader(&self) -> bool {
+        self.term.load(Relaxed) > 0
+    }
+
+    /// Resolves once this node knows a leader.
+    pub(crate) async fn led(&self) {
+        let _ = self.is_led.subscribe().wait_for(|is_led| *is_led).await;
+    }
+
     /// Resolves once this node has known no leader for `time`.
     pub(crate) async fn leaderless_for(&self, time: Duration) {
         let mut is_led = self.is_led.subscribe();
@@ -60,7 +70,9 @@ impl Service {
         let mut status = self.node.status();
         status.mark_changed();
         while status.changed().await.is_ok() {
-            let is_led = status.borrow_and_update().leader.is_some();
+            let led = Some(status.borrow_and_update()).filter(|it| it.leader.is_some()).map(|it| it.ballot.round);
+            self.term.fetch_max(led.map_or(0, |round| round.max(1)), Relaxed);
+            let is_led = led.is_some();
             self.is_led.send_if_modified(|known| std::mem::replace(known, is_led) != is_led);
             sleep(LOOK_PAUSE).await;
         }

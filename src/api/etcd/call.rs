@@ -18,7 +18,7 @@ use paxos_runtime::tls::ClientCertificate;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// The most calls that a node has open.
 const CALLS_MAX: usize = 20_000;
@@ -28,6 +28,7 @@ const WATCHES_MAX: usize = 100_000;
 const LEADERLESS_MAX: Duration = Duration::from_secs(3);
 /// Node 0 has this ID, since 0 means no member. In hexadecimal, an ID ends with the node's number.
 const FIRST_MEMBER_ID: u64 = 0x1000;
+const STARTING: Status = Code::Unavailable.of("this node is starting: ask another one");
 const LOST_CERTIFICATE: Status = Code::Unavailable.of("the client's certificate has expired or was revoked");
 
 // These are looked up once, and not for each call.
@@ -176,7 +177,11 @@ impl Call {
     async fn answer(&self, method: &Method, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
         let _permit = self.api.calls.try_acquire().map_err(|_| TOO_MANY_REQUESTS)?;
         if self.needs_leader && !self.service().knows_leader() {
-            return Err(NO_LEADER);
+            if self.service().has_known_leader() {
+                return Err(NO_LEADER);
+            }
+            // etcd serves nobody before its first election, so watches outlast a restart there.
+            Box::pin(timeout_at(self.context().deadline, self.service().led())).await.map_err(|_| STARTING)?;
         }
         let answered = (method.handler)(self, inbox, outbox);
         if method.shape == Shape::Unary {

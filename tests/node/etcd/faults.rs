@@ -49,6 +49,18 @@ fn without_a_quorum_deadlines_and_hasleader_end_calls_and_a_refused_write_is_nev
 }
 
 #[test]
+fn a_watch_that_needs_a_leader_waits_for_the_first_election_after_a_restart() {
+    let mut cluster = raised(&[]);
+    (0..3).for_each(|node| cluster.kill(node));
+    cluster.start(0);
+    let client = Client::at(&cluster.stores[0]).with("hasleader", "true");
+    let refused = client.with("grpc-timeout", "200m").call(RANGE, message().with(1, "k"));
+    assert_eq!(refused, Err((14, "this node is starting: ask another one".into())));
+    cluster.start(1);
+    until("the watch", || client.begin(WATCH, message().with(1, message().with(1, "k"))).next().ok());
+}
+
+#[test]
 fn a_node_that_stops_ends_its_streams_so_that_clients_go_elsewhere() {
     let mut cluster = one_node();
     let mut stream = Client::at(&cluster.stores[0]).open(WATCH);
