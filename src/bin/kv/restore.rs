@@ -142,14 +142,19 @@ fn users_of(client: &Client) -> Result<Value, Failure> {
     client.read(client.request("GET", "/users", |body| body["needs_rights"].is_boolean()))
 }
 
-/// What a failure must add if the backup's own users may be its cause.
+/// What a failure must add if the backup's own users may be its cause, or are still missing.
 fn about_users(client: &Client, contents: &Contents) -> String {
-    if contents.users.is_empty() || !matches!(users_of(client), Err(Failure::Usage(_))) {
-        return String::new();
+    let is_protected = contents.state.as_ref().is_some_and(|state| matches!(state.users, Users::Enforced));
+    match (!contents.users.is_empty()).then(|| users_of(client)) {
+        Some(Err(Failure::Usage(_))) => {
+            ". The cluster has users, and you are none of its administrators. If this backup has brought them, its \
+             restore is complete, since they come last: use the tokens of the old cluster"
+        }
+        Some(Ok(users)) if users["needs_rights"] == true => "",
+        Some(_) if is_protected => ". Until the backup's users are restored, which come last, everybody can read it",
+        _ => "",
     }
-    ". The cluster has users, and you are none of its administrators. If this backup has brought them, its restore is \
-     complete, since they come last: use the tokens of the old cluster"
-        .into()
+    .into()
 }
 
 /// Warns after a restore if the cluster is not protected as the old one may have been.
