@@ -11,6 +11,7 @@
 
 use crate::machine::Hosted;
 use crate::{Machine, MessageOf, StoredOf};
+use paxos_model::replica::executor::Executor;
 use stateright::actor::Id;
 
 /// The outputs of consecutive steps, in order, divided at the first save among them.
@@ -24,11 +25,13 @@ pub struct Batch<M: Hosted = Machine> {
     /// The durable state from the latest save in this batch. A replica saves its whole durable
     /// state each time, so the latest save replaces the earlier ones.
     pub(super) save: Option<StoredOf<M>>,
+    /// The applied state, if the store has asked for it.
+    pub(super) applied: Option<Box<Executor<M>>>,
 }
 
 impl<M: Hosted> Default for Batch<M> {
     fn default() -> Self {
-        Batch { before_save: Vec::new(), after_save: Vec::new(), save: None }
+        Batch { before_save: Vec::new(), after_save: Vec::new(), save: None, applied: None }
     }
 }
 

@@ -10,7 +10,12 @@ use super::timers::now;
 use crate::machine::Hosted;
 use crate::storage::{CommitError, Store, Usage};
 use crate::{Machine, MessageOf, StoredOf};
-use crossbeam_channel::{Receiver, Sender};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+/// After this time without an order, the store is idle.
+const IDLE: Duration = Duration::from_millis(500);
 
 /// What the disk is told to do.
 #[derive(Debug)]
@@ -61,9 +66,13 @@ impl<M: Hosted> Order<M> {
             Order::Probe => return Report::Room(store.has_room(), store.usage()),
         };
         let value = batch.save.expect("a batch that saves nothing does not go to the disk");
+        if let Some(applied) = batch.applied {
+            store.offer_applied(*applied);
+        }
         let begin = now();
         let committed = store.commit(&value);
         metrics::histogram!("paxos_commit_seconds").record(begin.elapsed());
+        router.store_wants_applied.store(store.wants_applied(), Relaxed);
         match committed {
             Ok(()) => {
                 if let Some(trace) = router.trace() {
@@ -87,9 +96,11 @@ pub(super) fn work<M: Hosted>(
     orders: &Receiver<Order<M>>,
     reports: &Sender<Report<M>>,
 ) {
-    for order in orders {
-        if reports.send(order.carry_out(store, router)).is_err() {
-            return;
+    loop {
+        match orders.recv_timeout(IDLE).map(|order| reports.send(order.carry_out(store, router))) {
+            Ok(Ok(())) => {}
+            Err(RecvTimeoutError::Timeout) => store.while_idle(),
+            Ok(Err(_)) | Err(RecvTimeoutError::Disconnected) => return,
         }
     }
 }

@@ -28,6 +28,7 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 /// The source of clients' requests, as the replica sees it. No node has this number.
@@ -377,6 +378,9 @@ impl<M: Hosted> ReplicaDriver<M> {
             self.router.keepalive().set_writes_snapshot(storage::changes_snapshots(&self.stored, value));
             if let Some(trace) = self.router.trace() {
                 trace.hands_over();
+            }
+            if self.router.store_wants_applied.load(Relaxed) {
+                self.batch.applied = Some(Box::new(self.applied().clone()));
             }
             Order::Commit(std::mem::take(&mut self.batch))
         } else {

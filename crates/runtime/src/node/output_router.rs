@@ -12,6 +12,7 @@ use crate::{Machine, MessageOf};
 use paxos_model::replica::message::Message;
 use stateright::actor::Id;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 /// Sends messages to other nodes. Sending never blocks: a message that cannot be sent is dropped
 /// and counted.
@@ -35,6 +36,8 @@ pub struct OutputRouter<M: Hosted = Machine> {
     trace: Option<Trace<M>>,
     round_trips: RoundTrips,
     keepalive: Keepalive<M>,
+    /// What the store said after its last commit. A `Report` is released, and can't carry it.
+    pub(super) store_wants_applied: AtomicBool,
 }
 
 impl<M: Hosted> OutputRouter<M> {
@@ -48,6 +51,7 @@ impl<M: Hosted> OutputRouter<M> {
             trace,
             round_trips: RoundTrips::new(id),
             keepalive: Keepalive::default(),
+            store_wants_applied: AtomicBool::new(false),
         }
     }
 

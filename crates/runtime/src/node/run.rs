@@ -25,6 +25,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, never, sele
 use paxos_model::identity::{Participation, View};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::Configurations;
+use paxos_model::replica::executor::Executor;
 use paxos_model::replica::settings::Settings as CommonSettings;
 use stateright::actor::Id;
 use std::sync::Arc;
@@ -190,6 +191,18 @@ impl<M: Hosted> Store<M> for Begun<M> {
 
     fn allow_compaction(&mut self, configurations: Configurations) {
         self.0.allow_compaction(configurations);
+    }
+
+    fn wants_applied(&self) -> bool {
+        self.0.wants_applied()
+    }
+
+    fn offer_applied(&mut self, applied: Executor<M>) {
+        self.0.offer_applied(applied);
+    }
+
+    fn while_idle(&mut self) {
+        self.0.while_idle();
     }
 }
 

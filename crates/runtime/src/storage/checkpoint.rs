@@ -9,6 +9,7 @@ use super::compaction::drop_before;
 use crate::StoredOf;
 use crate::machine::Hosted;
 use paxos_model::replica::durable::Durable;
+use paxos_model::replica::executor::Executor;
 use paxos_model::replica::operation::entry_bytes;
 use std::io;
 use std::sync::Arc;
@@ -17,6 +18,8 @@ use std::thread::{Builder, JoinHandle};
 /// The most bytes of entries before the snapshot that a checkpoint stores. They serve only peers
 /// that lag when this node restarts, and storing all would write each value once more.
 const TAIL_BYTES_MAX: usize = 1 << 20;
+/// After so many bytes of records, the store takes a snapshot of its own.
+const EARLY_BYTES: usize = 4 << 20;
 
 /// `value` without the entries that a checkpoint leaves out.
 pub(super) fn with_short_tail<M: Hosted>(value: &StoredOf<M>) -> StoredOf<M> {
@@ -29,6 +32,32 @@ pub(super) fn with_short_tail<M: Hosted>(value: &StoredOf<M>) -> StoredOf<M> {
     let mut shorter = Durable::clone(value);
     drop_before(&mut shorter, slot + 1);
     Arc::new(shorter)
+}
+
+/// Takes snapshots between those of the replica, which counts slots and not bytes. So checkpoints
+/// stay short, and large values go from the journal to the snapshot without a stay in LMDB's log.
+#[derive(Default)]
+pub(super) struct EarlySnapshots<M: Hosted> {
+    /// The bytes of the journal's records since the last snapshot.
+    pub(super) bytes: usize,
+    /// An applied state of the replica. It may be ahead of what is committed as decided.
+    pub(super) offered: Option<Executor<M>>,
+}
+
+impl<M: Hosted> EarlySnapshots<M> {
+    pub(super) fn is_due(&self) -> bool {
+        self.bytes >= EARLY_BYTES && self.offered.is_none()
+    }
+
+    /// `value`, with the offered state as its snapshot if it can have that.
+    pub(super) fn taken_in(&mut self, value: StoredOf<M>) -> StoredOf<M> {
+        match self.offered.take_if(|offered| offered.applied <= value.decided) {
+            Some(snapshot) if snapshot.applied > value.snapshot.applied => {
+                Arc::new(Durable { snapshot, ..Durable::clone(&value) })
+            }
+            _ => value,
+        }
+    }
 }
 
 /// The thread of a checkpoint. Dropping it waits, since the thread must not outlive the store's

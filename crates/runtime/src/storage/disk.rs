@@ -23,7 +23,7 @@
 //! commits until it has written and synced the affected files again. After that, the disk has
 //! either all of the failed commit or none of it, and the next [`Store::load`] tells which.
 
-use super::checkpoint::with_short_tail;
+use super::checkpoint::{EarlySnapshots, with_short_tail};
 use super::compaction::{Compaction, Pace};
 use super::delta::{Delta, changes_snapshots};
 use super::full_disk::is_full;
@@ -38,6 +38,7 @@ use crate::machine::Hosted;
 use crate::{Machine, Stored, StoredOf};
 use paxos_model::replica::configuration::Configurations;
 use paxos_model::replica::durable::Durable;
+use paxos_model::replica::executor::Executor;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -69,6 +70,10 @@ pub struct DiskStore<M: Hosted = Machine> {
     announce_long_commit: Box<dyn Fn() + Send + Sync>,
     /// None if the store keeps the log as the replica saved it.
     compaction: Option<Compaction<M>>,
+    early: EarlySnapshots<M>,
+    /// A checkpoint has found no room, and given up the reserve. The next commit goes to LMDB, to
+    /// take that room before other programs do.
+    is_checkpoint_owed: bool,
     /// Whether the disk may have the last failed commit or not.
     is_unsettled: bool,
     /// The error of a failed commit. The store then refuses all further commits, because the failed
@@ -107,6 +112,8 @@ impl<M: Hosted> DiskStore<M> {
             last_given: None,
             announce_long_commit: Box::new(|| ()),
             compaction: None,
+            early: EarlySnapshots::default(),
+            is_checkpoint_owed: false,
             is_unsettled: false,
             failed: None,
         })
@@ -147,6 +154,7 @@ impl<M: Hosted> DiskStore<M> {
         }
         match self.journal.append(record) {
             Ok(()) => {
+                self.early.bytes += record.len();
                 self.lmdb.budget.count_commit();
                 Ok(true)
             }
@@ -211,6 +219,7 @@ impl<M: Hosted> DiskStore<M> {
             Some(Ok(())) => self.journal.advance(self.lmdb.journal_start()),
             Some(Err(CommitError::Full(why))) if !self.lmdb.is_unusable() => {
                 tracing::warn!(why, "a checkpoint found no free space");
+                self.is_checkpoint_owed = true;
             }
             Some(Err(error)) => {
                 match &error {
@@ -265,10 +274,19 @@ impl<M: Hosted> DiskStore<M> {
     /// Commits `value` to the journal or to LMDB.
     fn write(&mut self, value: &StoredOf<M>) -> Result<(), CommitError> {
         self.unread_records = None;
-        // A failed checkpoint has given up the reserve. LMDB must take that room before others do.
-        let is_urgent = !self.lmdb.is_writing() && self.end_checkpoint()? && self.lmdb.has_failed();
+        if !self.lmdb.is_writing() {
+            self.end_checkpoint()?;
+        }
         let mut next = self.continued(value);
-        if !is_urgent && self.write_to_journal(&next)? {
+        if self.compaction.is_some() && self.takes_checkpoints() {
+            next = self.early.taken_in(next);
+        } else {
+            self.early.offered = None;
+        }
+        if self.committed.as_ref().is_some_and(|committed| changes_snapshots(committed, &next)) {
+            self.early.bytes = 0;
+        }
+        if !std::mem::take(&mut self.is_checkpoint_owed) && self.write_to_journal(&next)? {
             self.committed = Some(next);
             self.begin_checkpoint_if_due();
             return Ok(());
@@ -461,6 +479,24 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
 
     fn on_long_commit(&mut self, announce: Box<dyn Fn() + Send + Sync>) {
         self.announce_long_commit = announce;
+    }
+
+    fn wants_applied(&self) -> bool {
+        self.early.is_due() && self.compaction.is_some() && self.takes_checkpoints()
+    }
+
+    fn offer_applied(&mut self, applied: Executor<M>) {
+        self.early.offered = Some(applied);
+    }
+
+    /// Until the last snapshot is written, the one before takes memory and space.
+    fn while_idle(&mut self) {
+        if self.failed.is_none() && !self.is_unsettled && !self.lmdb.is_writing() {
+            match self.end_checkpoint() {
+                Ok(_) => self.begin_checkpoint_if_due(),
+                Err(error) => tracing::error!(%error, "a checkpoint has failed"),
+            }
+        }
     }
 }
 

@@ -332,6 +332,7 @@ impl Journal {
             return Err(AppendError::NoRoom);
         }
         self.buffer.clear();
+        self.buffer.shrink_to(2 * BYTES);
         self.buffer.resize(sectors * SECTOR_BYTES, 0);
         for (index, (sector, piece)) in
             self.buffer.chunks_exact_mut(SECTOR_BYTES).zip(record.chunks(PAYLOAD_BYTES)).enumerate()

@@ -61,6 +61,7 @@ pub use errors::{CommitError, OpenError};
 pub use file_system::refuse_network;
 use identity::Identity;
 use paxos_model::replica::configuration::Configurations;
+use paxos_model::replica::executor::Executor;
 pub(crate) use space_class::{SpaceClass, brings_values};
 use std::path::Path;
 
@@ -99,6 +100,19 @@ pub trait Store<M: Hosted = Machine>: Send + 'static {
     /// Gives the store a function to call when a commit is about to wait for much earlier data to
     /// be written. The node then keeps its peers from taking it for dead.
     fn on_long_commit(&mut self, _announce: Box<dyn Fn() + Send + Sync>) {}
+
+    /// Whether the store asks for [`Store::offer_applied`] before its next commit.
+    fn wants_applied(&self) -> bool {
+        false
+    }
+
+    /// Hands over the replica's applied state. A store that may compact can make it its snapshot,
+    /// once it has committed that all its slots are decided.
+    fn offer_applied(&mut self, _applied: Executor<M>) {}
+
+    /// Lets the store go on with its background work while nothing is committed. The next commit
+    /// reports a failure.
+    fn while_idle(&mut self) {}
 }
 
 /// Whose store there is in the directory `path`. This only reads.

@@ -157,6 +157,27 @@ fn the_journal_grows_with_its_reserve_and_a_checkpoint_stores_a_short_tail() {
 }
 
 #[test]
+fn the_applied_state_becomes_the_snapshot_only_once_its_slots_are_committed_as_decided() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut subject = Subject::new(directory.path(), 1 << 30);
+    assert!(!subject.store.wants_applied());
+    (0..8).for_each(|_| subject.vote(1 << 20));
+    assert!(subject.store.wants_applied());
+    let mut applied = subject.value.snapshot.clone();
+    for (slot, bytes) in subject.sizes.iter().chain(&[10]).enumerate() {
+        applied.machine.apply(&command(slot, *bytes));
+        applied.applied += 1;
+    }
+    subject.store.offer_applied(applied);
+    for snapshot in [0, 10, 10] {
+        subject.vote(10);
+        subject.store.await_checkpoint();
+        assert_eq!(subject.has(&subject.files(), subject.sizes.len()), snapshot);
+    }
+    assert!(!subject.store.wants_applied());
+}
+
+#[test]
 fn the_snapshot_of_a_peer_is_stored_before_its_commit_returns() {
     let directory = tempfile::tempdir().unwrap();
     let mut subject = Subject::new(directory.path(), SMALL);
@@ -178,7 +199,6 @@ fn a_checkpoint_that_finds_the_disk_full_loses_nothing() {
     subject.vote(10);
     assert!(subject.store.await_checkpoint());
     assert_eq!(subject.has(&subject.files(), 5), 0);
-    subject.store.fill_journal();
     subject.value.promised.round += 1;
     subject.store.commit(&Arc::new(subject.value.clone())).expect("the reserve has made room");
     assert!(started_from(&subject.files()).unwrap().snapshot.applied >= 3);
