@@ -88,7 +88,6 @@ fn shown(text: &mut Text, run: &RunReport, ended: &[&ScopeReport], context: &Con
     text.say("", &format!("Visited every state of {visited}"));
     let rows = GUARANTEES.iter().map(|guarantee| (guarantee, showing(ended, guarantee, context)));
     let rows: Vec<(&Guarantee, _)> = rows.filter(|(_, scopes)| !scopes.is_empty()).collect();
-    text.gap();
     if !rows.is_empty() {
         text.row("What holds", "(with the scopes that exercised it, and all their states)", "scopes", "states");
         for (guarantee, scopes) in &rows {

@@ -58,7 +58,10 @@ fn connections_of_one_who_does_not_stop() {
         flooded(250);
     });
     let taken = count.into_inner();
-    attacked.drops(leader, "strangers", taken / 2);
+    // A node that has fallen behind finds connections that the attacker has closed already.
+    let dropped = || attacked.dropped(leader, "strangers") + attacked.dropped(leader, "introduction");
+    until("half of the connections to be dropped", || (dropped() >= taken / 2).then_some(()));
+    attacked.drops(leader, "strangers", 1);
     attacked.said_once(leader, "strangers");
     attacked.ends_well(MIB_MAX);
 }
