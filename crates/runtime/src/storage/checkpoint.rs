@@ -41,7 +41,7 @@ pub(super) struct EarlySnapshots<M: Hosted> {
     /// The bytes of the journal's records since the last snapshot.
     pub(super) bytes: usize,
     /// An applied state of the replica. It may be ahead of what is committed as decided.
-    pub(super) offered: Option<Executor<M>>,
+    pub(super) offered: Option<Box<Executor<M>>>,
 }
 
 impl<M: Hosted> EarlySnapshots<M> {
@@ -53,7 +53,7 @@ impl<M: Hosted> EarlySnapshots<M> {
     pub(super) fn taken_in(&mut self, value: StoredOf<M>) -> StoredOf<M> {
         match self.offered.take_if(|offered| offered.applied <= value.decided) {
             Some(snapshot) if snapshot.applied > value.snapshot.applied => {
-                Arc::new(Durable { snapshot, ..Durable::clone(&value) })
+                Arc::new(Durable { snapshot: *snapshot, ..Durable::clone(&value) })
             }
             _ => value,
         }

@@ -486,7 +486,7 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
     }
 
     fn offer_applied(&mut self, applied: Executor<M>) {
-        self.early.offered = Some(applied);
+        self.early.offered = Some(Box::new(applied));
     }
 
     /// Until the last snapshot is written, the one before takes memory and space.
