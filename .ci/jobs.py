@@ -252,6 +252,8 @@ def catalogue() -> list[Job]:
             builds=(BUILD_CHECK, SEED_MUTANTS_CACHE),
         ),
         rust("fire:soak", OF_HARNESS, f"{BUILT}/soak --seconds 20 --nodes 5 --seed 1 --quiet", builds=harness),
+        # A node that writes a trace leaves no snapshot to a checkpoint.
+        rust("fire:untraced", OF_HARNESS, f"{BUILT}/soak --seconds 60 --untraced --seed 2 --quiet", builds=harness),
         rust("fire:moves", OF_HARNESS, f"{BUILT}/moves --times 10 --seed 1 --quiet", builds=harness),
         rust("fire:accidents", OF_HARNESS, f"{BUILT}/moves --accidents --times 24 --seed 1 --quiet", builds=harness),
         rust("fire:simulation", OF_HARNESS, f"{BUILT}/simulate --seed 1000 --lives 1000", builds=harness),
