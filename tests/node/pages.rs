@@ -422,11 +422,14 @@ fn the_headline_figures_are_those_of_the_page_about_performance() {
         let rest = performance.split_once(heading).unwrap_or_else(|| panic!("no {heading}")).1;
         numbers(rest.lines().find(|line| line.starts_with(row)).unwrap_or_else(|| panic!("no {row}")))
     };
-    let rates = |heading: &str| [measured(heading, "| 64 | ours |")[1], measured(heading, "| 64 | etcd, gRPC |")[1]];
+    let rates = |load: &str| {
+        let row = measured("\n### Rates and latencies", load);
+        [row[0], row[1]]
+    };
     let seconds = |row: &str| measured("\nFailover, ", row)[0] / 1000.0;
     for (row, expected) in [
-        ("| puts of 32 B, 64 clients |", rates("\nPuts, values of 32 B:")),
-        ("| linearizable reads of 32 B, 64 clients |", rates("\nLinearizable reads, values of 32 B:")),
+        ("| puts of 32 B, 64 clients |", rates("| puts, 32 B, 64 clients |")),
+        ("| linearizable reads of 32 B, 64 clients |", rates("| linearizable reads, 32 B, 64 clients |")),
         ("| failover,", [seconds("| ours |"), seconds("| etcd |")]),
     ] {
         let found = headline(row);
