@@ -158,7 +158,8 @@ def conditions(node: Node) -> Iterator[Mutant]:
 
 
 def operations(node: Node) -> Iterator[Mutant]:
-    if new := OPERATORS.get(operator(node)):
+    # The parser takes the range `..*end` for a product.
+    if (new := OPERATORS.get(operator(node))) and not text(node).startswith("..*"):
         yield variant(node, f"{quoted(node)} with {new}", field(node, "operator"), new)
     if operator(node) in ("+", "-"):
         right = field(node, "right")
@@ -169,8 +170,9 @@ def operations(node: Node) -> Iterator[Mutant]:
 
 def deletions(node: Node) -> Iterator[Mutant]:
     is_statement = node.type == "call_expression" and result_type(node) == "" and "CoveragePoint::" not in text(node)
-    # The parser takes the range `..=end` for an assignment.
-    is_assignment = node.type in ("assignment_expression", "compound_assignment_expr") and text(node)[:3] != "..="
+    # The parser takes the range `..=end` and the closure `|x| _ = f(x)` for assignments.
+    is_assignment = node.type in ("assignment_expression", "compound_assignment_expr")
+    is_assignment &= not text(node).startswith(("..=", "|"))
     if is_statement or is_assignment:
         yield mutant(node, f"without {quoted(node)}", f"if !{SWITCH}::on({NUMBER}) {{ ", "; }")
     if node.type == "struct_expression":

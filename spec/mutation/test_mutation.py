@@ -51,6 +51,10 @@ class Mutation(unittest.TestCase):
     def test_nested_mutants_are_rust(self):
         parse(wrapped(SOURCE, [numbered(mutant.wrap, number) for number, mutant in enumerate(mutants(SOURCE))]))
 
+    def test_a_range_and_a_closure_are_no_operations(self):
+        found = mutants(b"fn f() -> T { g(..*end, |all| _ = all.len()) }")
+        self.assertEqual(list(found), [])
+
     def test_the_list_must_name_exactly_the_survivors(self):
         listed = survivors.parse(LIST)
         self.assertEqual(listed.complaints(["a.rs"], ["a.rs: f: returns 0"]), [])
