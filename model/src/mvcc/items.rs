@@ -190,7 +190,8 @@ fn changed<'a, K: Ord + Clone, V: Clone + PartialEq>(
     })
 }
 
-const RECORDS: Form<Position, Version> = (ItemKey::Record, |version| TableItem::Record(version.record));
+const RECORDS: Form<Position, Arc<Version>> =
+    (ItemKey::Record, |version| TableItem::Record(version.record.clone().into()));
 const DELETED: Form<Bytes, u64> = (ItemKey::Deleted, TableItem::Deleted);
 const LEASES: Form<LeaseId, Lease> = (ItemKey::Lease, TableItem::Lease);
 const REMEMBERED: Form<u64, Arc<Remembered>> = (ItemKey::Remembered, TableItem::Remembered);
@@ -247,7 +248,9 @@ impl Mvcc {
         match (place, item) {
             (ItemKey::Head, TableItem::Head(head)) => (self.head, self.keyspace.marks) = (head.0, head.1),
             (ItemKey::Users, TableItem::Users(users)) => self.set_users(Arc::unwrap_or_clone(users)),
-            (ItemKey::Record(position), TableItem::Record(record)) => drop(self.keyspace.insert(position, record)),
+            (ItemKey::Record(position), TableItem::Record(record)) => {
+                drop(self.keyspace.insert(position, Arc::unwrap_or_clone(record)))
+            }
             (ItemKey::Deleted(key), TableItem::Deleted(ver)) => self.keyspace.put_deleted(key, ver),
             (ItemKey::Lease(id), TableItem::Lease(lease)) => drop(self.leases.insert(id, lease)),
             (ItemKey::Remembered(serial), TableItem::Remembered(request)) => self.remembered.insert(serial, request),

@@ -17,6 +17,7 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
+use std::num::NonZero;
 use std::ops::Bound::{self, Excluded, Included, Unbounded};
 use std::sync::Arc;
 
@@ -51,10 +52,12 @@ impl Default for Marks {
     }
 }
 
-/// A record in the history.
+/// A record in the history. The trees are half empty after writes in order, so a byte takes less
+/// memory here than in their entries.
 #[derive(Clone, Debug, Eq)]
 pub(super) struct Version {
-    pub(super) record: Arc<Record>,
+    pub(super) record: Record,
+    position: Position,
     /// Where the record was that this one replaced. It may have been freed since, so the link is
     /// not stored, and does not tell two versions apart.
     previous: Position,
@@ -72,19 +75,12 @@ impl Hash for Version {
     }
 }
 
-/// The latest record of a key. Its other fields let a count do without reading the record.
+/// The latest record of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Latest {
-    revision: Revision,
-    index: u32,
-    exists: bool,
-    record: Arc<Record>,
-}
-
-impl Latest {
-    fn position(&self) -> Position {
-        Position { revision: self.revision, index: self.index }
-    }
+    version: Arc<Version>,
+    /// The record's revision, unless it is a deletion. A count then need not read the record.
+    exists_since: Option<NonZero<Revision>>,
 }
 
 /// Only the first four fields are stored. The others are indexes of them.
@@ -92,7 +88,7 @@ impl Latest {
 pub(super) struct Keyspace {
     pub(super) marks: Marks,
     pub(super) base: Kv,
-    pub(super) history: OrdMap<Position, Version>,
+    pub(super) history: OrdMap<Position, Arc<Version>>,
     /// The `ver` of deleted keys. It is kept until they are collected, whatever is compacted.
     pub(super) deleted: OrdMap<Bytes, u64>,
     latest: OrdMap<Bytes, Latest>,
@@ -150,7 +146,7 @@ impl Keyspace {
     /// The present record of `key`. That of an absent key has nothing but the key and its `ver`.
     pub(super) fn get(&self, key: &Bytes) -> Record {
         match self.latest.get(key) {
-            Some(latest) if latest.exists => Record::clone(&latest.record),
+            Some(Latest { version, .. }) if version.record.exists() => version.record.clone(),
             _ => match self.deleted.get(key) {
                 Some(ver) => Record { key: key.clone(), ver: *ver, ..Record::default() },
                 None => {
@@ -163,12 +159,11 @@ impl Keyspace {
     }
 
     /// The records that the key of the record at `position` had before it, the newest first.
-    fn before(&self, position: Position) -> impl Iterator<Item = (Position, &Version)> {
-        let first = self.history.get(&position).map(|version| (position, version));
-        let versions = std::iter::successors(first, |(position, Version { record, previous })| {
+    fn before(&self, position: Position) -> impl Iterator<Item = &Arc<Version>> {
+        let versions = std::iter::successors(self.history.get(&position), |version| {
+            let Version { record, position, previous } = version.as_ref();
             // A restore may have given a freed position to another key.
-            let version = self.history.get(previous).filter(|it| previous < position && it.record.key == record.key);
-            Some((*previous, version?))
+            self.history.get(previous).filter(|it| previous < position && it.record.key == record.key)
         });
         versions.skip(1)
     }
@@ -176,16 +171,17 @@ impl Keyspace {
     /// What `key`, which has a record at `position`, was at an earlier `revision`. Calls `visit`
     /// for each record that it looks at.
     pub(super) fn earlier(&self, key: &Bytes, position: Position, revision: Revision, visit: impl Fn()) -> Record {
-        let found = self.before(position).inspect(|_| visit()).find(|(older, _)| older.revision <= revision);
-        let found = found.map(|(_, version)| Record::clone(&version.record)).or_else(|| self.in_base(key));
+        let found = self.before(position).inspect(|_| visit()).find(|older| older.position.revision <= revision);
+        let found = found.map(|older| older.record.clone()).or_else(|| self.in_base(key));
         found.unwrap_or_else(|| Record { key: key.clone(), ..Record::default() })
     }
 
     fn at(&self, latest: &Latest, revision: Revision, visit: impl Fn()) -> Record {
-        if latest.revision <= revision {
-            return Record::clone(&latest.record);
+        let Version { record, position, .. } = &*latest.version;
+        if position.revision <= revision {
+            return record.clone();
         }
-        self.earlier(&latest.record.key, latest.position(), revision, visit)
+        self.earlier(&record.key, *position, revision, visit)
     }
 
     /// A record for each key of `range` that the store knows of, as it was at `revision`.
@@ -224,8 +220,9 @@ impl Keyspace {
             return self.scan(range, revision).filter(Record::exists).count();
         }
         let end = if *range.end == [0] { Unbounded } else { Excluded(&range.end) };
-        let existed =
-            |it: &Latest| if it.revision <= revision { it.exists } else { self.at(it, revision, || ()).exists() };
+        let existed = |it: &Latest| {
+            it.exists_since.is_some_and(|since| since.get() <= revision) || self.at(it, revision, || ()).exists()
+        };
         self.latest.range::<_, Bytes>((Included(&range.key), end)).filter(|(_, latest)| existed(latest)).count()
     }
 
@@ -251,8 +248,8 @@ impl Keyspace {
             if !exists {
                 self.marks.history_bytes += weight(&record);
             }
-            let replaced = match self.insert(Position { revision: record.mod_revision, index }, Arc::new(record)) {
-                Some(replaced) => replaced.exists().then(|| weight(&replaced)),
+            let replaced = match self.insert(Position { revision: record.mod_revision, index }, record) {
+                Some(replaced) => replaced.record.exists().then(|| weight(&replaced.record)),
                 None => self.in_base(&key).filter(Record::exists).map(|replaced| weight(&replaced)),
             };
             self.marks.history_bytes += replaced.unwrap_or(0);
@@ -262,29 +259,32 @@ impl Keyspace {
 
     /// Adds a record to the history and to its indexes, in any order. Returns the record that was
     /// the latest of its key and is not any more.
-    pub(super) fn insert(&mut self, position: Position, record: Arc<Record>) -> Option<Arc<Record>> {
-        let (key, lease, Position { revision, index }) = (record.key.clone(), record.lease, position);
-        let latest = Latest { revision, index, exists: record.exists(), record: record.clone() };
-        let replaced = match self.latest.insert(key.clone(), latest) {
-            Some(newer) if newer.position() > position => {
-                self.insert_before(newer.position(), position, record);
-                self.latest.insert(key, newer);
-                return None;
-            }
-            replaced => replaced,
+    pub(super) fn insert(&mut self, position: Position, record: Record) -> Option<Arc<Version>> {
+        let (key, lease) = (record.key.clone(), record.lease);
+        let exists_since = NonZero::new(position.revision).filter(|_| record.exists());
+        let known = self.latest.get_mut(&key);
+        let previous = known.as_ref().map(|latest| latest.version.position).unwrap_or_default();
+        if previous > position {
+            self.insert_before(previous, position, record);
+            return None;
+        }
+        let latest = Latest { version: Arc::new(Version { record, position, previous }), exists_since };
+        self.history.insert(position, latest.version.clone());
+        let replaced = match known {
+            Some(known) => Some(std::mem::replace(known, latest)),
+            None => self.latest.insert(key.clone(), latest),
         };
-        let previous = replaced.as_ref().map(Latest::position).unwrap_or_default();
-        self.history.insert(position, Version { record, previous });
-        self.move_key(&key, replaced.as_ref().map_or(0, |replaced| replaced.record.lease), lease);
-        replaced.map(|replaced| replaced.record)
+        self.move_key(&key, replaced.as_ref().map_or(0, |replaced| replaced.version.record.lease), lease);
+        replaced.map(|replaced| replaced.version)
     }
 
-    /// Links `record` in among the older records of the key whose `latest` one is given.
-    fn insert_before(&mut self, latest: Position, position: Position, record: Arc<Record>) {
-        let next = self.before(latest).map(|(older, _)| older).take_while(|older| *older > position).last();
-        let next = self.history.get_mut(&next.unwrap_or(latest));
+    /// Links `record` in among the older records of the key whose `latest` one is given. The index
+    /// keeps the old link, so links are read only from the history.
+    fn insert_before(&mut self, latest: Position, position: Position, record: Record) {
+        let next = self.before(latest).map(|older| older.position).take_while(|older| *older > position).last();
+        let next = self.history.get_mut(&next.unwrap_or(latest)).map(Arc::make_mut);
         let previous = next.map(|next| std::mem::replace(&mut next.previous, position)).unwrap_or_default();
-        self.history.insert(position, Version { record, previous });
+        self.history.insert(position, Arc::new(Version { record, position, previous }));
     }
 
     fn move_key(&mut self, key: &Bytes, from: LeaseId, to: LeaseId) {
@@ -353,21 +353,22 @@ impl Keyspace {
 
     /// The record that the sweep visits next, if it has work. It stops before the compacted
     /// revision, unless the history is too large. It never reaches the newest revision.
-    pub(super) fn next_to_sweep(&self) -> Option<(Position, Arc<Record>)> {
+    pub(super) fn next_to_sweep(&self) -> Option<Arc<Version>> {
         let Marks { revision, compacted, swept, history_bytes, history_bytes_max, .. } = self.marks;
         let end = if history_bytes > history_bytes_max { revision } else { compacted };
         if swept.revision >= end {
             return None;
         }
         let (position, version) = self.history.get_next(&swept)?;
-        (position.revision < end).then(|| (*position, version.record.clone()))
+        (position.revision < end).then(|| version.clone())
     }
 
     /// Visits up to `budget` records. Each one frees the record that it has replaced, and a
     /// deletion frees itself. So an event that can still be watched keeps its previous value.
     pub(super) fn sweep(&mut self, budget: usize) {
         for _ in 0..budget {
-            let Some((position, record)) = self.next_to_sweep() else { return };
+            let Some(version) = self.next_to_sweep() else { return };
+            let (position, record) = (version.position, &version.record);
             self.compact(position.revision + 1);
             self.marks.swept = Position { index: position.index.saturating_add(1), ..position };
             self.free_before(&record.key, position);
@@ -379,9 +380,9 @@ impl Keyspace {
 
     /// Removes all that `key` had before `position`, where it has a record.
     fn free_before(&mut self, key: &Bytes, position: Position) {
-        let mut next = self.before(position).next().map(|(older, _)| older);
+        let mut next = self.before(position).next().map(|older| older.position);
         while let Some(older) = next {
-            next = self.before(older).next().map(|(oldest, _)| oldest);
+            next = self.before(older).next().map(|oldest| oldest.position);
             self.free(older);
         }
         if let Some(hidden) = self.in_base(key) {
@@ -399,7 +400,7 @@ impl Keyspace {
     /// [`Keyspace::free`] for a record that may be the latest of `key`.
     fn free_last(&mut self, key: &Bytes, position: Position) {
         self.free(position);
-        if self.latest.get(key).is_some_and(|latest| latest.position() == position) {
+        if self.latest.get(key).is_some_and(|latest| latest.version.position == position) {
             self.latest.remove(key);
         }
     }
@@ -408,10 +409,11 @@ impl Keyspace {
     /// be compacted, so that no reader sees the past change.
     pub(super) fn replace(&mut self, record: &Record) {
         let key = &record.key;
-        if let Some((position, latest)) = self.latest.get(key).map(|it| (it.position(), it.record.clone())) {
+        if let Some(Latest { version, .. }) = self.latest.get(key).cloned() {
+            let (position, latest) = (version.position, &version.record);
             self.free_before(key, position);
             if latest.exists() {
-                self.marks.history_bytes += weight(&latest);
+                self.marks.history_bytes += weight(latest);
             }
             self.move_key(key, latest.lease, 0);
             self.free_last(key, position);
@@ -422,7 +424,7 @@ impl Keyspace {
             let last = self.history.get_prev(&Position::last_of(record.mod_revision));
             let last = last.filter(|(last, _)| last.revision == record.mod_revision);
             let index = last.map_or(0, |(last, _)| last.index.saturating_add(1));
-            self.insert(Position { revision: record.mod_revision, index }, Arc::new(record.clone()));
+            self.insert(Position { revision: record.mod_revision, index }, record.clone());
         }
     }
 }

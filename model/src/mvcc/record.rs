@@ -43,7 +43,8 @@ impl Record {
     }
 }
 
-/// The place of a record in the history.
+/// The place of a record in the history. It has no padding, since each record keeps two.
+#[repr(Rust, packed(4))]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Position {
     /// The revision of the write.

@@ -6,7 +6,6 @@
 
 use super::Mvcc;
 use super::error::Error;
-use super::keyspace::Version;
 use super::permission::{Caller, Required};
 use super::record::{KeyRange, Position, Record, Revision};
 
@@ -67,15 +66,16 @@ impl Mvcc {
         }
         let (mut events, mut bytes, mut last) = (Vec::new(), 0, None);
         let mut next = cursor.next.max(self.revision() + 1);
-        for (position, Version { record, .. }) in self.keyspace.history.range(Position::first_of(cursor.next)..) {
+        for (position, version) in self.keyspace.history.range(Position::first_of(cursor.next)..) {
             if bytes >= budget && last.is_some_and(|last| last != position.revision) {
                 next = position.revision;
                 break;
             }
             (last, bytes) = (Some(position.revision), bytes + VISIT_BYTES);
+            let record = &version.record;
             if cursor.keys.contains(&record.key) && !self.is_compacted_away(record) {
                 let previous = cursor.wants_previous.then(|| self.previous(*position, record)).flatten();
-                let event = Event { record: Record::clone(record), previous };
+                let event = Event { record: record.clone(), previous };
                 bytes += event.record.size() + event.previous.as_ref().map_or(0, Record::size);
                 events.push(event);
             }

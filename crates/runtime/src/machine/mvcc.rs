@@ -100,7 +100,7 @@ impl Hosted for Mvcc {
         let key = match place {
             ItemKey::Floor => return None,
             ItemKey::Key(key) => return Some(super::kv::key_on_disk(key).into()),
-            ItemKey::Record(Position { revision, index }) => {
+            &ItemKey::Record(Position { revision, index }) => {
                 [&[TABLES, b'r'][..], &revision.to_be_bytes(), &index.to_be_bytes()].concat()
             }
             ItemKey::Remembered(serial) => [&[TABLES, b'i'][..], &serial.to_be_bytes()].concat(),

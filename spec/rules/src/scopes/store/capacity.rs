@@ -102,9 +102,17 @@ fn many_keys() -> Check {
     let (too_many, all) = (|| Some(Error::TooManyKeys), KeyRange::all());
     answers(&store, &txn([count("k000001")]), None, "a count of the most keys")?;
     let compare = Compare { keys: all.clone(), relation: Relation::Greater, target: Target::Version(0) };
-    answers(&store, &call(Request::Txn(Txn { compares: vec![compare], ..Txn::default() })), too_many(), "a compare")?;
+    answers(
+        &store,
+        &call(Request::Txn(Txn { compares: vec![compare.clone()], ..Txn::default() })),
+        too_many(),
+        "a compare",
+    )?;
     answers(&store, &txn([Operation::Delete(Delete { keys: all, previous: false })]), too_many(), "a deletion")?;
-    let refusal = store.read(&Caller::Anonymous, &Read::Txn(Txn::of(vec![count("k")]))).result.err();
+    let refusal = store
+        .read(&Caller::Anonymous, &Read::Txn(Txn { compares: vec![compare], ..Txn::of(vec![count("k")]) }))
+        .result
+        .err();
     same!(refusal, None, "the refusal of a read of all keys");
 
     let expiries = store.leases().map(|(lease, it)| Expiry { lease, serial: it.serial }).collect();
@@ -132,6 +140,13 @@ fn sweeps() -> Check {
     ensure!(store.needs_sweep(), "one command visits 6,000 records");
     store.apply(&Maintenance::Sweep.into());
     same!((store.needs_sweep(), store.history_bytes()), (false, 0), "the work and the history after a sweep");
+
+    // The first record of a key links to the lowest position, which may be its own.
+    let (mut store, lowest) = (raised(), ItemKey::Record(Position::default()));
+    store.put(lowest.clone(), Item::Table(TableItem::Record(Arc::new(record(0, 0, 1)))));
+    store.apply(&txn([put("a", "x")]));
+    store.apply(&Maintenance::Trim(i64::MAX).into());
+    ensure!(store.items(None).any(|(place, _)| place == lowest), "a sweep frees the present record of a key");
 
     // A write visits twice as many records as it adds, and no more.
     let four = || txn(["a", "b", "c", "d"].map(|key| put(key, "x")));

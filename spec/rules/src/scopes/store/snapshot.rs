@@ -33,7 +33,8 @@ fn all_events(machine: &Mvcc) -> Vec<(Record, Option<Record>)> {
 pub(super) fn check(before: &Mvcc, machine: &Mvcc) -> Check {
     let items: Vec<_> = machine.items(None).collect();
     ensure!(items.is_sorted_by(|a, b| a.0 < b.0), "the items are out of order: `{}`", brief(&items));
-    for copy in [restored(items.iter()), restored(items.iter().rev())] {
+    let interleaved = items.iter().step_by(2).chain(items.iter().skip(1).step_by(2));
+    for copy in [restored(items.iter()), restored(items.iter().rev()), restored(interleaved)] {
         ensure!(copy == *machine, "the machine differs from the one restored from its items `{}`", brief(&items));
         // Equality leaves out the links between the records of a key, which events follow.
         same!(all_events(&copy), all_events(machine), "the events of the machine that is restored from its items");
