@@ -66,6 +66,11 @@ impl Bell {
         self.notify.notify_one();
     }
 
+    /// The next watcher after `last` for which it has rung.
+    pub(super) fn rung_after(&self, last: u64) -> Option<u64> {
+        self.rung.lock().unwrap_or_else(PoisonError::into_inner).range(last + 1..).next().copied()
+    }
+
     /// A watcher for which it has rung. They take turns: this is the next after `last`.
     pub(super) async fn next_after(&self, last: u64) -> u64 {
         loop {
@@ -180,7 +185,9 @@ impl Streams {
     /// Lets a watcher wait that has polled `store`. Returns false if it must poll again instead.
     fn wait(&self, number: u64, cursor: &Cursor, store: &Mvcc) -> bool {
         let mut table = self.table();
-        !table.has_other_users_than(store) && table.waiting.insert(number, cursor.clone()).is_ok()
+        // The bell for its end may have been answered since it was resumed.
+        let has_ended = table.watchers.get(&number).is_some_and(|mailbox| mailbox.ended.is_some());
+        !has_ended && !table.has_other_users_than(store) && table.waiting.insert(number, cursor.clone()).is_ok()
     }
 
     fn end_all(&self, why: &Error) {
@@ -237,19 +244,57 @@ impl Watcher {
 
     /// Polls the newest state.
     pub(super) fn poll(&mut self) -> Result<Batch, Error> {
-        let store = self.service.streams.table().resume(self.number, &mut self.cursor)?;
+        let store = self.resume()?;
         self.poll_in(&store)
+    }
+
+    fn resume(&mut self) -> Result<Arc<Mvcc>, Error> {
+        self.service.streams.table().resume(self.number, &mut self.cursor)
     }
 
     /// Polls the state with which it was resumed. The bell rings when there is more to poll.
     pub(super) fn poll_in(&mut self, store: &Mvcc) -> Result<Batch, Error> {
         let batch = store.poll(&self.caller.shown(), &self.cursor, BATCH_BYTES)?;
+        self.pass(&batch, store);
+        Ok(batch)
+    }
+
+    /// Like [`Watcher::poll`], for other watchers to share.
+    pub(super) fn poll_shared(&mut self) -> Result<SharedPoll, Error> {
+        let (store, caller, cursor) = (self.resume()?, self.caller.shown(), self.cursor.clone());
+        let batch = store.poll(&caller, &cursor, BATCH_BYTES)?;
+        self.pass(&batch, &store);
+        Ok(SharedPoll { store, caller, cursor, batch })
+    }
+
+    /// Takes the batch of `poll` as its own if it would poll with the same arguments. Otherwise it
+    /// returns false. The bell must have rung for it.
+    pub(super) fn share(&mut self, poll: &SharedPoll) -> bool {
+        let is_same = self.cursor.keys == poll.cursor.keys
+            && self.resume().is_ok_and(|store| Arc::ptr_eq(&store, &poll.store))
+            && self.cursor == poll.cursor
+            && self.caller.shown() == poll.caller;
+        if is_same {
+            self.bell.rung.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.number);
+            self.pass(&poll.batch, &poll.store);
+        }
+        is_same
+    }
+
+    fn pass(&mut self, batch: &Batch, store: &Mvcc) {
         self.cursor.next = batch.cursor.next;
         if !self.service.streams.wait(self.number, &self.cursor, store) {
             self.bell.ring(self.number);
         }
-        Ok(batch)
     }
+}
+
+/// The arguments of a call of [`Mvcc::poll`], and its result.
+pub(super) struct SharedPoll {
+    store: Arc<Mvcc>,
+    caller: mvcc::Caller,
+    cursor: Cursor,
+    pub(super) batch: Batch,
 }
 
 impl Drop for Watcher {

@@ -12,6 +12,8 @@ use tokio::task::coop::consume_budget;
 
 /// [`WatchGroup::poll_all`] stops after this many events.
 const EVENTS_MAX: usize = 4096;
+/// At most so many watches share a poll, since their stream reads no request until all have it.
+const SHARERS_MAX: usize = 128;
 
 /// The number of a watch, and its next events or why it is over.
 pub(crate) type Polled = (u64, Result<Batch, Error>);
@@ -60,15 +62,26 @@ impl WatchGroup {
         Some(self.watchers.get_mut(&number)?.poll())
     }
 
-    /// The next events of any watch, or its error. Nothing is lost if the future is dropped.
-    pub(crate) async fn next(&mut self) -> Polled {
+    /// The next events or the error of any watch, and the numbers of all watches that get them.
+    /// Nothing is lost if the future is dropped.
+    pub(crate) async fn next(&mut self) -> (Vec<u64>, Result<Batch, Error>) {
         loop {
             consume_budget().await;
             self.turn = self.bell.next_after(self.turn).await;
-            match self.poll(self.turn) {
-                Some(polled) if has_news(&polled) => return (self.turn, polled),
-                _ => {}
+            let poll = match self.watchers.get_mut(&self.turn).map(Watcher::poll_shared) {
+                Some(Ok(poll)) if !poll.batch.events.is_empty() => poll,
+                Some(Err(error)) => return (vec![self.turn], Err(error)),
+                _ => continue,
+            };
+            let mut numbers = vec![self.turn];
+            while numbers.len() < SHARERS_MAX
+                && let Some(number) = self.bell.rung_after(self.turn)
+                && self.watchers.get_mut(&number).is_some_and(|watcher| watcher.share(&poll))
+            {
+                self.turn = number;
+                numbers.push(number);
             }
+            return (numbers, Ok(poll.batch));
         }
     }
 

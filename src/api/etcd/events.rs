@@ -84,21 +84,30 @@ impl From<Events> for WatchResponse {
     }
 }
 
+/// The size of `events` as fields of a [`WatchResponse`].
+pub(super) fn events_len(events: &[mvcc::Event]) -> usize {
+    events.iter().map(|event| field_len(event_len(event))).sum()
+}
+
+pub(super) fn write_events(events: &[mvcc::Event], to: &mut Vec<u8>) {
+    for event in events {
+        begin_field(11, event_len(event), to);
+        if kind(event) == DELETE {
+            int32::encode(1, &DELETE, to);
+        }
+        write_record(2, &event.record, to);
+        event.previous.iter().for_each(|previous| write_record(3, previous, to));
+    }
+}
+
 impl Answer for Events {
     fn protobuf_len(&self) -> usize {
-        self.head.encoded_len() + self.events.iter().map(|event| field_len(event_len(event))).sum::<usize>()
+        self.head.encoded_len() + events_len(&self.events)
     }
 
     fn write_protobuf(&self, to: &mut Vec<u8>) {
         self.head.encode_raw(to);
-        for event in &self.events {
-            begin_field(11, event_len(event), to);
-            if kind(event) == DELETE {
-                int32::encode(1, &DELETE, to);
-            }
-            write_record(2, &event.record, to);
-            event.previous.iter().for_each(|previous| write_record(3, previous, to));
-        }
+        write_events(&self.events, to);
     }
 
     fn into_json(self, to: &mut String) {

@@ -45,8 +45,7 @@ impl Form {
         let Form::Json(before, after) = self else {
             return budget::within(PREFIX + length, SMALL_BYTES, || {
                 let mut bytes = Vec::with_capacity(PREFIX + length);
-                bytes.push(0);
-                bytes.extend((length as u32).to_be_bytes());
+                write_prefix(length, &mut bytes);
                 message.write_protobuf(&mut bytes);
                 bytes
             });
@@ -56,6 +55,11 @@ impl Form {
         json.push_str(after);
         budget::within(json.len(), SMALL_BYTES, || json.into_bytes())
     }
+}
+
+fn write_prefix(length: usize, to: &mut Vec<u8>) {
+    to.push(0);
+    to.extend((length as u32).to_be_bytes());
 }
 
 /// Runs `encode` on a thread that may block.
@@ -147,15 +151,31 @@ impl Outbox {
         };
         let encode = move || form.encode(message, length);
         let encoded = if length < LARGE_BYTES { encode() } else { apart(Box::new(encode)).await };
-        let Some(encoded) = encoded else {
+        self.send_bytes(encoded).await
+    }
+
+    /// Sends a message for each of `heads`, which all end with the encoded `fields`. They share
+    /// their frames, and so their system calls. Only for gRPC.
+    pub(super) async fn send_each(&self, heads: &[impl Answer], fields: &[u8]) -> Result<(), Status> {
+        let length = heads.iter().map(|head| PREFIX + head.protobuf_len() + fields.len()).sum();
+        let encoded = budget::within(length, SMALL_BYTES, || {
+            let mut bytes = Vec::with_capacity(length);
+            for head in heads {
+                write_prefix(head.protobuf_len() + fields.len(), &mut bytes);
+                head.write_protobuf(&mut bytes);
+                bytes.extend_from_slice(fields);
+            }
+            bytes
+        });
+        self.send_bytes(encoded).await
+    }
+
+    async fn send_bytes(&self, encoded: Option<Bytes>) -> Result<(), Status> {
+        let Some(mut bytes) = encoded else {
             log_throttle::warn("no memory for an answer", "answers", "clients have not read earlier ones");
             // After this, clients repeat a read and resume a watch, and don't repeat a write.
             return Err(OUTCOME_UNKNOWN);
         };
-        self.send_bytes(encoded).await
-    }
-
-    async fn send_bytes(&self, mut bytes: Bytes) -> Result<(), Status> {
         SENT_BYTES.increment(bytes.len() as u64);
         let response = match self {
             Outbox::Grpc(response) => response,

@@ -4,7 +4,7 @@
 //! of events or of progress is one up to which all events were sent.
 
 use super::call::Call;
-use super::events::{DELETE, Events, PUT, fitting, kind};
+use super::events::{DELETE, Events, PUT, events_len, fitting, kind, write_events};
 use super::inbox::{Inbox, MESSAGE_MAX};
 use super::kv::key_range;
 use super::messages::{WatchCreateRequest, WatchRequest, WatchResponse};
@@ -12,7 +12,7 @@ use super::outbox::Outbox;
 use super::status::{COMPACTED, Code, Status, TOO_MANY_REQUESTS};
 use crate::api::listener::IDLE_TIMEOUT;
 use crate::service::{Error, Polled, WatchGroup};
-use paxos_model::mvcc::{self, Revision};
+use paxos_model::mvcc::{self, Batch, Revision};
 use std::collections::BTreeMap;
 use std::pin::pin;
 use tokio::sync::SemaphorePermit;
@@ -24,6 +24,8 @@ const NO_ID: i64 = -1;
 const KEY_BYTES_EACH: usize = 256;
 /// The most bytes of events in a fragment.
 const FRAGMENT_BYTES: usize = MESSAGE_MAX / 2;
+/// The most bytes of events that are sent at once to watches that share them.
+const SHARED_BYTES: usize = 64 << 10;
 /// How many batches each watch may need to catch up before a request for progress is dropped.
 const CATCH_UP_MAX: usize = 16;
 const NEVER_USED: Status = Code::Unavailable.of("the stream has had no watch");
@@ -84,7 +86,7 @@ pub(super) async fn watch(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Re
                 Some(_) => {}
                 None => has_requests = false,
             },
-            polled = stream.group.next() => stream.deliver(polled).await?,
+            (numbers, batch) = stream.group.next() => stream.deliver_to_all(numbers, batch).await?,
             _ = ticks.tick(), if needs_ticks => stream.report_quiet().await?,
             // Otherwise a stranger, whose watches are refused, could keep the connection for ever.
             () = &mut unused, if !stream.has_had_watch => return Err(NEVER_USED),
@@ -169,6 +171,33 @@ impl Stream<'_> {
         let Some(known) = self.remove(id) else { return Ok(()) };
         let revision = self.call.service().revision(&self.call.context()).await.unwrap_or(known);
         self.outbox.send(WatchResponse { canceled: true, ..self.response(id, revision) }).await
+    }
+
+    /// [`Stream::deliver`] for several watches. The events are encoded once if all get the same.
+    async fn deliver_to_all(&mut self, numbers: Vec<u64>, batch: Result<Batch, Error>) -> Result<(), Status> {
+        let wants_all = |number| self.watches.get(number).is_some_and(|watch| watch.wants == [true; 2]);
+        let may_share = numbers.len() > 1 && matches!(self.outbox, Outbox::Grpc(_)) && numbers.iter().all(wants_all);
+        let batch = match batch {
+            Ok(batch) if may_share && (1..=SHARED_BYTES).contains(&events_len(&batch.events)) => batch,
+            batch => {
+                for polled in numbers.iter().copied().zip(std::iter::repeat_n(batch, numbers.len())) {
+                    self.deliver(polled).await?;
+                }
+                return Ok(());
+            }
+        };
+        let (mut events, mut heads, head) = (Vec::new(), Vec::new(), self.response(NO_ID, batch.cursor.next - 1));
+        write_events(&batch.events, &mut events);
+        for number in &numbers {
+            if let Some(watch) = self.watches.get_mut(number) {
+                watch.is_quiet = false;
+                heads.push(WatchResponse { watch_id: watch.id, ..head.clone() });
+            }
+        }
+        for heads in heads.chunks(SHARED_BYTES / events.len()) {
+            self.outbox.send_each(heads, &events).await?;
+        }
+        Ok(())
     }
 
     /// Sends the events of a batch, or says why its watch has ended.

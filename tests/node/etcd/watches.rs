@@ -119,3 +119,34 @@ fn only_a_watch_that_takes_fragments_gets_a_revision_in_parts() {
     });
     assert_eq!(parts, (vec![(1, 1), (1, 1), (1, 0)], vec![(3, 0)]));
 }
+
+#[test]
+fn watches_of_the_same_keys_each_get_their_own_events_once() {
+    let cluster = one_node();
+    let client = Client::at(&cluster.stores[0]);
+    let (mut stream, a) = (client.open(WATCH), || message().with(1, "a"));
+    let before = client.put("a", "0");
+    // More than share one poll. Watch 140 wants previous values, 150 starts later, and 160 wants no puts.
+    for id in 0..170 {
+        let request = match id {
+            140 => a().with_number(6, 1),
+            150 => a().with_number(3, before + 3),
+            160 => a().with(5, [0]),
+            _ => a(),
+        };
+        assert_eq!(create(&mut stream, request).number(2), id);
+    }
+    let sizes = [1, 2000, 70_000, 3];
+    for size in sizes {
+        client.put("a", &"v".repeat(size));
+    }
+    let mut wanted = vec![sizes.to_vec(); 170];
+    (wanted[150], wanted[160]) = (sizes[2..].to_vec(), Vec::new());
+    while wanted.iter().any(|rest| !rest.is_empty()) {
+        let answer = stream.next().unwrap();
+        let id = answer.number(2) as usize;
+        for event in answer.all(11) {
+            assert_eq!((event.at(2).text(5).len(), event.all(3).len()), (wanted[id].remove(0), usize::from(id == 140)));
+        }
+    }
+}
