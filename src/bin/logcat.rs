@@ -242,7 +242,7 @@ fn item(key: &SnapshotKeyOf<Mvcc>) -> String {
     match key {
         SnapshotKey::Item(ItemKey::Floor) => "the floor".into(),
         SnapshotKey::Item(ItemKey::Key(key)) => format!("key {}", quoted(key)),
-        SnapshotKey::Item(ItemKey::Record(position)) => format!("a record of revision {}", position.revision),
+        SnapshotKey::Item(ItemKey::Record(position)) => format!("a record of revision {}", { position.revision }),
         SnapshotKey::Item(other) => shortened(other),
         SnapshotKey::Session(id) => format!("session {id:?}"),
         SnapshotKey::Done(id) => format!("the reply to {id:?}"),
