@@ -44,6 +44,7 @@ use std::{ffi::OsString, io::IsTerminal, path::Path, process::ExitCode};
 /// writes it if the sources have changed. So CI needs one search for the README's command and the
 /// record.
 pub fn main(catalogue: &dyn Catalogue) -> ExitCode {
+    command_manual::write_if_asked::<Arguments>();
     let (mut out, mut err) = (std::io::stdout(), std::io::stderr());
     let manifest = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut console = Console {

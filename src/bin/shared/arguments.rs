@@ -12,6 +12,7 @@ const HELP: [&str; 4] = ["-h", "-V", "--help", "--version"];
 
 /// Like [`Parser::parse`], but exits with 2 if a word that asks for help may be data.
 pub(super) fn parse<Cli: Parser>() -> Cli {
+    command_manual::write_if_asked::<Cli>();
     let words: Vec<OsString> = std::env::args_os().collect();
     Cli::try_parse_from(&words).unwrap_or_else(|error| {
         if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) && may_be_data::<Cli>(&words) {

@@ -1,0 +1,37 @@
+//! `BINARY --write-manual DIRECTORY` writes man pages and shell completions from the definition of
+//! the command line. The directory gets the layout of `/usr/share`.
+
+use clap::{Command, CommandFactory};
+use clap_complete::Shell;
+use std::path::Path;
+use std::{env, fs, io, process};
+
+/// If the process was started with that option alone, writes the files and exits. They are for the
+/// name under which the binary is installed.
+pub fn write_if_asked<Cli: CommandFactory>() {
+    let words: Vec<_> = env::args_os().collect();
+    let [binary, option, directory] = &words[..] else { return };
+    if option == "--write-manual" {
+        let name = Path::new(binary).file_name().unwrap_or_default().to_string_lossy().into_owned().leak();
+        if let Err(error) = write(Cli::command(), name, Path::new(directory)) {
+            eprintln!("{name}: cannot write the manual to {}: {error}", directory.display());
+            process::exit(1);
+        }
+        process::exit(0);
+    }
+}
+
+fn write(command: Command, name: &'static str, directory: &Path) -> io::Result<()> {
+    let command = command.name(name).bin_name(name).version(env!("CARGO_PKG_VERSION"));
+    let below = |path| fs::create_dir_all(directory.join(path)).map(|()| directory.join(path));
+    for (shell, path, file) in [
+        (Shell::Bash, "bash-completion/completions", name.to_owned()),
+        (Shell::Fish, "fish/vendor_completions.d", format!("{name}.fish")),
+        (Shell::Zsh, "zsh/vendor-completions", format!("_{name}")),
+    ] {
+        let mut script = Vec::new();
+        clap_complete::generate(shell, &mut command.clone(), name, &mut script);
+        fs::write(below(path)?.join(file), script)?;
+    }
+    clap_mangen::generate_to(command, below("man/man1")?)
+}
