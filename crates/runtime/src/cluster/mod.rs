@@ -11,8 +11,11 @@ pub mod level;
 pub mod maintenance;
 mod members;
 pub mod promote;
+#[doc(hidden)]
+pub mod questions;
 pub(crate) mod register;
 pub mod removal;
 pub mod replacement;
+pub(crate) mod slow_disk;
 
 pub use members::{Member, Members};

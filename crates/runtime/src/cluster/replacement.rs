@@ -5,15 +5,15 @@
 //! before it may vote. It also has the checks with which the command refuses a hopeless attempt.
 
 use crate::cluster::maintenance::{submit, submit_apart};
+use crate::cluster::questions::{Asker, ask, get, why_refused};
 use crate::config::{Config, NodeConfig};
 use crate::machine::Hosted;
 use crate::node::{ClientAnswer, NodeHandle};
 use crate::storage::identity::StoreId;
 use crate::telemetry::log_throttle;
-use crate::tls::{self, Tls};
+use crate::tls;
 use crate::transport::pins::Pins;
 use crate::{Machine, Stored, StoredOf};
-use paxos_client::no_answer;
 use paxos_model::identity::{self, Step};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::Configuration;
@@ -24,7 +24,6 @@ use stateright::actor::{Actor, Id, Out};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
-use ureq::tls::TlsConfig;
 
 /// How long one attempt to become certain may take, in milliseconds.
 const TIMEOUT_MS: u32 = 2000;
@@ -36,14 +35,6 @@ const STORE_REFUSED: &str = "store_refused";
 const STEPS_MAX: usize = 16;
 /// The pause while a change of the members completes.
 const PAUSE: Duration = Duration::from_millis(50);
-
-/// By what a node is known where it asks others over HTTP.
-#[derive(Clone, Default)]
-struct Asker {
-    tls: Option<Arc<Tls>>,
-    /// It needs one if the cluster has users.
-    token: Option<String>,
-}
 
 /// Admits the new store of each peer that the operator has declared replaced, as soon as that is
 /// safe. Runs until the task is aborted.
@@ -112,50 +103,6 @@ fn is_up_to_date(address: &str, asker: &Asker) -> Result<(), String> {
         (_, body) if body["code"] == STORE_REFUSED => Ok(()),
         (status, body) => Err(why_refused(status, &body)),
     }
-}
-
-/// Returns the body of an answer with status 200. An error says why there is none.
-fn ask(address: &str, path: &str, asker: &Asker) -> Result<Value, String> {
-    match get(address, path, asker)? {
-        (200, body) => Ok(body),
-        (status, body) => Err(why_refused(status, &body)),
-    }
-}
-
-/// What an answer with another status than 200 says.
-fn why_refused(status: u16, body: &Value) -> String {
-    let why = body["error"].as_str().map(|why| why.trim_start_matches("not ready: "));
-    why.map_or_else(|| format!("it answers with status {status}"), str::to_owned)
-}
-
-/// Sends a GET request to the node at `address`. Returns the status and the body of the answer.
-fn get(address: &str, path: &str, asker: &Asker) -> Result<(u16, Value), String> {
-    let schemes = asker.tls.as_ref().map_or_else(|| vec![("http", None)], |tls| tls.schemes());
-    let mut answers =
-        schemes.into_iter().map(|(scheme, tls)| get_by(scheme, tls, asker.token.as_deref(), address, path));
-    let first = answers.next().unwrap_or_else(|| Err("there is no way to ask".into()));
-    if first.is_ok() { first } else { answers.next().filter(Result::is_ok).unwrap_or(first) }
-}
-
-fn get_by(
-    scheme: &str,
-    tls: Option<TlsConfig>,
-    token: Option<&str>,
-    address: &str,
-    path: &str,
-) -> Result<(u16, Value), String> {
-    let time = Duration::from_millis(u64::from(TIMEOUT_MS));
-    // Neither a proxy of the environment nor a redirect may lead to another host.
-    let config = ureq::Agent::config_builder().proxy(None).max_redirects(0).http_status_as_error(false);
-    let config = config.timeout_global(Some(time)).tls_config(tls.unwrap_or_default());
-    let agent = ureq::Agent::new_with_config(config.build());
-    let mut request = agent.get(format!("{scheme}://{address}{path}"));
-    if let Some(token) = token {
-        request = request.header("authorization", format!("Bearer {token}"));
-    }
-    let mut answer = request.call().map_err(|error| no_answer::in_words(&error, time))?;
-    let body = answer.body_mut().read_json();
-    Ok((answer.status().as_u16(), body.map_err(|error| format!("its answer is not that of a node: {error}"))?))
 }
 
 /// Checks that it is safe to tell the stopped node `index` that `peer` has a new store: see

@@ -12,6 +12,7 @@ use crate::storage::{CommitError, Store, Usage};
 use crate::{Machine, MessageOf, StoredOf};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// After this time without an order, the store is idle.
@@ -96,8 +97,17 @@ pub(super) fn work<M: Hosted>(
     orders: &Receiver<Order<M>>,
     reports: &Sender<Report<M>>,
 ) {
+    let mut last = Weak::new();
     loop {
-        match orders.recv_timeout(IDLE).map(|order| reports.send(order.carry_out(store, router))) {
+        let carry_out = |order: Order<M>| {
+            // A store does not sync the value that it was given last.
+            let Some(value) = order.saves().map(Arc::downgrade).filter(|value| !value.ptr_eq(&last)) else {
+                return order.carry_out(store, router);
+            };
+            last = value;
+            router.vitals.time_commit(|| order.carry_out(store, router))
+        };
+        match orders.recv_timeout(IDLE).map(carry_out).map(|report| reports.send(report)) {
             Ok(Ok(())) => {}
             Err(RecvTimeoutError::Timeout) => store.while_idle(),
             Ok(Err(_)) | Err(RecvTimeoutError::Disconnected) => return,

@@ -424,7 +424,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         [timer, probe, self.router.clients().next_due()].into_iter().flatten().min()
     }
 
-    fn state(&self) -> &State<M> {
+    pub(super) fn state(&self) -> &State<M> {
         self.state.as_ref().expect("the state is back after every step")
     }
 

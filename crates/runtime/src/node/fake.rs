@@ -27,7 +27,7 @@ impl Default for FakeLoop {
         let (_, common) = watch::channel(Common::default());
         let (_, permissions) = watch::channel(Some(PermissionsRecord::default()));
         let ((_, view), (_, admission)) = (watch::channel(Default::default()), watch::channel(Default::default()));
-        let (inbox_bytes, clients) = Default::default();
+        let (inbox_bytes, clients, vitals) = Default::default();
         let handle = NodeHandle {
             peers,
             inbox_bytes,
@@ -43,6 +43,7 @@ impl Default for FakeLoop {
             permissions,
             view,
             admission,
+            vitals,
         };
         FakeLoop { handle, inbox, asked, woken, state_asked }
     }

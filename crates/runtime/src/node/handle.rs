@@ -6,6 +6,7 @@
 use super::pending_requests::{ClientAnswer, Overloaded, PendingRequests};
 use super::sizes;
 use super::timers::now;
+use super::vitals::Vitals;
 use crate::machine::{Hosted, PermissionsRecord};
 use crate::{Machine, MessageOf, RequestOf};
 use crossbeam_channel::Sender;
@@ -116,6 +117,7 @@ pub struct NodeHandle<M: Hosted = Machine> {
     /// What the rules of identity read of the replica.
     pub(crate) view: watch::Receiver<View>,
     pub(super) admission: watch::Receiver<Admission>,
+    pub(super) vitals: Arc<Vitals>,
 }
 
 impl<M: Hosted> NodeHandle<M> {
@@ -182,6 +184,12 @@ impl<M: Hosted> NodeHandle<M> {
     /// What the node reports about itself. The receiver is told of each change.
     pub fn status(&self) -> watch::Receiver<Status> {
         self.status.clone()
+    }
+
+    /// What the node measures about itself.
+    #[doc(hidden)]
+    pub fn vitals(&self) -> Arc<Vitals> {
+        self.vitals.clone()
     }
 
     /// Whether the node has stopped, or failed.

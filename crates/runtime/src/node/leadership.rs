@@ -4,6 +4,7 @@
 //! This module only observes. After each turn of the node loop, it compares the replica's view of
 //! the leader with the view after the previous turn.
 
+use super::vitals::{self, Vitals};
 use crate::telemetry::log_throttle::ChangeLimit;
 use metrics::Counter;
 use paxos_model::replica::ballot::Ballot;
@@ -116,8 +117,9 @@ impl Leadership {
     }
 
     /// Logs what has changed since the last call.
-    pub(super) fn observe(&mut self, view: View, now: Instant) {
+    pub(super) fn observe(&mut self, view: View, vitals: &Vitals, now: Instant) {
         if let Some(event) = self.changed(view, now) {
+            self.in_short(event).into_iter().for_each(|text| vitals.note_event(text));
             if self.limit.admits(now) {
                 self.log(event);
             }
@@ -190,6 +192,23 @@ impl Leadership {
     fn name(&self, ballot: Ballot) -> String {
         let node = usize::from(ballot.node);
         if ballot.node == self.id { format!("node {node} (this one)") } else { format!("node {node}") }
+    }
+
+    /// The event as the console lists it.
+    fn in_short(&self, event: Event) -> Option<String> {
+        let this_node = usize::from(self.id);
+        Some(match event {
+            Event::Follows(ballot, How::Elected) | Event::Moved(_, ballot) | Event::QuorumRegained(ballot, _)
+                if ballot.node == self.id || !matches!(event, Event::QuorumRegained(..)) =>
+            {
+                format!("node {} {} with ballot {ballot}", usize::from(ballot.node), vitals::Event::ELECTED)
+            }
+            Event::Lost(ballot, Why::NoQuorum) => format!("node {this_node} lost the quorum of ballot {ballot}"),
+            Event::Lost(ballot, Why::Silent) => {
+                format!("node {this_node} stopped hearing the leader of ballot {ballot}")
+            }
+            _ => return None,
+        })
     }
 
     fn log(&self, event: Event) {

@@ -43,6 +43,7 @@ pub mod gauges;
 mod handle;
 mod keepalive;
 mod leadership;
+mod member_events;
 mod output_router;
 mod peer_contact;
 mod pending_requests;
@@ -50,6 +51,8 @@ mod round_trips;
 mod run;
 mod sizes;
 mod timers;
+#[doc(hidden)]
+pub mod vitals;
 
 pub use disk::{Order, Report};
 pub use driver::{ReplicaDriver, Settings};

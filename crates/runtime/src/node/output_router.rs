@@ -6,6 +6,7 @@
 use super::keepalive::Keepalive;
 use super::pending_requests::{ClientAnswer, PendingRequests};
 use super::round_trips::RoundTrips;
+use super::vitals::Vitals;
 use crate::machine::Hosted;
 use crate::telemetry::trace::Trace;
 use crate::{Machine, MessageOf};
@@ -36,6 +37,7 @@ pub struct OutputRouter<M: Hosted = Machine> {
     trace: Option<Trace<M>>,
     round_trips: RoundTrips,
     keepalive: Keepalive<M>,
+    pub(super) vitals: Arc<Vitals>,
     /// What the store said after its last commit. A `Report` is released, and can't carry it.
     pub(super) store_wants_applied: AtomicBool,
 }
@@ -44,12 +46,14 @@ impl<M: Hosted> OutputRouter<M> {
     /// Creates a router for node `id` that reaches other nodes through `peers`. If `trace` is
     /// given, the node's actions are recorded in it.
     pub fn new(id: Id, peers: Arc<dyn Peers<M>>, trace: Option<Trace<M>>) -> Self {
+        let vitals = Arc::<Vitals>::default();
         OutputRouter {
             id,
             peers,
             clients: Arc::default(),
             trace,
-            round_trips: RoundTrips::new(id),
+            round_trips: RoundTrips::new(id, vitals.clone()),
+            vitals,
             keepalive: Keepalive::default(),
             store_wants_applied: AtomicBool::new(false),
         }

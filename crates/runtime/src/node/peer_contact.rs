@@ -17,7 +17,7 @@ const INTERVAL: Duration = Duration::from_millis(500);
 pub(super) struct PeerContact {
     node: Id,
     peers: BTreeMap<Id, Peer>,
-    silent_time: Duration,
+    pub(super) silent_time: Duration,
     /// Since when this node hears every peer that runs.
     hears_all_since: Option<Instant>,
     /// When to look next.
@@ -27,6 +27,8 @@ pub(super) struct PeerContact {
 #[derive(Default)]
 struct Peer {
     heard: Option<Instant>,
+    /// When it became a member, if that was after this node's start.
+    added: Option<Instant>,
     /// If the peer is logged as silent: since when.
     silent: Option<Instant>,
     limit: ChangeLimit,
@@ -45,12 +47,17 @@ impl PeerContact {
         }
     }
 
-    /// Watches these peers from now on. A new one counts as heard: it may not run yet.
+    /// Watches these peers from now on. A new one is not silent at once: it may not run yet.
     pub(super) fn follow(&mut self, peers: impl Iterator<Item = Id>, now: Instant) {
         let mut known = std::mem::take(&mut self.peers);
         let peers = peers.filter(|peer| *peer != self.node);
-        let new = || Peer { heard: Some(now), ..Peer::default() };
+        let new = || Peer { added: Some(now), ..Peer::default() };
         self.peers = peers.map(|peer| (peer, known.remove(&peer).unwrap_or_else(new))).collect();
+    }
+
+    /// When each peer was last heard, if ever.
+    pub(super) fn last_heard(&self) -> Vec<(Id, Instant)> {
+        self.peers.iter().filter_map(|(id, peer)| Some((*id, peer.heard?))).collect()
     }
 
     /// Notes that a message of `peer` has arrived.
@@ -84,7 +91,7 @@ impl PeerContact {
         let this_node = usize::from(self.node);
         for (id, peer) in &mut self.peers {
             let number = usize::from(*id);
-            let heard = peer.heard.map_or(since, |heard| heard.max(since));
+            let heard = peer.heard.or(peer.added).map_or(since, |heard| heard.max(since));
             let silence = now.saturating_duration_since(heard);
             if peer.silent.is_none() && silence >= self.silent_time {
                 peer.silent = Some(heard);

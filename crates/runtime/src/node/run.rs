@@ -10,10 +10,12 @@ use super::driver::{ReplicaDriver, Settings};
 use super::handle::{Admission, Common, Delivered, NodeHandle, NumberedRequest, StateRequest, Status};
 use super::keepalive;
 use super::leadership::Leadership;
+use super::member_events;
 use super::output_router::{OutputRouter, Peers};
 use super::peer_contact::PeerContact;
 use super::pending_requests::PendingRequests;
 use super::timers::now;
+use super::vitals::OfLoop;
 use crate::StoredOf;
 use crate::machine::{Hosted, PermissionsRecord};
 use crate::node::cluster_settings::DifferenceLog;
@@ -31,7 +33,7 @@ use stateright::actor::Id;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 /// The most rounds of inputs between two checks of the timers. A round takes at most one input from
@@ -118,6 +120,7 @@ pub(crate) fn start_boxed<M: Hosted>(
         permissions,
         view,
         admission: admission.clone(),
+        vitals: router.vitals.clone(),
     };
     let (id, members, begin) = (settings.id, settings.configuration.members.keys().copied(), now());
     let leadership = Leadership::new(id, begin);
@@ -152,6 +155,8 @@ pub(crate) fn start_boxed<M: Hosted>(
             leadership,
             contact,
             differences,
+            vitals_due: begin,
+            resend: pause,
         };
         let ended = running.run();
         let hangs = running.driver.awaits_disk() && ended.is_err();
@@ -252,6 +257,8 @@ struct ActorThread<M: Hosted> {
     leadership: Leadership,
     contact: PeerContact,
     differences: DifferenceLog,
+    vitals_due: Instant,
+    resend: Duration,
 }
 
 impl<M: Hosted> ActorThread<M> {
@@ -439,14 +446,27 @@ impl<M: Hosted> ActorThread<M> {
     /// Logs a change of the leader, and peers that have fallen silent.
     fn log_changes(&mut self) {
         let now = now();
+        self.publish_vitals(now);
         // A fenced node hears nobody, which says nothing about the leader or the peers.
         if self.admitted.participation == Participation::Excluded {
             self.leadership.pause(now);
             self.contact.look(false, now);
             return;
         }
-        self.leadership.observe(self.driver.leadership(), now);
+        self.leadership.observe(self.driver.leadership(), &self.router.vitals, now);
         self.contact.look(self.leadership.hears_all(), now);
+    }
+
+    fn publish_vitals(&mut self, now: Instant) {
+        if now >= self.vitals_due {
+            self.vitals_due = now + CHECK_INTERVAL;
+            let (durable, heard, silent_time) =
+                (&self.driver.state().durable, self.contact.last_heard(), self.contact.silent_time);
+            let votes = durable.accepted.iter().map(|(slot, ballot)| (*slot, *ballot)).collect();
+            self.router
+                .vitals
+                .publish(OfLoop { heard, silent_time, resend: self.resend, decided: durable.decided, votes }, now);
+        }
     }
 
     /// Publishes what all nodes have in common, if it has changed.
@@ -459,6 +479,11 @@ impl<M: Hosted> ActorThread<M> {
             let before = self.publish_common.borrow().settings.as_ref().map_or(0, |before| before.level);
             if before < settings.level {
                 tracing::info!(level = settings.level, "the cluster has this feature level");
+            }
+            if let Some(before) = &self.publish_common.borrow().settings {
+                member_events::between(before, settings)
+                    .into_iter()
+                    .for_each(|text| self.router.vitals.note_event(text));
             }
             self.differences.look(settings);
             self.contact.follow(settings.latest().members.keys().copied(), now());

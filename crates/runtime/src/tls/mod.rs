@@ -63,7 +63,8 @@ const HANDSHAKE_TIME: Duration = Duration::from_secs(5);
 /// How often the files are compared with what was read of them.
 const LOOK_AGAIN: Duration = Duration::from_secs(10);
 /// From this many days before the end of a certificate on, the node warns.
-const WARN_DAYS: u64 = 30;
+#[doc(hidden)]
+pub const WARN_DAYS: u64 = 30;
 /// The time between two such warnings.
 const WARN_AGAIN: Duration = Duration::from_secs(24 * 3600);
 
@@ -263,6 +264,18 @@ impl Tls {
     /// Whether the files have something that cannot be used.
     fn has_unusable(&self) -> bool {
         self.unusable.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+    }
+
+    /// Whether neither peers nor clients can connect without TLS.
+    pub fn is_required(&self) -> bool {
+        [self.peers(), self.clients()] == [TlsMode::Required; 2]
+    }
+
+    /// The whole days until the first certificate expires, and the option that names its file.
+    pub fn first_expiry(&self) -> Option<(u64, &'static str)> {
+        #[allow(clippy::disallowed_methods, reason = "certificates end by the clock")]
+        let now = SystemTime::now();
+        self.present().days(now).map(|(option, .., days)| (days, option)).min()
     }
 
     /// Tells how long each certificate is valid. Warns of those that end soon, if it is time.

@@ -1,0 +1,61 @@
+//! Asks other nodes at their addresses for clients. Every call blocks.
+
+use crate::tls::Tls;
+use paxos_client::no_answer;
+use serde_json::Value;
+use std::sync::Arc;
+use std::time::Duration;
+use ureq::tls::TlsConfig;
+
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// By what a node is known where it asks others over HTTP.
+#[derive(Clone, Default)]
+pub struct Asker {
+    pub tls: Option<Arc<Tls>>,
+    /// It needs one if the cluster has users.
+    pub token: Option<String>,
+}
+
+/// Returns the body of an answer with status 200. An error says why there is none.
+pub fn ask(address: &str, path: &str, asker: &Asker) -> Result<Value, String> {
+    match get(address, path, asker)? {
+        (200, body) => Ok(body),
+        (status, body) => Err(why_refused(status, &body)),
+    }
+}
+
+/// What an answer with another status than 200 says.
+pub(super) fn why_refused(status: u16, body: &Value) -> String {
+    let why = body["error"].as_str().map(|why| why.trim_start_matches("not ready: "));
+    why.map_or_else(|| format!("it answers with status {status}"), str::to_owned)
+}
+
+/// Sends a GET request to the node at `address`. Returns the status and the body of the answer.
+pub(super) fn get(address: &str, path: &str, asker: &Asker) -> Result<(u16, Value), String> {
+    let schemes = asker.tls.as_ref().map_or_else(|| vec![("http", None)], |tls| tls.schemes());
+    let mut answers =
+        schemes.into_iter().map(|(scheme, tls)| get_by(scheme, tls, asker.token.as_deref(), address, path));
+    let first = answers.next().unwrap_or_else(|| Err("there is no way to ask".into()));
+    if first.is_ok() { first } else { answers.next().filter(Result::is_ok).unwrap_or(first) }
+}
+
+fn get_by(
+    scheme: &str,
+    tls: Option<TlsConfig>,
+    token: Option<&str>,
+    address: &str,
+    path: &str,
+) -> Result<(u16, Value), String> {
+    // Neither a proxy of the environment nor a redirect may lead to another host.
+    let config = ureq::Agent::config_builder().proxy(None).max_redirects(0).http_status_as_error(false);
+    let config = config.timeout_global(Some(TIMEOUT)).tls_config(tls.unwrap_or_default());
+    let agent = ureq::Agent::new_with_config(config.build());
+    let mut request = agent.get(format!("{scheme}://{address}{path}"));
+    if let Some(token) = token {
+        request = request.header("authorization", format!("Bearer {token}"));
+    }
+    let mut answer = request.call().map_err(|error| no_answer::in_words(&error, TIMEOUT))?;
+    let body = answer.body_mut().read_json();
+    Ok((answer.status().as_u16(), body.map_err(|error| format!("its answer is not that of a node: {error}"))?))
+}

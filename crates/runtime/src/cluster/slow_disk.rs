@@ -1,0 +1,134 @@
+//! Logs a slow disk, and lets a leader hand over whose disk stays much slower than a majority's.
+//!
+//! A peer's round trip includes its sync, so the leader knows a bound for each disk without asking.
+//! Only the time of the hand-over is chosen here; the replica makes it safe at any time.
+
+use crate::machine::Hosted;
+use crate::node::NodeHandle;
+use crate::node::vitals::{Contact, SLOW_SYNC, in_ms};
+use paxos_model::replica::configuration::Configuration;
+use stateright::actor::Id;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// How many looks in a row it takes to call a disk slow, to call it fast again, and to hand over.
+/// Looks without a new sync don't count.
+const LOOKS_UNTIL_SLOW: u32 = 3;
+const LOOKS_UNTIL_FAST: u32 = 10;
+const LOOKS_UNTIL_HAND_OVER: u32 = 10;
+/// A peer is much faster if its round trip takes at most this part of the leader's sync.
+const FASTER: f64 = 0.25;
+/// The least time between two hand-overs of one node. It doubles each time, since the cause may be
+/// the load of leading, which follows the leader around.
+const PAUSE_MIN: Duration = Duration::from_secs(60);
+const PAUSE_MAX: Duration = Duration::from_secs(3600);
+
+/// The fastest voter, if the much faster peers are a quorum without this node.
+fn successor(sync_ms: f64, peers: &[Contact], members: &Configuration) -> Option<Id> {
+    let heard = peers.iter().filter(|peer| !peer.silent);
+    let timed = heard.filter_map(|peer| Some((Id::from(peer.node as usize), peer.round_trip_ms?)));
+    let faster = timed.filter(|(peer, ms)| members.is_voter(*peer) && *ms <= FASTER * sync_ms);
+    let is_due = sync_ms >= in_ms(SLOW_SYNC) && members.is_quorum(&faster.clone().map(|(peer, _)| peer).collect());
+    faster.min_by(|a, b| a.1.total_cmp(&b.1)).map(|(peer, _)| peer).filter(|_| is_due)
+}
+
+/// Whether the log calls the disk slow.
+#[derive(Default)]
+struct Verdict {
+    is_slow: bool,
+    contrary_looks: u32,
+}
+
+impl Verdict {
+    /// Returns whether the verdict has changed.
+    fn look(&mut self, sync_ms: f64) -> bool {
+        let is_contrary = (sync_ms >= in_ms(SLOW_SYNC)) != self.is_slow;
+        self.contrary_looks = if is_contrary { self.contrary_looks + 1 } else { 0 };
+        let changes = self.contrary_looks == if self.is_slow { LOOKS_UNTIL_FAST } else { LOOKS_UNTIL_SLOW };
+        if changes {
+            *self = Verdict { is_slow: !self.is_slow, contrary_looks: 0 };
+        }
+        changes
+    }
+}
+
+/// Keeps the leadership from flapping.
+#[derive(Default)]
+struct Damper {
+    looks: u32,
+    /// The last hand-over, and the pause after it.
+    last: Option<(Instant, Duration)>,
+}
+
+impl Damper {
+    /// Returns whether to hand over now.
+    fn look(&mut self, has_successor: bool, now: Instant) -> bool {
+        self.looks = if has_successor { self.looks + 1 } else { 0 };
+        if self.looks < LOOKS_UNTIL_HAND_OVER || self.last.is_some_and(|(at, pause)| now < at + pause) {
+            return false;
+        }
+        let recent = self.last.filter(|(at, _)| now < *at + 2 * PAUSE_MAX);
+        let pause = recent.map_or(PAUSE_MIN, |(_, pause)| PAUSE_MAX.min(2 * pause));
+        *self = Damper { looks: 0, last: Some((now, pause)) };
+        true
+    }
+}
+
+/// Runs until the task is aborted.
+pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, this_node: u64) {
+    let (vitals, mut verdict, mut damper, mut seen) = (node.vitals(), Verdict::default(), Damper::default(), None);
+    loop {
+        sleep(LOOK_EVERY).await;
+        let (reading, last_sync) = (vitals.read(), vitals.last_sync());
+        let is_new = std::mem::replace(&mut seen, last_sync) != last_sync;
+        let Some(sync_ms) = reading.sync_ms.filter(|_| is_new) else { continue };
+        match (verdict.look(sync_ms), verdict.is_slow) {
+            (true, true) => tracing::warn!(this_node, sync_ms, "the disk is slow: a sync takes {sync_ms:.0} ms"),
+            (true, false) => tracing::info!(this_node, sync_ms, "the disk is fast again"),
+            (false, _) => {}
+        }
+        let status = node.status().borrow().clone();
+        // At feature level 0 there are no settings, and no hand-over.
+        let settings = node.common().borrow().settings.clone().filter(|_| status.role == "leader");
+        let to = settings.and_then(|settings| successor(sync_ms, &reading.peers, settings.latest()));
+        if damper.look(to.is_some(), Instant::now()) {
+            let successor = to.map(usize::from);
+            tracing::warn!(this_node, successor, sync_ms, "handing over: a majority has much faster disks");
+            vitals.note_event(format!("node {this_node} gave up ballot {} because of its slow disk", status.ballot));
+            node.hand_over(to);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_majority_of_much_faster_voters_gets_the_leadership() {
+        let peer = |node, ms| Contact { node, round_trip_ms: Some(ms), ..Contact::default() };
+        let of = |sync_ms, peers: [Contact; 2]| successor(sync_ms, &peers, &Configuration::of_voters(3));
+        assert_eq!(of(200.0, [peer(1, 50.0), peer(2, 3.0)]), Some(2.into()));
+        assert_eq!(of(200.0, [peer(1, 51.0), peer(2, 3.0)]), None);
+        assert_eq!(of(49.0, [peer(1, 1.0), peer(2, 1.0)]), None);
+        assert_eq!(of(200.0, [peer(1, 1.0), peer(7, 1.0)]), None);
+        assert_eq!(of(200.0, [peer(1, 1.0), Contact { silent: true, ..peer(2, 1.0) }]), None);
+    }
+
+    #[test]
+    fn a_node_that_is_slow_whenever_it_leads_hands_over_ever_more_rarely() {
+        let hand_overs = |is_slow: fn(u32) -> bool| {
+            let (mut damper, start) = (Damper::default(), Instant::now());
+            (1..8000).filter(|look| damper.look(is_slow(*look), start + *look * LOOK_EVERY)).collect::<Vec<_>>()
+        };
+        assert_eq!(hand_overs(|_| true), [10, 70, 190, 430, 910, 1870, 3790, 7390]);
+        assert!(hand_overs(|look| look % 10 != 0).is_empty());
+    }
+
+    #[test]
+    fn a_disk_near_the_limit_is_logged_once() {
+        let (mut verdict, syncs) = (Verdict::default(), [[60.0, 60.0, 60.0, 40.0].repeat(5), vec![1.0; 20]].concat());
+        assert_eq!((0..40).filter(|look| verdict.look(syncs[*look])).collect::<Vec<_>>(), [2, 28]);
+    }
+}
