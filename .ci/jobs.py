@@ -73,7 +73,7 @@ CHEAP_SCOPES = (
 MANIFESTS = (".cargo", "Cargo.toml", "Cargo.lock")
 OF_MODEL = (*MANIFESTS, "model", "!model/tests", "!model/examples", "crates/step", "crates/flags")
 OF_SEARCH = (*OF_MODEL, "spec/engine", "spec/rules")
-HELPERS = ("crates/digest", "crates/patch", "crates/text-file")
+HELPERS = ("crates/digest", "crates/manual", "crates/patch", "crates/text-file")
 OF_CHECK = (*OF_SEARCH, *HELPERS, "spec/Cargo.toml", "spec/src", "spec/original")
 OF_NODE = (*OF_MODEL, "build.rs", "src", "crates", "clients/rust")
 OF_HARNESS = (*OF_CHECK, *OF_NODE, "tests/harness")
@@ -279,6 +279,17 @@ def catalogue() -> list[Job]:
             builds=(BUILD_CHECK,),
             installs=apt("command -v chromedriver", "chromium chromium-driver"),
         ),
+        *(
+            rust(
+                f"console:{name}",
+                (*OF_NODE, "tests/console", "tests/etcd", "tests/harness/src/fire/shim.c", "spec/tests/browser.py"),
+                f"tests/console/{name}.py",
+                builds=("cargo build --bins",),
+                installs=apt("command -v chromedriver", "chromium chromium-driver"),
+            )
+            for name in ("faults", "keys")
+        ),
+        Job("monitoring", ("packaging/monitoring/test",), ("packaging/monitoring",)),
         rust(
             "rustdoc",
             (*OF_HARNESS, "examples/work_queue"),

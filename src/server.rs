@@ -173,6 +173,7 @@ impl Server {
         let mut service = service.of_running(&running);
         service.takes_certificates =
             config.tls.as_ref().is_some_and(|tls| tls.clients != TlsMode::Off && tls.client_ca.is_some());
+        service.is_exposed = !is_on_loopback;
         service.progress_interval = config.watch_progress();
         if let Node::Mvcc(node) = node {
             running.spawn(leases::run(

@@ -52,6 +52,13 @@ pub const METRICS: &[Metric] = &[
     metric("paxos_leader", Kind::Gauge, "node", "the node that is followed; -1 if none"),
     metric("paxos_leading", Kind::Gauge, "node", "1 if this node leads"),
     metric("paxos_leader_changes_total", Kind::Counter, "node", "how often this node found another leader"),
+    metric("paxos_voters", Kind::Gauge, "node", "members that vote"),
+    metric(
+        "paxos_failures_tolerated",
+        Kind::Gauge,
+        "node",
+        "at the leader, how many of the voters that it hears may still fail; NaN at a follower; -1 without a leader",
+    ),
     metric("paxos_slots_decided", Kind::Gauge, "node", "every slot below is decided here"),
     metric("paxos_slots_applied", Kind::Gauge, "node", "every slot below is applied here"),
     metric("paxos_feature_level", Kind::Gauge, "node", "the feature level of the cluster, as applied here"),

@@ -53,12 +53,15 @@ impl Service {
         let permit = self.backups.clone().try_acquire_owned().map_err(busy)?;
         let state = self.authorized_state(context, &required, Consistency::Linearizable).await?;
         let (cluster, caller, stop) = (self.about.cluster.clone(), self.caller(context), self.stop.clone());
+        let slot = state.applied;
         // Before its first byte, format 1 looks at every key, and format 2 at every lease.
         let begun = spawn_blocking(move || {
             Ok(Backup { parts: parts(format, &cluster, state, &caller)?, stop, _permit: permit })
         });
         match timeout_at(context.deadline, begun).await {
-            Ok(Ok(backup)) => backup,
+            Ok(Ok(backup)) => {
+                self.audit(context.caller, "take backup", format!("the state at slot {slot}")).end(backup)
+            }
             Ok(Err(error)) if error.is_panic() => Err(Error::Internal("the backup has panicked".into())),
             Ok(Err(_)) => Err(Unavailable::Stopping.because("the node stops; ask another")),
             Err(_) => Err(Error::read_failed("the backup did not begin in time")),

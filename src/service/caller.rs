@@ -7,6 +7,7 @@ use paxos_model::replica::message::SessionId;
 use paxos_runtime::machine::users::{hash, mark, token_of_nodes};
 use paxos_runtime::tls::{ClientCertificate, Holder};
 use std::fmt;
+use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 /// What a caller has shown.
@@ -21,6 +22,8 @@ pub(crate) enum Credentials {
 #[derive(Clone)]
 pub(crate) struct Caller {
     credentials: Credentials,
+    /// Where its connection comes from. It only goes into the audit trail.
+    pub(super) address: Option<SocketAddr>,
     /// The hash of its token.
     hash: OnceLock<Arc<str>>,
     /// Whose token it was at the first look. A request is authorized more than once, and nearly
@@ -38,7 +41,24 @@ pub(crate) struct Identity {
 
 impl Caller {
     pub(crate) fn new(credentials: Credentials) -> Caller {
-        Caller { credentials, hash: OnceLock::new(), first: OnceLock::new() }
+        Caller { credentials, address: None, hash: OnceLock::new(), first: OnceLock::new() }
+    }
+
+    pub(crate) fn at(self, address: Option<SocketAddr>) -> Caller {
+        Caller { address, ..self }
+    }
+
+    /// Its name, also if permissions are not enforced, or if it was removed after its admission.
+    pub(super) fn name_among(&self, users: &Users) -> Option<String> {
+        match self.shown() {
+            mvcc::Caller::Certificate(name) => Some(name.to_string()),
+            shown => users
+                .identify(&shown)
+                .map(|(name, _)| name)
+                .ok()
+                .or(self.first.get().map(|it| &*it.name))
+                .map(Into::into),
+        }
     }
 
     /// What the state machine is told of this caller. A certificate is looked at each time: it may

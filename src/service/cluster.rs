@@ -61,12 +61,16 @@ impl Service {
     ) -> Result<ClusterSettings, Error> {
         self.authorize(context, &Required::Admin, Consistency::Linearizable).await?;
         let state = self.authorized_state(context, &Required::Admin, Consistency::Linearizable).await?;
+        let audit = || {
+            let each: Vec<String> = wanted.iter().map(|(name, value)| format!("{name}={value}")).collect();
+            self.audit(context.caller, "change settings", each.join(" "))
+        };
         if let Some(mib) = wanted.get(HISTORY_MIB) {
             // It is another kind of entry in the log, and a request is done whole or not at all.
             if wanted.len() > 1 {
                 return Err(Error::invalid(format!("{HISTORY_MIB} must be set in a request of its own")));
             }
-            self.set_history(context, *mib).await?;
+            audit().end(self.set_history(context, *mib).await)?;
             return Ok(ClusterSettings { history_mib: Some(*mib), ..self.beside_file(state.settings, &state.machine) });
         }
         let present = state.settings.ok_or_else(|| level_too_low("settings can be changed"))?;
@@ -81,13 +85,15 @@ impl Service {
                 why
             })
         })?;
-        match self.act(context.deadline, context.operation(), Act::ChangeSettings(changes)).await? {
+        let audited = audit();
+        let done = self.act(context.deadline, context.operation(), Act::ChangeSettings(changes)).await;
+        audited.end(done.and_then(|done| match done {
             Done::Set { allowed: true, settings } => Ok(self.beside_file(settings, &state.machine)),
             Done::Set { allowed: false, .. } => {
                 Err(Error::invalid("another change came first, and now this one is not allowed"))
             }
             other => Err(Error::unexpected(&other)),
-        }
+        }))
     }
 
     /// Raises the feature level, one at a time, as far as every member supports. Returns the level.
@@ -110,7 +116,14 @@ impl Service {
                 Next::Ready(settings) => settings,
             };
             // If a node has become a member meanwhile, the raise is refused and that node is asked, too.
-            let settings = self.raise_level(context, settings).await?;
+            let audited = self.audit(context.caller, "raise level", format!("to {}", level + 1));
+            let settings = match self.raise_level(context, settings).await {
+                Ok(unchanged) if unchanged.level == level => {
+                    audited.refused();
+                    unchanged
+                }
+                raised => audited.end(raised)?,
+            };
             has_raised |= settings.level > level;
             let is_complete = settings.complete_at() <= self.node.status().borrow().applied;
             log = Common { settings: Some(settings), is_complete };
@@ -162,6 +175,8 @@ impl Service {
             return Err(Unavailable::NoLeader.because("there is no other node that could lead"));
         }
         let successor = |status: &Status| leader_of(status).filter(|leader| *leader != self.about.node);
+        let audited =
+            self.audit(context.caller, "move leader", to.map_or("to any node".into(), |to| format!("to node {to}")));
         loop {
             self.node.hand_over(to.map(|to| Id::from(to as usize)));
             let again = context.deadline.min(Instant::now() + ASK_AGAIN);
@@ -170,7 +185,7 @@ impl Service {
                 (Some(now), Some(to)) if now != to => {
                     return Err(Unavailable::NoLeader.because(format!("node {now} leads now, and not node {to}")));
                 }
-                (Some(now), _) => return Ok(now),
+                (Some(now), _) => return audited.end(Ok(now)),
                 (None, _) if again == context.deadline => {
                     // A node that hangs may still take over once it goes on.
                     let who = to.map_or("no other node took".into(), |to| format!("node {to} did not take"));

@@ -103,6 +103,9 @@ pub(crate) async fn run(service: Service) {
             } else if let Err(error) = service.add_first_token(new.of_node(this_node)).await {
                 waits(&format_args!("the log did not take it, and the node tries again: {error}"));
             } else {
+                service
+                    .audit(None, "change users", format!("make {} an administrator by `node token`", new.user))
+                    .done();
                 let of_disk = file.clone();
                 // `node token` may have left another token meanwhile.
                 let remove =

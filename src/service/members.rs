@@ -3,6 +3,7 @@
 //! A caller names the membership that should result, not the steps to get there ([`Desired`]). So
 //! it is always safe to repeat a request, at any node.
 
+use super::audit::Audited;
 use super::cluster::level_too_low;
 use super::context::{Consistency, Context};
 use super::error::{Error, Unavailable};
@@ -114,6 +115,25 @@ fn is_settled(common: &Common) -> bool {
     common.is_complete && common.settings.as_deref().is_none_or(all_stay)
 }
 
+/// For the audit trail.
+fn in_words(desired: &Desired) -> String {
+    let number = |node: &Id| usize::from(*node);
+    match desired {
+        Desired::Add { rpc, promotion: Promotion::Replaces(old), .. } => {
+            format!("replace node {} by {rpc}", number(old))
+        }
+        Desired::Add { rpc, promotion: Promotion::Never, .. } => format!("add a learner at {rpc}"),
+        Desired::Add { rpc, .. } => format!("add a voter at {rpc}"),
+        Desired::Votes(node) => format!("make node {} a voter", number(node)),
+        Desired::Learns(node) => format!("make node {} a learner", number(node)),
+        Desired::Gone(node) => format!("remove node {}", number(node)),
+        Desired::At { node, rpc, http } => {
+            let [rpc, http] = [rpc, http].map(|address| address.as_deref().unwrap_or("unchanged"));
+            format!("move node {}: rpc {rpc}, http {http}", number(node))
+        }
+    }
+}
+
 impl Service {
     /// The members. With `until_settled` the call waits until they are, or until the deadline.
     pub(crate) async fn members(&self, context: &Context<'_>, until_settled: bool) -> Result<Membership, Error> {
@@ -221,7 +241,8 @@ impl Service {
             (state.applied, Common::of(&state))
         };
         let before = common.settings.clone().ok_or_else(|| level_too_low("members can be changed"))?;
-        let mut has_acted = false;
+        // It begins with the first step that changes something.
+        let mut audited: Option<Audited> = None;
         // A refusal would say that nothing was done.
         let stopped = |has_acted: bool, error: Error| {
             if has_acted { Error::write_unknown(&format!("the change was begun, but then: {error}")) } else { error }
@@ -230,7 +251,10 @@ impl Service {
             let settings = common.settings.as_ref().unwrap_or(&before);
             match desired.next_step(settings, common.is_complete) {
                 Step::Refused(why) => return Err(Error::invalid(why)),
-                Step::Done(node) => return Ok(self.changed(&desired, &before, Some((node, settings)))),
+                Step::Done(node) => {
+                    audited.into_iter().for_each(Audited::done);
+                    return Ok(self.changed(&desired, &before, Some((node, settings))));
+                }
                 Step::Wait if dry_run => return Ok(self.changed(&desired, &before, None)),
                 Step::Wait => {
                     let (mut changes, mut status) = (self.node.common(), self.node.status());
@@ -249,6 +273,7 @@ impl Service {
                     if self.is_removed() {
                         let own = id(self.about.node);
                         if desired == Desired::Gone(own) {
+                            audited.into_iter().for_each(Audited::done);
                             return Ok(self.changed(&desired, &before, Some((own, settings))));
                         }
                         return Err(Error::write_unknown("this node was removed meanwhile; ask another one"));
@@ -273,15 +298,15 @@ impl Service {
                     }
                     // The caller may have been removed during a wait or a probe.
                     let authorized = self.authorize_by_quorum(context, &Required::Admin).await;
-                    authorized.map_err(|error| stopped(has_acted, error))?;
+                    authorized.map_err(|error| stopped(audited.is_some(), error))?;
                     let act = of_replica(act).ok_or_else(|| Error::unexpected(&desired))?;
+                    audited.get_or_insert_with(|| self.audit(context.caller, "change members", in_words(&desired)));
                     self.act_in_temporary_session(context.deadline, act).await?;
-                    has_acted = true;
                 }
             }
             let state = self.applied_state(context.deadline, confirmed).await?;
             let authorized = self.authorize_against(context, &Required::Admin, &state.machine.permissions());
-            authorized.map_err(|error| stopped(has_acted, error))?;
+            authorized.map_err(|error| stopped(audited.is_some(), error))?;
             common = Common::of(&state);
         }
     }

@@ -13,6 +13,7 @@
 //!   the `Error` says which.
 
 mod at_revision;
+mod audit;
 mod auth_cache;
 mod authorization;
 mod backup;
@@ -24,6 +25,8 @@ mod checksum;
 mod cluster;
 mod context;
 mod deduplication;
+#[doc(hidden)]
+pub mod diagnosis;
 mod error;
 pub mod first_token;
 mod idempotency;
@@ -43,6 +46,7 @@ mod status;
 mod streams;
 mod submit;
 mod summary;
+mod survey;
 #[cfg(test)]
 mod tests;
 mod transactions;

@@ -12,6 +12,7 @@ use paxos_runtime::RequestOf;
 use paxos_runtime::cluster::removal::is_credible;
 use paxos_runtime::cluster::{Member, Members};
 use paxos_runtime::machine::PermissionsRecord;
+use paxos_runtime::node::vitals::Vitals;
 use paxos_runtime::node::{ClientAnswer, Common, NodeHandle, Overloaded, Status};
 use paxos_runtime::transport::PeerVersions;
 use stateright::actor::Id;
@@ -69,6 +70,7 @@ impl Node {
         fn status() -> watch::Receiver<Status> = |node| node.status();
         fn common() -> watch::Receiver<Common> = |node| node.common();
         fn permissions() -> watch::Receiver<Option<PermissionsRecord>> = |node| node.permissions();
+        fn vitals() -> Arc<Vitals> = |node| node.vitals();
         fn is_removed() -> bool = |node| node.is_removed();
         fn fenced() -> Option<Arc<str>> = |node| node.fenced();
         fn hand_over(to: Option<Id>) -> () = |node| node.hand_over(to);

@@ -1,6 +1,7 @@
 //! Restores a backup in atomic parts, each of which may be repeated. The rules are those of
 //! [`Restore`]. Entries and the floor are also restored below feature level 2.
 
+use super::audit::Audited;
 use super::context::{Consistency, Context};
 use super::error::{Error, Rejection};
 use super::state::Service;
@@ -16,6 +17,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 /// The most bytes of entries in one batch of a restore. This is enough for one entry with the
 /// longest key and the longest value.
 const RESTORE_BYTES_MAX: usize = VALUE_MAX + KEY_MAX + 512;
+/// What the audit trail calls each part.
+const ACTION: &str = "restore";
 
 /// What became of a batch of keys.
 pub(crate) enum Restored {
@@ -25,6 +28,14 @@ pub(crate) enum Restored {
     Conflict(Record),
 }
 
+fn end_batch(audited: Audited, result: Result<Restored, Error>) -> Result<Restored, Error> {
+    if let Ok(Restored::Conflict(_)) = result {
+        audited.refused();
+        return result;
+    }
+    audited.end(result)
+}
+
 impl Service {
     /// Raises the revision beyond all that the old cluster can have had, of which `revision` is the
     /// last one known. Returns the new revision.
@@ -32,12 +43,12 @@ impl Service {
         #[allow(clippy::disallowed_methods, reason = "the state machine is told the time")]
         let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let clock = i64::try_from(since_1970.as_micros()).unwrap_or(i64::MAX);
-        self.restore_part(context, Restore::Begin { revision, clock }).await
+        self.restore_part(context, "begin", Restore::Begin { revision, clock }).await
     }
 
     /// Grants those of `leases` that the cluster lacks.
     pub(crate) async fn restore_leases(&self, context: &Context<'_>, leases: Vec<(LeaseId, i64)>) -> Result<(), Error> {
-        self.restore_part(context, Restore::Leases(leases)).await.map(drop)
+        self.restore_part(context, &format!("{} leases", leases.len()), Restore::Leases(leases)).await.map(drop)
     }
 
     /// Writes those `records` that the cluster lacks, with their revisions, or none of them.
@@ -63,7 +74,8 @@ impl Service {
             return Err(Rejection::TooLarge.because(format!("the entries are more than {RESTORE_BYTES_MAX} bytes")));
         }
         if entries.len() <= RESTORE_MAX && !self.has_revisions() {
-            match self.restore_released(context, &required, &puts).await {
+            let audited = self.audit(context.caller, ACTION, format!("{} keys", puts.len()));
+            match end_batch(audited, self.restore_released(context, &required, &puts).await) {
                 Err(Error::Outdated) => {}
                 restored => return restored,
             }
@@ -77,15 +89,16 @@ impl Service {
         if floor > FLOOR_MAX {
             return Err(Error::invalid(format!("floor is {floor}, and may be at most {FLOOR_MAX}")));
         }
+        let audit = || self.audit(context.caller, ACTION, format!("the version floor {floor}"));
         if !self.has_revisions() {
-            match self.apply(context, mvcc::Command::RaiseFloor { to: floor }).await {
+            match audit().end(self.apply(context, mvcc::Command::RaiseFloor { to: floor }).await) {
                 Ok(mvcc::Reply::Collected(floor)) => return Ok(floor),
                 Ok(other) => return Err(Error::unexpected(&other)),
                 Err(Error::Outdated) => {}
                 Err(error) => return Err(error),
             }
         }
-        match &self.call(context, Request::Restore(Restore::Floor(floor)), None).await?.result {
+        match &audit().end(self.call(context, Request::Restore(Restore::Floor(floor)), None).await)?.result {
             Ok(Response::Floor(floor)) => Ok(*floor),
             other => Err(Error::unexpected(other)),
         }
@@ -103,13 +116,19 @@ impl Service {
         let users = self.authorize_by_quorum(context, &Required::Write(KeyRange::all())).await?;
         let differs = |new: &&Account| users.all().iter().any(|old| old.name == new.name && old.account != **new);
         let kept = accounts.iter().filter(differs).map(|account| account.name.clone()).collect();
-        self.restore_part(context, Restore::Users { accounts, enforced, secret: random_text().into() }).await?;
+        let named = |it: &Account| {
+            format!("{}{}", it.name, if Required::Admin.is_granted_by(&it.permissions) { " (admin)" } else { "" })
+        };
+        let names: Vec<String> = accounts.iter().map(named).collect();
+        let what = format!("end, with the users [{}], enforced: {enforced}", names.join(", "));
+        self.restore_part(context, &what, Restore::Users { accounts, enforced, secret: random_text().into() }).await?;
         Ok(kept)
     }
 
     /// Restores a part that has no result, and returns the revision after it.
-    async fn restore_part(&self, context: &Context<'_>, part: Restore) -> Result<Revision, Error> {
-        let returned = self.call(context, Request::Restore(part), None).await?;
+    async fn restore_part(&self, context: &Context<'_>, what: &str, part: Restore) -> Result<Revision, Error> {
+        let audited = self.audit(context.caller, ACTION, what);
+        let returned = audited.end(self.call(context, Request::Restore(part), None).await)?;
         match &returned.result {
             Ok(Response::Done) => Ok(returned.revision),
             other => Err(Error::unexpected(other)),
@@ -118,6 +137,11 @@ impl Service {
 
     /// Restores a part that has `count` keys.
     async fn restore_keys(&self, context: &Context<'_>, part: Restore, count: usize) -> Result<Restored, Error> {
+        let audited = self.audit(context.caller, ACTION, format!("{count} keys"));
+        end_batch(audited, self.write_batch(context, part, count).await)
+    }
+
+    async fn write_batch(&self, context: &Context<'_>, part: Restore, count: usize) -> Result<Restored, Error> {
         let written = match &self.call(context, Request::Restore(part), None).await?.result {
             Ok(Response::Restored { written, .. }) => *written as usize,
             Ok(Response::Conflict(present)) => return Ok(Restored::Conflict(present.clone())),

@@ -1,10 +1,12 @@
 //! What all operations of one node share.
 
+use super::audit::Denials;
 use super::auth_cache::AuthCache;
 use super::deduplication::Tables;
 use super::idempotency::{FinalNames, TablesGone};
 use super::node::Node;
 use super::streams::Streams;
+use super::survey::Survey;
 use super::watches::Watches;
 use metrics_exporter_prometheus::PrometheusHandle;
 use paxos_model::replica::Options;
@@ -88,6 +90,10 @@ pub struct Service {
     pub(crate) tls: Option<Arc<Tls>>,
     /// Whether users can authenticate with certificates at this node.
     pub(crate) takes_certificates: bool,
+    /// Whether other hosts can reach one of its ports.
+    pub(crate) is_exposed: bool,
+    pub(super) survey: Arc<Survey>,
+    pub(super) denials: Arc<Denials>,
     /// The permissions of the applied state.
     pub(super) permissions: watch::Receiver<Option<PermissionsRecord>>,
     /// `None` if this service enforces no permissions.
@@ -166,6 +172,9 @@ impl Service {
             transport: None,
             tls: None,
             takes_certificates: false,
+            is_exposed: false,
+            survey: Arc::default(),
+            denials: Arc::default(),
             auth: None,
             file: Arc::new(Settings::of_file(&Configuration::of_voters(1), &Options::default())),
             stop,

@@ -1,8 +1,10 @@
 //! What a node says about itself: its readiness, its status and its metrics.
 
 use super::context::{Consistency, Context};
+use super::diagnosis::status::Vitals;
 use super::error::{Error, Unavailable};
 use super::state::{About, Service};
+use futures_util::future::OptionFuture;
 use paxos_model::mvcc::{Required, Revision};
 use paxos_model::replica::settings::Settings;
 use paxos_runtime::cluster::Member;
@@ -37,6 +39,11 @@ pub(crate) struct NodeStatus {
     pub(crate) about: Arc<About>,
     pub(crate) replica: Status,
     pub(crate) members: BTreeMap<u64, Member>,
+    pub(crate) cluster_id: Option<u64>,
+    pub(crate) highest_level: u32,
+    pub(crate) voters: Vec<u64>,
+    /// `None` unless they were asked for.
+    pub(crate) vitals: Option<Vitals>,
     /// The peers whose stores it refuses, and why.
     pub(crate) refuses: Vec<(u64, String)>,
     /// The peers that refuse its store.
@@ -92,18 +99,31 @@ impl Service {
         Err(kind.because(format!("not ready: {why}")))
     }
 
-    pub(crate) async fn status(&self, context: &Context<'_>) -> Result<NodeStatus, Error> {
+    pub(crate) async fn status(&self, context: &Context<'_>, with_vitals: bool) -> Result<NodeStatus, Error> {
         // The disk may be slow, so the caller is looked at both before and after it.
         self.authorize(context, &Required::Health, Consistency::Local).await?;
-        let (store_bytes, revisions) = tokio::join!(bytes_on_disk(&self.about.data), self.revisions());
-        let look = || {
+        self.authorized_look(context, &Required::Health, self.own_status(with_vitals).await).await
+    }
+
+    /// Waits for the disk and the node loop. The function that it returns reads the rest at once.
+    pub(super) async fn own_status(&self, with_vitals: bool) -> impl Fn() -> NodeStatus {
+        let probe = OptionFuture::from(with_vitals.then(|| self.exercise()));
+        let (store_bytes, revisions, probed) = tokio::join!(bytes_on_disk(&self.about.data), self.revisions(), probe);
+        move || {
             // A statement of its own ends the borrow. A second one would wait behind the node loop,
             // which waits for the first.
             let replica = self.node.status().borrow().clone();
+            let settings = self.node.common().borrow().settings.clone();
+            let members = self.members.of(settings.as_deref());
+            let votes = |node: &u64| settings.as_ref().is_none_or(|it| it.latest().is_voter((*node as usize).into()));
             NodeStatus {
                 about: self.about.clone(),
                 replica,
-                members: self.members.all(),
+                voters: members.keys().copied().filter(votes).collect(),
+                members,
+                highest_level: self.highest_level(),
+                cluster_id: self.cluster_id(),
+                vitals: probed.map(|()| self.vitals()),
                 refuses: self.refused_stores.of_peers(self.about.node),
                 refused_by: self.refused_by(),
                 removed: self.is_removed(),
@@ -111,8 +131,7 @@ impl Service {
                 store_bytes,
                 revisions,
             }
-        };
-        self.authorized_look(context, &Required::Health, look).await
+        }
     }
 
     async fn revisions(&self) -> Option<Revisions> {
@@ -137,12 +156,29 @@ impl Service {
         }
     }
 
+    fn tell_quorum(&self, replica: &Status, voters: &[u64]) {
+        let (own, peers) = (self.about.node, self.node.vitals().read().peers);
+        let is_heard = |voter: &&u64| **voter == own || peers.iter().any(|peer| peer.node == **voter && !peer.silent);
+        let tolerated = match replica.leader {
+            _ if self.is_excluded() => -1.0,
+            None => -1.0,
+            Some(_) if replica.role == "leader" => {
+                voters.iter().filter(is_heard).count().saturating_sub(voters.len() / 2 + 1) as f64
+            }
+            // A follower hears only the leader.
+            Some(_) => f64::NAN,
+        };
+        ::metrics::gauge!("paxos_failures_tolerated", "node" => own.to_string()).set(tolerated);
+        ::metrics::gauge!("paxos_voters", "node" => own.to_string()).set(voters.len() as f64);
+    }
+
     /// The metrics of this process, as the installed recorder renders them.
     pub(crate) async fn metrics(&self, context: &Context<'_>) -> Result<String, Error> {
-        let NodeStatus { about, replica, members, refuses, fenced, store_bytes, revisions, .. } =
-            self.status(context).await?;
+        let NodeStatus { about, replica, members, voters, refuses, fenced, store_bytes, revisions, .. } =
+            self.status(context, false).await?;
         gauges::tell_node(about.node, &replica, self.node.queued(), store_bytes);
         self.tell_store(revisions);
+        self.tell_quorum(&replica, &voters);
         metrics::tell_fenced(about.node, fenced.is_some());
         // The gauge of a removed peer must not keep its last value.
         let peers = members.keys().copied().chain(self.refused_stores.ever_refused());

@@ -58,6 +58,28 @@ pub(crate) enum Token {
     None,
 }
 
+/// For the audit trail, without the hash of a token.
+fn in_words(change: &UserChange) -> String {
+    match change {
+        UserChange::Set { name, permissions, token } => {
+            let listed = |all: &Vec<Permission>| all.iter().map(Permission::to_string).collect::<Vec<_>>().join(" ");
+            let permissions = permissions.as_ref().map(|all| format!(" with the permissions [{}]", listed(all)));
+            let token = match token {
+                TokenChange::Replace(_) => ", and replace its tokens",
+                TokenChange::Add(_) => ", and add a token",
+                TokenChange::DropOld => ", and drop its old token",
+                TokenChange::None => ", without a token",
+                _ => "",
+            };
+            format!("set {name}{}{token}", permissions.unwrap_or_default())
+        }
+        UserChange::Remove(name) => format!("remove {name}"),
+        UserChange::RemoveAll => "remove all users".into(),
+        UserChange::Enforce(enforced) => format!("enforce permissions: {enforced}"),
+        _ => "another change".into(),
+    }
+}
+
 impl Service {
     /// All users, and whether their permissions are enforced.
     pub(crate) async fn users(&self, context: &Context<'_>) -> Result<Arc<Users>, Error> {
@@ -114,6 +136,18 @@ impl Service {
         change: UserChange,
     ) -> Result<(Option<Account>, Progress), Error> {
         self.authorize(context, &Required::Admin, Consistency::Linearizable).await?;
+        let audited = self.audit(context.caller, "change users", in_words(&change));
+        match self.make_user_change(context, change).await {
+            unknown @ Ok((_, Progress::Unknown(_))) => unknown,
+            result => audited.end(result),
+        }
+    }
+
+    async fn make_user_change(
+        &self,
+        context: &Context<'_>,
+        change: UserChange,
+    ) -> Result<(Option<Account>, Progress), Error> {
         let name = match &change {
             UserChange::Set { name, .. } | UserChange::Remove(name) => name.clone(),
             _ => Arc::default(),

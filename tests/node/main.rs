@@ -8,6 +8,7 @@
 #![allow(clippy::disallowed_types, reason = "tests play clients and peers over real sockets")]
 
 mod addresses;
+mod audit;
 mod authorization;
 mod background;
 mod backup;
@@ -16,6 +17,7 @@ mod certificates;
 mod clients;
 mod cluster;
 mod damaged_stores;
+mod doctor;
 mod etcd;
 mod fire;
 mod founding;

@@ -21,13 +21,13 @@ fn kind(kind: Kind) -> &'static str {
     }
 }
 
-fn metrics(cluster: &Cluster, node: usize) -> String {
+pub(crate) fn metrics(cluster: &Cluster, node: usize) -> String {
     let answer = until("metrics", || cluster.ask(node, "GET", "/metrics", None).filter(|answer| answer.status == 200));
     answer.body.as_str().expect("text").to_owned()
 }
 
 /// The value of one sample in the text of all metrics.
-fn sample(text: &str, name: &str) -> Option<f64> {
+pub(crate) fn sample(text: &str, name: &str) -> Option<f64> {
     text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
 }
 
@@ -102,13 +102,40 @@ fn every_counter_is_there_from_the_first_scrape() {
         assert!(text.contains(&format!("# TYPE {} counter\n", metric.name)), "there is no {}", metric.name);
     }
     for kind in paxos::http::ROUTES.iter().map(|route| route.kind).chain(["other"]) {
-        for outcome in ["done", "conflict", "refused", "unknown", "error", "malformed"] {
+        for outcome in ["done", "conflict", "refused", "unknown", "error", "malformed", "denied"] {
             let name = format!("paxos_http_requests_total{{kind=\"{kind}\",outcome=\"{outcome}\"}}");
             assert_eq!(sample(&text, &name), Some(0.0), "{name}");
         }
     }
     for (reason, _) in DROP_REASONS {
         assert!(sample(&text, &format!("paxos_dropped_total{{reason=\"{reason}\"}}")).is_some(), "{reason}");
+    }
+}
+
+#[test]
+fn the_dashboard_and_the_alerts_use_only_metrics_and_labels_of_the_node() {
+    let dashboard: Value =
+        serde_json::from_str(include_str!("../../packaging/monitoring/dashboard.json")).expect("JSON");
+    let targets =
+        dashboard["panels"].as_array().expect("panels").iter().flat_map(|it| it["targets"].as_array().unwrap());
+    let of_panels =
+        targets.map(|it| format!("{} {}", it["expr"].as_str().unwrap(), it["legendFormat"].as_str().unwrap_or("")));
+    let rules = include_str!("../../packaging/monitoring/alerts.yml").split("expr:").skip(1);
+    let of_rules = rules.map(|rule| rule.split("labels:").next().unwrap().to_owned());
+    let of_prometheus = "and by count changes for group_left histogram_quantile ignoring increase instance job le max \
+        min offset on rate sum up without";
+    for query in of_panels.chain(of_rules) {
+        let unquoted =
+            query.split('"').step_by(2).flat_map(|part| part.split(|c: char| !c.is_alphanumeric() && c != '_'));
+        let words: Vec<_> = unquoted.filter(|word| word.starts_with(char::is_alphabetic)).collect();
+        let mut known: Vec<String> = of_prometheus.split(' ').map(String::from).collect();
+        for metric in METRICS {
+            let series = format!("{}{}", metric.name, if metric.kind == Kind::Histogram { "_bucket" } else { "" });
+            if words.contains(&&*series) {
+                known.extend(metric.labels.split(", ").map(String::from).chain([series]));
+            }
+        }
+        assert_eq!(words.iter().find(|word| !known.iter().any(|it| it == *word)), None, "{query}");
     }
 }
 

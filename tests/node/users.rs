@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 /// A client of node 0.
 pub(crate) struct Client<'a> {
     cluster: &'a Cluster,
-    token: String,
+    pub(crate) token: String,
 }
 
 impl<'a> Client<'a> {

@@ -3,13 +3,13 @@
 
 use super::call::Call;
 use super::messages::{AuthStatusResponse, AuthenticateRequest, AuthenticateResponse, Empty};
-use super::status::{Code, Status};
+use super::status::{Code, Status, WRONG_PASSWORD};
 
 pub(super) async fn authenticate(call: &Call, request: AuthenticateRequest) -> Result<AuthenticateResponse, Status> {
     let known = call.service().is_token_of(&call.context(), &request.name, &request.password).await?;
     match known.value {
         Some(true) => Ok(AuthenticateResponse { header: call.header(known.revision), token: request.password }),
-        Some(false) => Err(Code::InvalidArgument.of("etcdserver: authentication failed, invalid user ID or password")),
+        Some(false) => Err(WRONG_PASSWORD),
         None => Err(Code::FailedPrecondition.of("etcdserver: authentication is not enabled")),
     }
 }

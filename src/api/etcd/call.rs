@@ -15,6 +15,7 @@ use hyper::http::HeaderMap;
 use metrics::{Counter, Histogram};
 use paxos_model::mvcc::Revision;
 use paxos_runtime::tls::ClientCertificate;
+use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -61,6 +62,7 @@ impl Api {
 /// What the connection says about each of its calls.
 #[derive(Clone)]
 pub(in crate::api) struct Client {
+    pub(in crate::api) address: SocketAddr,
     pub(in crate::api) certificate: Option<ClientCertificate>,
     pub(in crate::api) is_encrypted: bool,
     /// Whether the node closes the connection when the certificate expires or is revoked.
@@ -111,7 +113,7 @@ impl Call {
             certificate: client.certificate.clone().filter(|_| client.reconnects),
             api,
             is_encrypted: client.is_encrypted,
-            caller: Caller::new(credentials),
+            caller: Caller::new(credentials).at(Some(client.address)),
             deadline: text("grpc-timeout").and_then(|text| Instant::now().checked_add(parse_timeout(&text)?)),
             needs_leader: text("hasleader").or_else(|| text("grpc-metadata-hasleader")).is_some_and(|it| it == "true"),
         }
@@ -150,6 +152,12 @@ impl Call {
         Inbox::new(source, if is_stream { Instant::now() + IDLE_TIMEOUT } else { self.context().deadline })
     }
 
+    pub(super) fn note_if_denied(&self, path: &str, error: &Status) {
+        if error.is_denial() {
+            self.service().note_denied(&self.caller, path, &error.message);
+        }
+    }
+
     /// Answers the call, and counts it. Returns whether the client must connect again.
     pub(super) async fn run(&self, method: &Method, inbox: &mut Inbox, outbox: Outbox) -> bool {
         let begun = Instant::now();
@@ -158,6 +166,9 @@ impl Call {
             () = outbox.closed() => Err(CLIENT_GONE),
             result = self.answer(method, inbox, &outbox) => result,
         };
+        if let Err(error) = &result {
+            self.note_if_denied(method.path, error);
+        }
         // A client reads its renewed certificate only for a new connection.
         let must_reconnect = result == Err(NO_CREDENTIALS) && self.has_lost_certificate();
         let result = if must_reconnect { Err(LOST_CERTIFICATE) } else { result };
@@ -167,7 +178,9 @@ impl Call {
                 Err(error) => calls_with(error.outcome()).increment(1),
             }
             if method.shape == Shape::Unary {
-                SECONDS.record(begun.elapsed());
+                let time = begun.elapsed();
+                SECONDS.record(time);
+                self.service().count_request(result.as_ref().map_or_else(Status::outcome, |()| "done"), time);
             }
         }
         outbox.finish(result).await;

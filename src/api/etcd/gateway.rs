@@ -72,7 +72,10 @@ pub(in crate::api) async fn answer(
 ) -> HttpResponse {
     let method = match method_of(&api, &request) {
         Ok(method) => method,
-        Err(error) => return failure(error, false),
+        Err(error) => {
+            Call::new(api, &client, request.headers()).note_if_denied("POST /v3", &error);
+            return failure(error, false);
+        }
     };
     let (waits, is_stream) = match method.shape {
         Shape::Unary => (false, false),

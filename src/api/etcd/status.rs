@@ -40,6 +40,8 @@ pub(super) const LEASE_NOT_FOUND: Status = Code::NotFound.of("etcdserver: reques
 pub(super) const MEMBER_NOT_FOUND: Status = Code::NotFound.of("etcdserver: member not found");
 pub(super) const COMPACTED: Status = Code::OutOfRange.of("etcdserver: mvcc: required revision has been compacted");
 pub(super) const NO_CREDENTIALS: Status = Code::InvalidArgument.of("etcdserver: user name is empty");
+pub(super) const WRONG_PASSWORD: Status =
+    Code::InvalidArgument.of("etcdserver: authentication failed, invalid user ID or password");
 /// Nobody receives it.
 pub(super) const CLIENT_GONE: Status = Code::Unknown.of("the client is gone");
 
@@ -69,9 +71,15 @@ impl Code {
 }
 
 impl Status {
+    pub(super) fn is_denial(&self) -> bool {
+        matches!(self.code, Code::Unauthenticated | Code::PermissionDenied)
+            || [NO_CREDENTIALS, WRONG_PASSWORD].contains(self)
+    }
+
     /// The label `outcome` of the metrics.
     pub(super) fn outcome(&self) -> &'static str {
         match self.code {
+            _ if self.is_denial() => "denied",
             _ if *self == OUTCOME_UNKNOWN => "unknown",
             Code::Unavailable | Code::ResourceExhausted => "refused",
             Code::DeadlineExceeded => "unknown",

@@ -98,7 +98,11 @@ pub(super) async fn watch(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Re
 fn reason(call: &Call, error: Error) -> Result<String, Status> {
     let cancels = matches!(error, Error::Rejected(..) | Error::Store(_)) && !call.has_lost_certificate();
     let status = Status::from(error);
-    if cancels { Ok(format!("rpc error: code = {:?} desc = {}", status.code, status.message)) } else { Err(status) }
+    if !cancels {
+        return Err(status);
+    }
+    call.note_if_denied("/etcdserverpb.Watch/Watch", &status);
+    Ok(format!("rpc error: code = {:?} desc = {}", status.code, status.message))
 }
 
 impl Stream<'_> {

@@ -48,9 +48,11 @@ pub(super) async fn serve(
     etcd: Arc<Api>,
     connection: Connection,
 ) {
-    let Connection { mut stream, certificate, activity, beyond, lacks_tls, idle_timeout, mut stop } = connection;
+    let Connection { mut stream, address, certificate, activity, beyond, lacks_tls, idle_timeout, mut stop } =
+        connection;
     let activity = &*activity;
     let client = Client {
+        address,
         certificate: certificate.clone(),
         is_encrypted: matches!(stream, Secured::Encrypted(_)),
         reconnects: false,
@@ -81,8 +83,9 @@ pub(super) async fn serve(
     let service = service_fn(|mut request: Request<Incoming>| {
         // The target of a `CONNECT` has no path, and warp panics without one.
         if request.uri().path_and_query().is_none() {
-            *request.uri_mut() = Uri::from_static("/");
+            *request.uri_mut() = Uri::from_static("*");
         }
+        request.extensions_mut().insert(address);
         if let Some(certificate) = &certificate {
             request.extensions_mut().insert(certificate.clone());
         }

@@ -24,6 +24,7 @@ mod browsers;
 mod cluster;
 mod conditions;
 mod connection;
+mod console;
 mod encoding;
 mod errors;
 mod keys;

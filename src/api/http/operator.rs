@@ -58,17 +58,35 @@ pub(super) async fn metrics(service: &Service, request: &HttpRequest, _: &str) -
 
 /// `GET /status`: the state of this node, as of its latest step.
 pub(super) async fn status(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+    request.allow_parameters(&["vitals"])?;
+    Ok(json_of(200, &status_body(service.status(&request.context(), request.flag("vitals")?).await?)))
+}
+
+/// `GET /diagnosis`: what is wrong with the cluster, as far as this node can find out.
+pub(super) async fn diagnosis(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&[])?;
-    let NodeStatus { about, replica, members, refuses, refused_by, removed, fenced, store_bytes, revisions } =
-        service.status(&request.context()).await?;
+    let mut body = json!(service.diagnose(&request.context(), status_body).await?);
+    body["node"] = service.number().into();
+    Ok(json_of(200, &body))
+}
+
+fn status_body(status: NodeStatus) -> Value {
+    let NodeStatus { about, replica, members, refuses, refused_by, removed, fenced, store_bytes, revisions, .. } =
+        status;
+    let learner = members.contains_key(&about.node) && !status.voters.contains(&about.node);
     let refuses: Vec<Value> = refuses.iter().map(|(peer, why)| json!({"node": peer, "why": why})).collect();
-    let member = |(number, member): (u64, Member)| json!({"node": number, "rpc": member.rpc, "store": member.store});
+    let member = |(number, member): (u64, Member)| {
+        let votes = status.voters.contains(&number);
+        json!({"node": number, "rpc": member.rpc, "store": member.store, "votes": votes})
+    };
     let members: Vec<Value> = members.into_iter().map(member).collect();
-    let body = json!({
+    let mut body = json!({
         "node": about.node,
         "cluster": about.cluster,
+        "cluster_id": status.cluster_id.map(|id| format!("{id:x}")),
         "store": about.store,
         "role": replica.role,
+        "learner": learner,
         "leader": replica.leader.map(usize::from),
         "ballot": replica.ballot.to_string(),
         "decided": replica.decided,
@@ -78,7 +96,7 @@ pub(super) async fn status(service: &Service, request: &HttpRequest, _: &str) ->
         "revision": revisions.map(|revisions| revisions.present),
         "compacted": revisions.map(|revisions| revisions.compacted),
         "version": env!("CARGO_PKG_VERSION"),
-        "level": {"present": replica.level, "supported": service.highest_level()},
+        "level": {"present": replica.level, "supported": status.highest_level},
         "protocol": {"digest": checked_build::DIGEST, "checked": checked_build::CHECKED},
         "scopes": {"checked": checked_build::SCOPES_CHECKED, "total": checked_build::SCOPES_TOTAL},
         "members": members,
@@ -96,5 +114,8 @@ pub(super) async fn status(service: &Service, request: &HttpRequest, _: &str) ->
             "store_bytes": store_bytes,
         },
     });
-    Ok(json_of(200, &body))
+    if let Some(vitals) = status.vitals {
+        body["vitals"] = json!(vitals);
+    }
+    body
 }

@@ -18,6 +18,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -112,9 +113,13 @@ pub(super) fn read_request(
         .and(query)
         .and(warp::header::headers_cloned())
         .and(warp::body::stream())
-        .and(warp::ext::optional().map(move |certificate| (certificate, free_bytes.clone())))
+        .and(
+            warp::ext::optional()
+                .and(warp::ext::optional())
+                .map(move |certificate, from| (certificate, from, free_bytes.clone())),
+        )
         .then(move |method, path: FullPath, query: String, headers: HeaderMap, body, more| async move {
-            let (certificate, free_bytes): (Option<ClientCertificate>, Arc<Semaphore>) = more;
+            let (certificate, from, free_bytes): (Option<ClientCertificate>, Option<SocketAddr>, Arc<Semaphore>) = more;
             let received = Instant::now();
             let path = path.as_str().to_owned();
             let has_key = || query.split('&').any(|pair| pair.split('=').next() == Some(KEY));
@@ -148,7 +153,7 @@ pub(super) fn read_request(
                 deadline,
                 names_key,
                 has_special_headers,
-                caller: Caller::new(credentials),
+                caller: Caller::new(credentials).at(from),
                 bad_credentials,
                 query,
                 headers,

@@ -1,7 +1,7 @@
-//! Builds the responses to clients. Every body is JSON, including errors; only `/metrics` answers
-//! in text. Responses forbid caching, since the next answer to the same request may differ.
+//! Builds the responses to clients. Every body is JSON, including errors; only `/metrics` and the
+//! console are text. Responses forbid caching, since the next answer to a request may differ.
 
-use super::errors::{ErrorCode, HttpError, entity_tag};
+use super::errors::{HttpError, entity_tag};
 use crate::api::budget::{self, BYTES_MAX};
 use crate::service::Error;
 use bytes::Bytes;
@@ -108,9 +108,6 @@ pub(super) fn is_endless(response: &HttpResponse) -> bool {
 impl HttpError {
     /// The response that tells a client of this error.
     pub(super) fn into_response(self) -> HttpResponse {
-        if self.code == ErrorCode::Unauthorized || self.code == ErrorCode::Forbidden {
-            metrics::counter!("paxos_http_denied_total").increment(1);
-        }
         let mut response = response(self.code.status(), "application/json", self.body());
         if let Some((name, value)) = self.header.map(|header| *header) {
             let value = HeaderValue::try_from(value).expect("methods and versions are valid in a header");

@@ -11,7 +11,9 @@ use super::conditions::refuse_unsupported;
 use super::errors::{ErrorCode, HttpError};
 use super::request::{self, HttpRequest};
 use super::response::{self, Handled, HttpResponse};
-use super::{backup, cluster, keys, leases, members, operator, ranges, sessions, transactions, users, watches};
+use super::{
+    backup, cluster, console, keys, leases, members, operator, ranges, sessions, transactions, users, watches,
+};
 use crate::api::etcd;
 use crate::service::Service;
 use hyper::body::Body;
@@ -87,6 +89,9 @@ pub const ROUTES: &[Route] = &[
     route(USER_PATH, &["PUT"], "operator", Access::Admin, boxed!(users::set)),
     route(USER_PATH, &["DELETE"], "operator", Access::Admin, boxed!(users::remove)),
     route("/restore", &["POST"], "restore", Access::Restore, boxed!(backup::restore)),
+    route("/diagnosis", &["GET"], "operator", Access::Health, boxed!(operator::diagnosis)),
+    route("/", &["GET"], "operator", Access::Public, boxed!(console::page)),
+    route("/console/{name}", &["GET"], "operator", Access::Public, boxed!(console::file)),
 ];
 
 const fn route(
@@ -180,10 +185,23 @@ async fn answer(service: &Service, request: &HttpRequest, route: &Route, rest: &
     (route.handler)(service, request, rest).await
 }
 
-/// The label `outcome` of the metrics.
+/// Why the caller was denied, if that is what `answer` says. The message may have a key.
+fn denial(answer: &Handled) -> Option<&'static str> {
+    let error = answer.as_ref().err()?;
+    let codes = [ErrorCode::Unauthorized, ErrorCode::Forbidden, ErrorCode::ForeignPage];
+    codes.into_iter().find(|code| error.code == *code).map(ErrorCode::name)
+}
+
+/// Whether a request reads or writes data, and does not wait for a change.
+fn is_traffic(kind: &str, request: &HttpRequest) -> bool {
+    !matches!(kind, "operator" | "backup" | OTHER) && !matches!(request.parameter("wait_ver_gt"), Ok(Some(_)))
+}
+
+/// The label `outcome` of the metrics. A 403 counts as `denied` only if it is a [`denial`].
 pub(super) fn outcome(status: u16) -> &'static str {
     match status {
         200 | 304 => "done",
+        401 => "denied",
         409 | 412 => "conflict",
         503 => "refused",
         504 => "unknown",
@@ -195,7 +213,7 @@ pub(super) fn outcome(status: u16) -> &'static str {
 /// All pairs of the labels `kind` and `outcome`, used to initialize the request counters to 0.
 pub(crate) fn counted() -> impl Iterator<Item = (&'static str, &'static str)> {
     let kinds: BTreeSet<&str> = ROUTES.iter().map(|route| route.kind).chain([OTHER, etcd::KIND]).collect();
-    kinds.into_iter().flat_map(|kind| [200, 400, 409, 500, 503, 504].map(|status| (kind, outcome(status))))
+    kinds.into_iter().flat_map(|kind| [200, 400, 401, 409, 500, 503, 504].map(|status| (kind, outcome(status))))
 }
 
 /// A warp filter that answers every request, and counts it.
@@ -207,12 +225,26 @@ pub(super) fn routes(service: Service) -> impl Filter<Extract = (HttpResponse,),
         let service = service.clone();
         async move {
             let (kind, answer) = match find(&request.method, &request.path, request.names_key) {
-                Ok((route, rest)) => (route.kind, answer(&service, &request, route, rest).await),
+                Ok((route, rest)) => {
+                    let answer = answer(&service, &request, route, rest).await;
+                    if let Some(why) = denial(&answer) {
+                        service.note_denied(
+                            request.context().caller,
+                            &format!("{} {}", request.method, route.path),
+                            why,
+                        );
+                    }
+                    (route.kind, answer)
+                }
                 Err((error, kind)) => (kind, Err(error)),
             };
+            let is_denied = denial(&answer).is_some();
             let response = answer.unwrap_or_else(HttpError::into_response);
             let response = response::or_no_room(response, request.is_read());
-            let outcome = outcome(response.status().as_u16());
+            let outcome = if is_denied { "denied" } else { outcome(response.status().as_u16()) };
+            if is_traffic(kind, &request) {
+                service.count_request(outcome, request.received.elapsed());
+            }
             metrics::counter!("paxos_http_requests_total", "kind" => kind, "outcome" => outcome).increment(1);
             metrics::histogram!("paxos_http_request_seconds", "kind" => kind).record(request.received.elapsed());
             // The length of a stream is not known yet: each counts the bytes that it sends.

@@ -16,6 +16,7 @@ use paxos_runtime::addresses::Listeners;
 use paxos_runtime::telemetry::log_throttle;
 use paxos_runtime::tls::{ClientCertificate, Secured, Tls, Welcomed, of_io};
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -44,6 +45,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// A connection of a client, after its handshake.
 pub(super) struct Connection {
     pub(super) stream: Secured<WriteTimeout<ClientSocket>>,
+    pub(super) address: SocketAddr,
     pub(super) certificate: Option<ClientCertificate>,
     /// The API reports here when it answers a request, so that only idle connections are evicted.
     pub(super) activity: Arc<ConnectionActivity>,
@@ -73,15 +75,15 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
             stream = listeners.accept() => stream,
             () = stopped(&mut stop) => break,
         };
-        let stream = match stream {
-            Ok((stream, _)) => stream,
+        let (stream, address) = match stream {
+            Ok(accepted) => accepted,
             Err(error) => {
                 log_throttle::warn("cannot take a client's connection", "accept", error);
                 sleep(ACCEPT_PAUSE).await;
                 continue;
             }
         };
-        let accepted = Accepted { stream, tls: tls.clone(), stop: stop.clone(), registered: open.register() };
+        let accepted = Accepted { stream, address, tls: tls.clone(), stop: stop.clone(), registered: open.register() };
         let api = api.clone();
         if let Ok(permit) = free.clone().try_acquire_owned() {
             tokio::spawn(accepted.serve_within(permit, api));
@@ -115,6 +117,7 @@ pub(super) async fn stopped(stop: &mut watch::Receiver<bool>) {
 /// A connection before its handshake.
 struct Accepted {
     stream: TcpStream,
+    address: SocketAddr,
     tls: Option<Arc<Tls>>,
     stop: watch::Receiver<bool>,
     registered: Registered,
@@ -129,7 +132,7 @@ impl Accepted {
     }
 
     async fn serve<F: Future<Output = ()>>(self, beyond: Option<usize>, api: impl Fn(Connection) -> F) {
-        let Accepted { stream, tls, mut stop, registered } = self;
+        let Accepted { stream, address, tls, mut stop, registered } = self;
         let activity = registered.activity.clone();
         let idle_timeout = if beyond.is_some() { BEYOND_IDLE_TIMEOUT } else { IDLE_TIMEOUT };
         let stream = WriteTimeout::new(ClientSocket::new(stream, activity.clone()), WRITE_TIMEOUT);
@@ -154,6 +157,6 @@ impl Accepted {
             }
         };
         let certificate = tls.as_ref().and_then(|tls| ClientCertificate::of(tls, &stream));
-        api(Connection { stream, certificate, activity, beyond, lacks_tls, idle_timeout, stop }).await;
+        api(Connection { stream, address, certificate, activity, beyond, lacks_tls, idle_timeout, stop }).await;
     }
 }

@@ -83,6 +83,7 @@ Examples:
   kv watch --prefix user/          prints every change of these keys
   kv lock backup -- ./backup.sh    runs a command while it holds a lock
   kv status --table                shows all nodes
+  kv doctor                        says what is wrong with the cluster
   kv backup store.ndjson           saves everything
 
 kv help COMMAND says more about a command.";
@@ -206,6 +207,14 @@ pub(crate) enum Task {
         /// Prints that table with each node's feature level, revision and oldest revision.
         #[arg(long)]
         wide: bool,
+    },
+    /// Asks all nodes, and prints what is wrong and what to do, the worst first.
+    ///
+    /// The exit status is 1 if there is a critical finding or a warning.
+    Doctor {
+        /// Prints the whole diagnosis as one line of JSON.
+        #[arg(long)]
+        json: bool,
     },
     /// Prints the entry of a key now, and again whenever it changes.
     ///

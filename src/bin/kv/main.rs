@@ -8,6 +8,7 @@ mod arguments;
 mod backup;
 mod cli;
 mod cluster;
+mod doctor;
 mod etcd;
 mod etcd_cursor;
 mod import;
@@ -74,6 +75,7 @@ fn run(store: &Store, command: Task) -> Result<(), Exit> {
         Task::Lock(task) => return lock::run(store, &task),
         Task::Status { table, wide } if table || wide || io::stdout().is_terminal() => status::table(client, wide),
         Task::Status { .. } => status::lines(client),
+        Task::Doctor { json } => return doctor::run(client, json),
         Task::Backup { file, force } => {
             let summary = backup::backup(client, &file, force)?.to_string();
             if backup::is_standard_output(&file) {

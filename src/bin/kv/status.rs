@@ -14,7 +14,12 @@ const COLUMNS: [&str; 8] = ["node", "address", "role", "leader", "decided", "app
 const WIDE_COLUMNS: [&str; 3] = ["level", "revision", "compacted"];
 
 /// Sends `GET path` to one node.
-fn ask(client: &Client, endpoint: &Endpoint, path: &str, expected: fn(&Value) -> bool) -> Result<Value, String> {
+pub(crate) fn ask(
+    client: &Client,
+    endpoint: &Endpoint,
+    path: &str,
+    expected: fn(&Value) -> bool,
+) -> Result<Value, String> {
     let mut request = client.request("GET", path, expected);
     request.timeout_ms = client.timeout_ms.min(STATUS_MS);
     endpoint.ask(&request).map_err(|failure| match failure {
@@ -28,7 +33,7 @@ fn ask(client: &Client, endpoint: &Endpoint, path: &str, expected: fn(&Value) ->
 }
 
 /// Calls `question` for all of `asked` in parallel.
-fn ask_all<A: Sync, T: Send>(asked: &[A], question: impl Fn(&A) -> T + Sync) -> Vec<T> {
+pub(crate) fn ask_all<A: Sync, T: Send>(asked: &[A], question: impl Fn(&A) -> T + Sync) -> Vec<T> {
     let question = &question;
     thread::scope(|scope| {
         let answers: Vec<_> = asked.iter().map(|one| scope.spawn(move || question(one))).collect();
@@ -98,6 +103,10 @@ impl Node {
         let field = |name: &&str| text(self.status.as_ref().map_or(&Value::Null, |status| &status[*name]));
         let mut cells = self.name().to_vec();
         cells.extend(COLUMNS[2..6].iter().map(field));
+        // In JSON, `role` keeps the three values that programs know.
+        if self.status.as_ref().is_ok_and(|status| status["learner"] == true && status["role"] != "leader") {
+            cells[2] = "learner".into();
+        }
         cells.push(if ready.is_ok() { "yes" } else { "no" }.to_owned());
         if wide {
             cells.push(text(self.status.as_ref().map_or(&Value::Null, |status| &status["level"]["present"])));

@@ -158,9 +158,13 @@ impl Cluster {
 
     /// Starts a node with further arguments, and waits until it says that it serves.
     pub fn start_with(&mut self, node: usize, arguments: &[&str]) {
+        self.start_as(node, self.command(node).args(arguments));
+    }
+
+    /// Starts a node with its [`Cluster::command`], which the caller has changed.
+    pub fn start_as(&mut self, node: usize, command: &mut Command) {
         let log = OpenOptions::new().create(true).append(true).open(self.log(node)).expect("a log file");
-        let mut child =
-            self.command(node).args(arguments).stdout(Stdio::piped()).stderr(log).spawn().expect("the node is built");
+        let mut child = command.stdout(Stdio::piped()).stderr(log).spawn().expect("the node is built");
         let line = first_line(&mut child);
         assert!(line.contains("serves"), "node {node} says {line:?}");
         self.nodes[node] = Some(child);

@@ -103,7 +103,7 @@ fn what_is_malformed_is_said() {
 #[test]
 fn unknown_paths_and_methods_are_said() {
     let cluster = one();
-    for path in ["/", "/kvstores", "/kv/k", "/status/", "/session/", "/metricsx"] {
+    for path in ["/console/mod.rs", "/kvstores", "/kv/k", "/status/", "/session/", "/metricsx"] {
         let expected = if path == "/session/" { 405 } else { 404 };
         assert_eq!(error(&ask(&cluster, "GET", path, None)).0, expected, "{path}");
     }

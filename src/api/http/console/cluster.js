@@ -1,0 +1,81 @@
+// The view of the cluster. It shows a diagnosis, and judges nothing itself.
+
+import {showCharts} from './charts.js';
+import {$, capital, counted, duration, list, make, soft, table, tone, update} from './elements.js';
+
+const SLOTS = 14;
+const NONE = '–';
+
+const who = (node, text = `node ${node}`) => make('span', {class: `who ${tone(node)}`}, text);
+const ownerOf = (ballot) => tone(Number(ballot.split('.')[1]));
+const ballot = (text) => make('span', {class: `ballot ${ownerOf(text)}`}, text);
+
+/** Marks commands, nodes and ballots in a sentence. */
+const marked = (text) => text.split(/(`[^`]+`|\b[Nn]ode \d+|(?<=ballot )\d+\.\d+)/).map((part, index) => {
+  if (index % 2 === 0) return part;
+  if (part[0] === '`') return make('code', {}, part.slice(1, -1));
+  return /^\d/.test(part) ? ballot(part) : who(Number(part.slice(5)), part);
+});
+
+const finding = ({severity, title, detail, remedy}) => [
+  make('span', {class: `tag ${severity}`}, severity),
+  make('div', {},
+    make('p', {}, make('b', {}, marked(capital(title)), '. '), marked(capital(detail)), '.'),
+    make('p', {class: 'soft'}, marked(remedy))),
+];
+
+function roleOf({status, votes}) {
+  if (!status) return `${votes ? 'voter' : 'learner'}, no answer`;
+  if (status.removed) return 'removed';
+  if (status.fenced) return 'fenced';
+  return status.role === 'leader' ? make('b', {}, 'leader') : votes ? status.role : 'learner';
+}
+
+function memberRow(member, findings) {
+  const {node, address, status} = member;
+  /** A cell in the colour of the worst finding that has one of `codes`. */
+  function cell(value, format, ...codes) {
+    const found = findings.find(({code, nodes}) => codes.includes(code) && nodes.includes(node));
+    const text = value == null ? NONE : format(value);
+    return found ? make('b', {class: found.severity}, text) : text;
+  }
+  return [
+    who(node),
+    soft(address),
+    cell(member, roleOf, 'silent', 'unreachable', 'fenced', 'two_leaders'),
+    cell(member.lag_slots, (slots) => counted(slots, 'slot'), 'lagging'),
+    cell(member.heard_ms_ago, (ms) => (ms < 2000 ? 'now' : `${duration(ms)} ago`), 'silent', 'cut_off'),
+    cell(status?.vitals?.sync_ms, duration, 'slow_disk'),
+    cell(member.round_trip_ms, duration, 'slow_link'),
+    cell(status, ({version, level, protocol}) =>
+      [version || 'first release', soft(`, level ${level.supported}, ${protocol.checked ? '' : 'not '}checked`)]),
+    cell(status?.vitals, ({certificate}) => (certificate ? `in ${counted(certificate.days, 'day')}` : 'no TLS'),
+      'certificate', 'no_tls'),
+  ];
+}
+
+function logGrid(members) {
+  const votesOf = (status) => new Map(status?.vitals?.votes);
+  const last = Math.max(SLOTS - 1, ...members.flatMap(({status}) => [status?.decided ?? 0, ...votesOf(status).keys()]));
+  const slots = Array.from({length: SLOTS}, (_, index) => last - SLOTS + 1 + index);
+  function cell(status, slot) {
+    const vote = votesOf(status).get(slot);
+    if (!status) return soft('?');
+    if (slot < status.decided) return make('span', {class: 'cell decided'}, '✓');
+    return make('span', {class: vote ? `cell vote ${ownerOf(vote)}` : 'cell'}, vote);
+  }
+  const name = (slot, index) => (index === 0 ? `slot ${slot}` : slot < 1000 ? slot : `…${String(slot).slice(-2)}`);
+  return table(['', 'promised', ...slots.map(name)], members.map(({node, status}) =>
+    [who(node), status ? ballot(status.ballot) : NONE, ...slots.map((slot) => cell(status, slot))]));
+}
+
+export function showCluster({findings, members, events}) {
+  $('findings').hidden = findings.length === 0;
+  update($('findings'), list(findings.map(finding)));
+  const names = ['', 'address', 'role', 'lag', 'last contact', 'sync', 'round trip', 'version', 'certificate expires'];
+  update($('members'), table(names, members.map((member) => memberRow(member, findings))));
+  update($('log'), logGrid(members));
+  update($('events'), events.map(({ms_ago, text}) =>
+    make('li', {}, soft(ms_ago < 2000 ? 'now' : `${duration(ms_ago)} ago`), make('span', {}, marked(text)))));
+  showCharts(members);
+}

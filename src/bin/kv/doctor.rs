@@ -1,0 +1,57 @@
+//! `kv doctor`: asks all nodes, and prints what is wrong.
+
+use super::output::{self, Exit};
+use super::status::{ask, ask_all, members_in};
+use paxos::diagnosis::{self, Answer, Diagnosis, Finding, Severity};
+use paxos::join_command::as_installed;
+use paxos_client::answer;
+use paxos_client::nodes::Client;
+use std::collections::BTreeMap;
+
+/// Asks the endpoints, and every member that an answer names. Unlike `kv status`, it keeps two
+/// nodes with the same number apart.
+fn ask_everybody(client: &Client) -> Vec<Answer> {
+    let mut places: BTreeMap<_, _> = client.endpoints.iter().map(|it| (it.address.clone(), None)).collect();
+    let mut answers = Vec::new();
+    // An endpoint that lags may not know all members. Each round asks all, so that the answers are of one moment.
+    for _ in 0..3 {
+        answers = ask_all(&Vec::from_iter(places.clone()), |(address, node)| {
+            let status = diagnosis::ask(|path| ask(client, &client.endpoint(address), path, answer::is_status));
+            Answer { node: *node, address: address.clone(), status }
+        });
+        let mut statuses: Vec<_> = answers.iter().filter_map(|answer| answer.status.as_ref().ok()).collect();
+        statuses.sort_by_key(|status| status["applied"].as_u64());
+        let members = statuses.into_iter().flat_map(|status| members_in(client, [status].into_iter()));
+        places.extend(members.map(|(node, address)| (address, Some(node))));
+        answers.iter_mut().for_each(|answer| answer.node = places[&answer.address]);
+        if places.len() == answers.len() {
+            break;
+        }
+    }
+    answers
+}
+
+pub(crate) fn run(client: &Client, json: bool) -> Result<(), Exit> {
+    let diagnosis = Diagnosis::of(ask_everybody(client));
+    let mut lines = vec![diagnosis.summary.clone()];
+    for Finding { severity, title, detail, remedy, .. } in &diagnosis.findings {
+        let severity = match severity {
+            Severity::Critical => "CRITICAL",
+            Severity::Warning => "WARNING",
+            Severity::Note => "note",
+        };
+        lines.extend([
+            String::new(),
+            format!("{severity}: {title}"),
+            format!("  {detail}"),
+            format!("  Remedy: {remedy}"),
+        ]);
+    }
+    if json {
+        output::print(&serde_json::to_string(&diagnosis).expect("a diagnosis has a form in JSON"))?;
+    } else {
+        let lines: Vec<String> = lines.iter().map(|line| output::visible(&as_installed(line)).into_owned()).collect();
+        output::print_lines(lines.iter().map(String::as_str))?;
+    }
+    if diagnosis.healthy { Ok(()) } else { Err(Exit { status: 1, why: None }) }
+}

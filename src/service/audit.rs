@@ -1,0 +1,116 @@
+//! The audit trail: who has administered the cluster, and who was denied.
+//!
+//! Each line is written by the node that took the request. It has no token, hash, key or value.
+//! Text is quoted, so a caller cannot forge a line. Only callers who were admitted can cause a line
+//! at will; denials are rate limited.
+
+use super::caller::Caller;
+use super::error::Error;
+use super::state::Service;
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+use tracing::field::display;
+
+const TARGET: &str = "paxos::audit";
+/// In this time, a denial is logged once for each user, host and kind of request.
+const WINDOW: Duration = Duration::from_secs(10);
+/// The most lines in that time for one user at one host.
+const OF_CALLER_MAX: usize = 3;
+/// The most for all users. Unknown callers have as many, so that they hide no user.
+const DENIALS_MAX: usize = 20;
+
+/// The denials of the present [`WINDOW`].
+#[derive(Default)]
+pub(super) struct Denials(Mutex<Window>);
+
+#[derive(Default)]
+struct Window {
+    logged: BTreeSet<(Option<String>, Option<IpAddr>, String)>,
+    left_out: u64,
+}
+
+/// An action under way. It is logged when this is dropped, so a caller who hangs up leaves a line, too.
+pub(super) struct Audited {
+    this_node: u64,
+    user: Option<String>,
+    from: Option<SocketAddr>,
+    action: &'static str,
+    detail: String,
+    /// `None` if nothing was done.
+    outcome: Option<&'static str>,
+}
+
+impl Audited {
+    pub(super) fn done(mut self) {
+        self.outcome = Some("done");
+    }
+
+    pub(super) fn refused(mut self) {
+        self.outcome = None;
+    }
+
+    pub(super) fn end<T>(self, result: Result<T, Error>) -> Result<T, Error> {
+        match &result {
+            Ok(_) => self.done(),
+            Err(Error::Unknown(..) | Error::Internal(_)) => {}
+            Err(_) => self.refused(),
+        }
+        result
+    }
+}
+
+impl Drop for Audited {
+    fn drop(&mut self) {
+        let Audited { this_node, user, from, action, detail, outcome: Some(outcome) } = &*self else { return };
+        let (user, from, detail) = (user.as_deref(), from.map(display), detail.as_str());
+        tracing::info!(target: TARGET, this_node, user, from, action, detail, outcome, "audit");
+    }
+}
+
+impl Service {
+    fn name_of(&self, caller: &Caller) -> Option<String> {
+        let record = self.permissions.borrow().clone()?;
+        caller.name_among(&self.users_of(&record))
+    }
+
+    /// Begins an action of a caller who was admitted. `None` stands for whoever writes to the data directory.
+    pub(super) fn audit<'a>(
+        &self,
+        caller: impl Into<Option<&'a Caller>>,
+        action: &'static str,
+        detail: impl Display,
+    ) -> Audited {
+        let (user, from) = caller.into().map(|caller| (self.name_of(caller), caller.address)).unwrap_or_default();
+        Audited { this_node: self.about.node, user, from, action, detail: detail.to_string(), outcome: Some("unknown") }
+    }
+
+    /// Counts and logs a denied request. `request` names its route, with nothing that the caller chose.
+    pub(crate) fn note_denied(&self, caller: &Caller, request: &str, why: &str) {
+        metrics::counter!("paxos_http_denied_total").increment(1);
+        let (this_node, user) = (self.about.node, self.name_of(caller));
+        let mut window = self.denials.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if window.logged.is_empty() {
+            let denials = self.denials.clone();
+            tokio::spawn(async move {
+                tokio::time::sleep(WINDOW).await;
+                let Window { left_out, .. } =
+                    std::mem::take(&mut *denials.0.lock().unwrap_or_else(PoisonError::into_inner));
+                if left_out > 0 {
+                    tracing::warn!(target: TARGET, this_node, outcome = "denied", left_out, "audit");
+                }
+            });
+        }
+        let kind = (user.clone(), caller.address.map(|from| from.ip()), request.to_owned());
+        let alike = || window.logged.iter().filter(|(other, ..)| other.is_some() == user.is_some());
+        let own = alike().filter(|(other, host, _)| (other, host) == (&kind.0, &kind.1)).count();
+        if own < OF_CALLER_MAX && alike().count() < DENIALS_MAX && window.logged.insert(kind) {
+            let (user, from) = (user.as_deref(), caller.address.map(display));
+            tracing::warn!(target: TARGET, this_node, user, from, action = request, detail = why, outcome = "denied", "audit");
+        } else {
+            window.left_out += 1;
+        }
+    }
+}

@@ -1,0 +1,419 @@
+//! The rules of a diagnosis: what counts as wrong, how bad it is, and what to do about it.
+
+use super::status::{Expiry, Status, Vitals};
+use super::{Member, Picture};
+use Severity::{Critical, Note, Warning};
+use paxos_runtime::node::vitals::{LAG_TIME, SLOW_SYNC, in_ms};
+use paxos_runtime::tls::WARN_DAYS;
+use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A certificate with fewer days is critical.
+const CRITICAL_DAYS: u64 = 3;
+/// More elections than this in ten minutes are more than a rolling restart causes.
+const ELECTIONS_MAX: usize = 5;
+/// The time in which a node that has started connects to its peers, in seconds.
+const CONNECT_SECONDS: u64 = 5;
+/// A link is slow from this many milliseconds on, unless `resend_ms` expects more.
+const SLOW_LINK_MS: f64 = 100.0;
+
+/// The worst comes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    Critical,
+    Warning,
+    /// It may be intended, and leaves the cluster healthy.
+    Note,
+}
+
+#[derive(Debug, Serialize)]
+pub struct Finding {
+    pub severity: Severity,
+    /// Programs may rely on it. The texts are for people.
+    pub code: &'static str,
+    pub nodes: Vec<u64>,
+    pub title: String,
+    pub detail: String,
+    pub remedy: &'static str,
+}
+
+/// The severity, the code and the remedy of a kind of finding.
+type Kind = (Severity, &'static str, &'static str);
+
+const NO_ANSWER: Kind = (Critical, "no_answer", "Ask another node. Check the addresses, the CA and the token.");
+const TWO_CLUSTERS: Kind = (
+    Critical,
+    "two_clusters",
+    "Keep clients away until you know which has your data. Correct the address, or stop the other cluster's nodes \
+     and add them with empty directories: `kv member add`.",
+);
+const TWO_LEADERS: Kind = (
+    Critical,
+    "two_leaders",
+    "Only the highest ballot can decide. If this lasts longer than an election, look for copies of data \
+     directories that run apart, and stop them.",
+);
+const NO_QUORUM: Kind = (
+    Critical,
+    "no_quorum",
+    "Ask the silent voters yourself: they may serve beyond a broken network. Otherwise start them. Only if a \
+     majority is lost for good, use `node recover`.",
+);
+const FENCED: Kind = (Critical, "fenced", "Do what the node says. Do not run `node init` on a disk that was lost.");
+const FULL: Kind = (Critical, "store_full", "Delete keys, free space on its file system, or raise `store_max_mib`.");
+const REFUSED: Kind = (Warning, "store_refused", "Mount the right disk, or run `kv member replace`.");
+const SILENT: Kind = (
+    Warning,
+    "silent",
+    "Read the end of its log, and start it. If its process runs, it hangs or the network drops its packets. If \
+     the host is gone, run `kv member replace`.",
+);
+const CUT_OFF: Kind = (
+    Warning,
+    "cut_off",
+    "Check the network between the `rpc` addresses, and the certificates. `not connected` in the logs has the cause.",
+);
+const UNREACHABLE: Kind = (
+    Warning,
+    "unreachable",
+    "Check that address, its firewall and its certificate. `kv member list` shows the addresses.",
+);
+const SLOW_DISK: Kind = (
+    Warning,
+    "slow_disk",
+    "Look for another program that uses this disk, and for errors in the kernel's log. If it stays slow, replace \
+     it: `kv member replace`.",
+);
+const DISK_ERROR: Kind = (Warning, "disk_error", "Check the free space, the mount and the kernel's log.");
+const LAGGING: Kind = (
+    Warning,
+    "lagging",
+    "Wait if the lag shrinks, and stop no other node meanwhile. Otherwise check its disk, its CPU and its network.",
+);
+const SLOW_LINK: Kind = (
+    Warning,
+    "slow_link",
+    "Check that node's network and CPU. Between distant sites, set `resend_ms` to several round trips.",
+);
+const ELECTIONS: Kind = (
+    Warning,
+    "elections",
+    "Compare the times of syncs and round trips with `election_timeout_ms`, and look for nodes that restart.",
+);
+const CERTIFICATE: Kind = (
+    Warning,
+    "certificate",
+    "Make new ones with `node certs CONFIG --renew`, or with `--new-authority` for a CA, and copy them to the \
+     hosts. Nodes need no restart.",
+);
+const EVEN: Kind =
+    (Warning, "even_voters", "Add a voter with `kv member add`, or take one out with `kv member remove`.");
+const UPGRADE: Kind = (
+    Warning,
+    "upgrade",
+    "Install the same version on all nodes, one at a time. Then run `kv upgrade finish`, which cannot be undone.",
+);
+const NO_TLS: Kind = (Warning, "no_tls", "Make certificates with `node certs`, and require TLS of peers and clients.");
+const NO_USERS: Kind = (
+    Warning,
+    "no_users",
+    "Make an administrator with `node token --prepare`, give each client a user, and run `kv user enforce`.",
+);
+const REMOVED: Kind = (Note, "removed", "Switch it off, and take it out of your endpoints.");
+const UNCHECKED: Kind =
+    (Note, "unchecked", "`node --version` there says why. Install a checked build, and use `--require-checked`.");
+
+pub(super) fn cluster_of(status: &Status) -> String {
+    format!("{:?} with ID {}", status.cluster, status.cluster_id.as_deref().unwrap_or("none"))
+}
+
+/// "node 0", or "nodes 0, 1 and 2".
+fn named(nodes: &[u64]) -> String {
+    match nodes.iter().map(u64::to_string).collect::<Vec<_>>().as_slice() {
+        [] => "no node".into(),
+        [one] => format!("node {one}"),
+        [first @ .., last] => format!("nodes {} and {last}", first.join(", ")),
+    }
+}
+
+fn joined(parts: impl IntoIterator<Item = String>) -> String {
+    parts.into_iter().collect::<Vec<_>>().join("; ")
+}
+
+struct Rules<'a> {
+    picture: &'a Picture,
+    found: Vec<Finding>,
+}
+
+/// The worst first. Among equals, a cause comes before its effects.
+pub(super) fn of(picture: &Picture) -> Vec<Finding> {
+    let mut rules = Rules { picture, found: Vec::new() };
+    rules.unity();
+    if picture.has_witness() {
+        rules.quorum();
+    }
+    picture.statuses().for_each(|status| rules.store(status));
+    if picture.has_witness() {
+        picture.members.iter().for_each(|member| rules.contact(member));
+    } else {
+        rules.no_witness();
+    }
+    rules.slow_links();
+    rules.elections();
+    rules.security();
+    rules.membership();
+    rules.versions();
+    rules.found.sort_by_key(|finding| finding.severity);
+    rules.found
+}
+
+impl Rules<'_> {
+    fn add(
+        &mut self,
+        (severity, code, remedy): Kind,
+        nodes: &[u64],
+        title: impl Into<String>,
+        detail: impl Into<String>,
+    ) {
+        let (title, detail) = (title.into(), detail.into());
+        self.found.push(Finding { severity, code, nodes: nodes.to_vec(), title, detail, remedy });
+    }
+
+    /// One finding for all members of which `holds` is true. Their names follow the `title`.
+    fn add_where(&mut self, kind: Kind, title: &str, detail: &str, holds: impl Fn(&Status) -> bool) {
+        let nodes: Vec<u64> = self.picture.statuses().filter(|it| holds(it)).map(|it| it.node).collect();
+        if !nodes.is_empty() {
+            self.add(kind, &nodes, format!("{title} {}", named(&nodes)), detail);
+        }
+    }
+
+    fn unity(&mut self) {
+        let all = &self.picture.answered;
+        let is_apart = |one: &Status| all.iter().any(|(_, other)| !one.may_be_with(other));
+        let mut clusters = BTreeMap::<String, Vec<&str>>::new();
+        for (address, status) in all.iter().filter(|(_, status)| is_apart(status)) {
+            clusters.entry(cluster_of(status)).or_default().push(address);
+        }
+        if !clusters.is_empty() {
+            let each = clusters.iter().map(|(cluster, at)| format!("{cluster} is at {}", at.join(", ")));
+            self.add(TWO_CLUSTERS, &[], format!("{} different clusters answer", clusters.len()), joined(each));
+        }
+        let leaders = all.iter().filter(|(_, status)| status.leads());
+        // One node may answer at two addresses.
+        let has_rival = |one: &Status| {
+            leaders.clone().any(|(_, it)| it.may_be_with(one) && (it.node, &it.members) != (one.node, &one.members))
+        };
+        let rivals: Vec<_> = leaders.clone().filter(|(_, status)| has_rival(status)).collect();
+        if !rivals.is_empty() {
+            let nodes: Vec<u64> = rivals.iter().map(|(_, status)| status.node).collect();
+            let each = rivals.iter().map(|(at, it)| format!("node {} at {at} has ballot {}", it.node, it.ballot));
+            self.add(TWO_LEADERS, &nodes, format!("{} leaders at once", nodes.len()), joined(each));
+        }
+    }
+
+    fn no_witness(&mut self) {
+        let picture = self.picture;
+        let of_members = picture.members.iter().filter_map(|it| Some((&it.address, it.error.as_ref()?)));
+        let errors = picture.unknown.iter().map(|(address, why)| (address, why)).chain(of_members);
+        let title = if picture.answered.is_empty() {
+            "no node tells its status"
+        } else {
+            "only fenced or removed nodes answer"
+        };
+        self.add(NO_ANSWER, &[], title, joined(errors.map(|(address, why)| format!("{address}: {why}"))));
+    }
+
+    fn quorum(&mut self) {
+        let picture = self.picture;
+        if picture.leader.is_none() {
+            let up = picture.voters().filter(|voter| voter.status.as_ref().is_some_and(Status::takes_part)).count();
+            let (all, needed) = (picture.voters().count(), picture.quorum());
+            let detail = format!(
+                "voters that answer and may vote: {up} of {all}. None knows a leader, which needs {needed} that hear each other"
+            );
+            self.add(NO_QUORUM, &[], "no quorum", detail);
+        }
+    }
+
+    fn store(&mut self, status: &Status) {
+        let node = status.node;
+        if let Some(why) = status.fenced.as_ref().filter(|_| !status.removed) {
+            self.add(FENCED, &[node], format!("node {node} is fenced"), why);
+        }
+        if status.full {
+            self.add(
+                FULL,
+                &[node],
+                format!("node {node} is out of space"),
+                "it refuses values, and serves reads and deletes",
+            );
+        }
+        for peer in &status.refuses {
+            if !self.picture.statuses().any(|it| it.node == peer.node && !it.takes_part()) {
+                self.add(
+                    REFUSED,
+                    &[peer.node],
+                    format!("node {node} refuses the store of node {}", peer.node),
+                    &peer.why,
+                );
+            }
+        }
+        let (Some(vitals), limit) = (&status.vitals, in_ms(SLOW_SYNC)) else { return };
+        if let Some(ms) = vitals.reading.sync_ms.filter(|ms| *ms >= limit) {
+            let effect = if status.leads() { ". It leads, so every write waits for it" } else { "" };
+            let detail = format!("a sync takes {ms:.0} ms, and should take less than {limit} ms{effect}");
+            self.add(SLOW_DISK, &[node], format!("node {node} has a slow disk"), detail);
+        }
+        if let Some(why) = vitals.reading.disk_error.as_ref().filter(|_| !status.full) {
+            self.add(DISK_ERROR, &[node], format!("node {node} cannot write to its disk"), why);
+        }
+    }
+
+    fn contact(&mut self, member: &Member) {
+        let Member { node, ref address, .. } = *member;
+        let heard =
+            member.heard_ms_ago.map_or(String::new(), |ms| format!(". A peer last heard it {} s ago", ms / 1000));
+        let Some(status) = &member.status else {
+            let detail = format!("at {address}: {}{heard}", member.error.as_deref().unwrap_or_default());
+            return match member.in_contact || self.picture.misses_leader() {
+                true => self.add(UNREACHABLE, &[node], format!("node {node} does not tell its status"), detail),
+                false => self.add(SILENT, &[node], format!("node {node} is silent"), detail),
+            };
+        };
+        let Some(leader) = self.picture.leader.filter(|_| status.takes_part()) else { return };
+        if !member.in_contact {
+            let way = if status.leader == Some(leader) { "is not heard by" } else { "does not hear" };
+            let detail = format!("it answers clients, but {way} node {leader}{heard}");
+            return self.add(CUT_OFF, &[node], format!("node {node} is cut off from the leader"), detail);
+        }
+        if member.lags {
+            let (slots, seconds) = (member.lag_slots.unwrap_or(0), LAG_TIME.as_secs());
+            self.add(
+                LAGGING,
+                &[node],
+                format!("node {node} lags"),
+                format!("it is {slots} slots and more than {seconds} s behind"),
+            );
+        }
+        if let Some(vitals) = &status.vitals {
+            self.links(member, vitals);
+        }
+    }
+
+    fn links(&mut self, member: &Member, vitals: &Vitals) {
+        let node = member.node;
+        let is_settled = |it: &Member| {
+            it.in_contact
+                && !it.lags
+                && it.status.as_ref().is_some_and(|status| status.uptime_seconds >= CONNECT_SECONDS)
+        };
+        let peers = self.picture.members.iter().filter(|peer| is_settled(member) && is_settled(peer)).map(|it| it.node);
+        let missing: Vec<u64> = peers.filter(|peer| *peer != node && !vitals.connected.contains(peer)).collect();
+        if !missing.is_empty() {
+            let title = format!("node {node} has no connection from {}", named(&missing));
+            self.add((Warning, "broken_link", CUT_OFF.2), &[node], title, "the next election may need this link");
+        }
+    }
+
+    fn slow_links(&mut self) {
+        let Some(Status { node: leader, vitals: Some(vitals), .. }) = self.picture.at_leader() else { return };
+        let limit = SLOW_LINK_MS.max(vitals.reading.resend_ms);
+        let peers = self.picture.members.iter().filter(|it| it.in_contact && it.node != *leader);
+        let slow_trip = |peer: &Member| {
+            // An answer may wait for two syncs.
+            let syncs = 2.0 * peer.status.as_ref()?.vitals.as_ref()?.reading.sync_ms?;
+            Some((peer.node, peer.round_trip_ms.filter(|trip| *trip >= syncs + limit)?))
+        };
+        let slow: BTreeMap<u64, f64> = peers.clone().filter_map(slow_trip).collect();
+        let nodes =
+            if slow.len() > 1 && slow.len() == peers.count() { vec![*leader] } else { slow.keys().copied().collect() };
+        if !nodes.is_empty() {
+            let each = slow.iter().map(|(node, trip)| format!("node {node} answers the leader after {trip:.0} ms"));
+            self.add(SLOW_LINK, &nodes, format!("the network of {} is slow", named(&nodes)), joined(each));
+        }
+    }
+
+    fn elections(&mut self) {
+        let count = self.picture.events().iter().filter(|event| event.is_election() && event.ms_ago < 600_000).count();
+        if count > ELECTIONS_MAX {
+            self.add(
+                ELECTIONS,
+                &[],
+                "the leader keeps changing",
+                format!("there were {count} elections in ten minutes"),
+            );
+        }
+    }
+
+    fn security(&mut self) {
+        let mut ending = BTreeMap::<_, Vec<u64>>::new();
+        for status in self.picture.statuses() {
+            if let Some(Vitals { certificate: Some(Expiry { days: days @ ..=WARN_DAYS, file }), .. }) = &status.vitals {
+                ending.entry((*days, file)).or_default().push(status.node);
+            }
+        }
+        for ((days, file), nodes) in ending {
+            let kind = (if days < CRITICAL_DAYS { Critical } else { CERTIFICATE.0 }, CERTIFICATE.1, CERTIFICATE.2);
+            let when = match days {
+                0 => "has expired, or does within a day".into(),
+                1 => "expires in 1 day".into(),
+                _ => format!("expires in {days} days"),
+            };
+            let title = format!("a certificate of {} {when}", named(&nodes));
+            self.add(kind, &nodes, title, format!("it is in the file that `tls.{file}` names"));
+        }
+        let exposed_without = |has: fn(&Vitals) -> bool| {
+            move |it: &Status| it.vitals.as_ref().is_some_and(|vitals| vitals.exposed && !has(vitals))
+        };
+        self.add_where(
+            NO_TLS,
+            "TLS is not required at",
+            "other hosts can read the traffic, or pose as a node",
+            exposed_without(|it| it.tls),
+        );
+        self.add_where(
+            NO_USERS,
+            "no users are enforced at",
+            "other hosts can read and change everything",
+            exposed_without(|it| it.users),
+        );
+    }
+
+    fn membership(&mut self) {
+        let picture = self.picture;
+        let voters = picture.voters().count();
+        if voters > 0 && voters.is_multiple_of(2) {
+            let detail =
+                format!("{voters} voters survive no more failures than {}, and need a larger quorum", voters - 1);
+            self.add(EVEN, &[], "the number of voters is even", detail);
+        }
+        for (address, Status { node, .. }) in picture.answered.iter().filter(|(_, status)| status.removed) {
+            self.add(REMOVED, &[*node], format!("node {node} was removed"), format!("it still runs at {address}"));
+        }
+        for (address, why) in picture.unknown.iter().filter(|_| !picture.answered.is_empty()) {
+            self.add(UNREACHABLE, &[], format!("the endpoint {address} does not tell its status"), why);
+        }
+    }
+
+    fn versions(&mut self) {
+        let all = || self.picture.statuses();
+        let level = all().filter(|it| it.applied > 0 || it.leader.is_some()).map(|it| it.level.present).max();
+        let versions: BTreeSet<_> = all().map(|it| (&it.version, it.level.supported)).collect();
+        if let Some(level) = level.filter(|level| versions.len() > 1 || all().any(|it| it.level.supported > *level)) {
+            let each = versions.iter().map(|(version, supported)| {
+                let same = all().filter(|it| (&it.version, it.level.supported) == (*version, *supported));
+                let nodes = named(&same.map(|it| it.node).collect::<Vec<_>>());
+                format!("version {version} at {nodes} supports level {supported}")
+            });
+            let detail = format!("the cluster has feature level {level}; {}", joined(each));
+            self.add(UPGRADE, &[], "an upgrade is unfinished", detail);
+        }
+        self.add_where(
+            UNCHECKED,
+            "an unchecked protocol runs at",
+            "the guarantees were not shown for that build",
+            |it| !it.protocol.checked,
+        );
+    }
+}

@@ -1,0 +1,211 @@
+//! Says what is wrong with a cluster, from the status of each node. `kv doctor` and the console
+//! differ only in who asks the nodes.
+//!
+//! This file puts the answers together to one picture, and `findings.rs` judges that. Both are pure.
+
+mod findings;
+pub(super) mod status;
+#[cfg(test)]
+mod tests;
+
+pub use findings::{Finding, Severity};
+
+use paxos_runtime::node::vitals::Event;
+use serde::Serialize;
+use serde_json::Value;
+use status::Status;
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+const EVENTS_MAX: usize = 40;
+/// A leader of a release does not say what it had decided earlier. Then so many slots are a lag.
+const LAG_SLOTS: u64 = 10_000;
+
+/// What a node has answered, or why it has not.
+pub struct Answer {
+    /// The node that should be at the address, if that is known.
+    pub node: Option<u64>,
+    pub address: String,
+    pub status: Result<Value, String>,
+}
+
+/// Asks for a status with `get`, which takes a path.
+pub fn ask(get: impl Fn(&str) -> Result<Value, String>) -> Result<Value, String> {
+    // A node of a release refuses the parameter by its name.
+    get("/status?vitals=true").or_else(|why| if why.contains("vitals") { get("/status") } else { Err(why) })
+}
+
+/// The state of a cluster. `docs/console.md` describes the fields.
+#[derive(Debug, Serialize)]
+pub struct Diagnosis {
+    pub healthy: bool,
+    pub summary: String,
+    pub findings: Vec<Finding>,
+    survives: Option<usize>,
+    checked: Option<bool>,
+    leader: Option<u64>,
+    members: Vec<Member>,
+    events: Vec<Event>,
+}
+
+#[derive(Debug, Serialize)]
+struct Member {
+    node: u64,
+    address: String,
+    votes: bool,
+    /// Whether it leads, or it and the leader hear each other.
+    in_contact: bool,
+    lags: bool,
+    lag_slots: Option<u64>,
+    heard_ms_ago: Option<u64>,
+    round_trip_ms: Option<f64>,
+    status: Option<Status>,
+    error: Option<String>,
+}
+
+/// The answers, put together.
+struct Picture {
+    /// With their addresses, also those of other clusters and of removed nodes.
+    answered: Vec<(String, Status)>,
+    /// Addresses without an answer that belong to no known member, and why.
+    unknown: Vec<(String, String)>,
+    leader: Option<u64>,
+    members: Vec<Member>,
+}
+
+impl Picture {
+    fn of(answers: Vec<Answer>) -> Picture {
+        let (mut answered, mut errors) = (Vec::new(), Vec::new());
+        for Answer { node, address, status } in answers {
+            let read = |body| serde_json::from_value::<Status>(body).map_err(|_| "its answer is no status".to_owned());
+            match status.and_then(read) {
+                Ok(status) => {
+                    // It counts only if no answer turns out to be that of the member.
+                    let why =
+                        format!("node {} of the cluster {} answers there", status.node, findings::cluster_of(&status));
+                    errors.extend(node.map(|_| (node, address.clone(), why)));
+                    answered.push((address, status));
+                }
+                Err(why) => errors.push((node, address, why)),
+            }
+        }
+        let all = || answered.iter().map(|(_, status)| status);
+        let size = |of: &Status| all().filter(|it| it.cluster_id == of.cluster_id && it.cluster == of.cluster).count();
+        // The members are as the best informed node of the largest cluster has them.
+        let best = all()
+            .max_by_key(|it| (it.takes_part(), !it.members.is_empty(), it.cluster_id.is_some(), size(it), it.applied));
+        let own = || all().filter(|it| best.is_some_and(|best| best.may_be_with(it)));
+        let status_of = |node| own().filter(|it| it.node == node).max_by_key(|it| it.takes_part());
+        let led = own()
+            .filter(|it| it.takes_part() && it.leader.is_some_and(|node| status_of(node).is_none_or(Status::leads)));
+        let leader = led.max_by_key(|it| it.promised()).and_then(|it| it.leader);
+        let at_leader = leader.and_then(status_of);
+        let due = at_leader.map_or(0, |it| {
+            it.vitals.as_ref().map_or(it.decided.saturating_sub(LAG_SLOTS), |vitals| vitals.reading.decided_earlier)
+        });
+        let decided = own().map(|it| it.decided).max().unwrap_or(0);
+        let member = |listed: &status::Member| {
+            let (node, status) = (listed.node, status_of(listed.node));
+            let contact = at_leader.and_then(|it| it.contact(node));
+            let is_heard = match at_leader {
+                Some(Status { vitals: Some(_), .. }) => contact.is_some_and(|contact| !contact.silent),
+                _ => status.is_some(),
+            };
+            let follows = leader.is_some() && status.is_none_or(|it| it.takes_part() && it.leader == leader);
+            let why = errors.iter().find(|(of, ..)| *of == Some(node)).map(|(.., why)| why.clone());
+            Member {
+                node,
+                address: listed.store.clone(),
+                votes: listed.votes.unwrap_or(true),
+                in_contact: leader == Some(node) || is_heard && follows,
+                lags: status.is_some_and(|it| it.applied < due),
+                lag_slots: status.map(|it| decided.saturating_sub(it.applied)),
+                heard_ms_ago: own().filter_map(|it| Some(it.contact(node)?.heard_ms_ago)).min(),
+                round_trip_ms: contact.and_then(|contact| contact.heartbeat_ms.or(contact.round_trip_ms)),
+                status: status.cloned(),
+                error: status.is_none().then(|| why.unwrap_or("it was not asked".into())),
+            }
+        };
+        let members: Vec<Member> = best.iter().flat_map(|best| &best.members).map(member).collect();
+        let unknown = errors.into_iter().filter(|(node, ..)| node.is_none() || answered.is_empty());
+        let unknown = unknown.map(|(_, address, why)| (address, why)).collect();
+        Picture { answered, unknown, leader, members }
+    }
+
+    fn voters(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|member| member.votes)
+    }
+
+    fn statuses(&self) -> impl Iterator<Item = &Status> {
+        self.members.iter().filter_map(|member| member.status.as_ref())
+    }
+
+    /// Whether any node answers that is neither fenced nor removed.
+    fn has_witness(&self) -> bool {
+        self.answered.iter().any(|(_, status)| status.takes_part())
+    }
+
+    fn at_leader(&self) -> Option<&Status> {
+        self.statuses().find(|status| Some(status.node) == self.leader)
+    }
+
+    /// Only the leader knows whether a node works that does not answer.
+    fn misses_leader(&self) -> bool {
+        self.leader.is_some() && self.at_leader().is_none()
+    }
+
+    fn quorum(&self) -> usize {
+        self.voters().count() / 2 + 1
+    }
+
+    /// `None` without a leader. A leader that has no quorum steps down by itself.
+    fn survives(&self) -> Option<usize> {
+        let working = self.voters().filter(|voter| voter.in_contact && !voter.lags).count();
+        self.leader.map(|_| working.saturating_sub(self.quorum()))
+    }
+
+    /// The newest first. Each has the time at which the first node saw it.
+    fn events(&self) -> Vec<Event> {
+        let mut events = Vec::new();
+        for Status { node, vitals, uptime_seconds, .. } in self.statuses() {
+            let ms_ago = vitals.as_ref().map_or(uptime_seconds.saturating_mul(1000), |it| it.traffic.uptime_ms);
+            events.push(Event { ms_ago, text: format!("node {node} started") });
+            events.extend(vitals.iter().flat_map(|vitals| vitals.reading.events.clone()));
+        }
+        let mut seen = BTreeSet::new();
+        events.sort_by_key(|event| Reverse(event.ms_ago));
+        events.retain(|event| seen.insert(event.text.clone()));
+        events.into_iter().rev().take(EVENTS_MAX).collect()
+    }
+}
+
+impl Diagnosis {
+    pub fn of(answers: Vec<Answer>) -> Diagnosis {
+        let picture = Picture::of(answers);
+        let (findings, survives, events) = (findings::of(&picture), picture.survives(), picture.events());
+        let healthy = findings.iter().all(|finding| finding.severity == Severity::Note);
+        let all_checked = picture.statuses().all(|status| status.protocol.checked);
+        let all_answer = picture.statuses().count() == picture.members.len().max(1);
+        let checked = (all_answer || !all_checked).then_some(all_checked);
+        let health = if healthy { "Healthy".into() } else { format!("Not healthy: {}", findings[0].title) };
+        let reserve = match survives {
+            _ if picture.misses_leader() => "Only the leader knows how many failures it survives".into(),
+            None if all_answer => "Serves no writes".into(),
+            None => "No node that answers serves writes".into(),
+            Some(0) => "Survives no further failure".into(),
+            Some(1) => "Survives 1 more failure".into(),
+            Some(more) => format!("Survives {more} more failures"),
+        };
+        let protocol = match checked {
+            Some(true) => "All nodes run",
+            Some(false) => "Not all nodes run",
+            None => "All nodes that answer run",
+        };
+        let summary = match picture.statuses().find(|status| status.takes_part()) {
+            Some(_) => format!("{health}. {reserve}. {protocol} the checked protocol."),
+            None => format!("{health}."),
+        };
+        let Picture { leader, members, .. } = picture;
+        Diagnosis { healthy, summary, findings, survives, checked, leader, members, events }
+    }
+}

@@ -1,0 +1,93 @@
+use super::*;
+use serde_json::json;
+
+/// Node 0 leads. `fault` changes the statuses; one that is `null` stands for no answer.
+fn diagnose(count: u64, fault: impl Fn(&mut [Value])) -> Diagnosis {
+    let each = |of: fn(u64) -> Value| (0..count).map(of).collect::<Vec<_>>();
+    let status = |node| {
+        json!({
+            "node": node, "cluster": "c", "cluster_id": "1", "role": if node == 0 { "leader" } else { "follower" },
+            "leader": 0, "ballot": "9.0", "decided": 100, "applied": 100, "uptime_seconds": 60,
+            "level": {"present": 2, "supported": 2}, "protocol": {"digest": "", "checked": true},
+            "members": each(|node| json!({"node": node, "store": "", "votes": true})),
+            "vitals": {
+                "sync_ms": 1, "decided_earlier": 90, "connected": each(Value::from),
+                "peers": each(|node| json!({"node": node})),
+            },
+        })
+    };
+    let mut statuses: Vec<Value> = (0..count).map(status).collect();
+    fault(&mut statuses);
+    let answer = |(node, status): (u64, Value)| {
+        let status = if status.is_null() { Err("refused".into()) } else { Ok(status) };
+        Answer { node: Some(node), address: format!("host{node}"), status }
+    };
+    Diagnosis::of((0..).zip(statuses).map(answer).collect())
+}
+
+fn codes(diagnosis: &Diagnosis) -> String {
+    diagnosis.findings.iter().map(|finding| finding.code).collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn each_fault_has_its_finding_and_no_other() {
+    let elections: Value = (0..6).map(|round| json!({"ms_ago": 1, "text": format!("was elected {round}")})).collect();
+    for (node, path, value, wanted, survives) in [
+        (1, "applied", json!(90), "", 1),
+        (1, "applied", json!(89), "lagging", 0),
+        (1, "role", json!("leader"), "two_leaders", 1),
+        (1, "cluster_id", json!("2"), "two_clusters unreachable", 1),
+        (1, "cluster_id", Value::Null, "", 1),
+        (1, "leader", Value::Null, "cut_off", 0),
+        (1, "fenced", json!("why"), "fenced", 0),
+        (1, "full", json!(true), "store_full", 1),
+        (1, "decided", json!("text"), "unreachable", 1),
+        (1, "refuses", json!([{"node": 2, "why": ""}]), "store_refused", 1),
+        (1, "level supported", json!(3), "upgrade", 1),
+        (1, "version", json!("9"), "upgrade", 1),
+        (1, "protocol checked", json!(false), "unchecked", 1),
+        (0, "vitals", Value::Null, "", 1),
+        (0, "vitals peers", json!([{"node": 1, "round_trip_ms": 150}]), "cut_off slow_link", 0),
+        (1, "vitals sync_ms", json!(50), "slow_disk", 1),
+        (1, "vitals disk_error", json!("why"), "disk_error", 1),
+        (1, "vitals connected", json!([0]), "broken_link", 1),
+        (1, "vitals exposed", json!(true), "no_tls no_users", 1),
+        (1, "vitals certificate", json!({"days": 31, "file": "ca"}), "", 1),
+        (1, "vitals certificate", json!({"days": 30, "file": "ca"}), "certificate", 1),
+        (1, "vitals events", elections, "elections", 1),
+    ] {
+        let found = diagnose(3, |all| *path.split(' ').fold(&mut all[node], |it, name| &mut it[name]) = value.clone());
+        assert_eq!((&*codes(&found), found.survives), (wanted, Some(survives)), "{path}: {value}");
+        assert_eq!(found.healthy, matches!(wanted, "" | "unchecked"));
+    }
+}
+
+#[test]
+fn the_first_line_counts_the_voters_that_work() {
+    assert_eq!(diagnose(5, |_| ()).summary, "Healthy. Survives 2 more failures. All nodes run the checked protocol.");
+    assert_eq!(codes(&diagnose(4, |_| ())), "even_voters");
+    let without_learner = diagnose(4, |all| {
+        all.iter_mut().for_each(|status| status["members"][3]["votes"] = false.into());
+        (all[3], all[0]["vitals"]["peers"][3]["silent"]) = (Value::Null, true.into());
+    });
+    assert_eq!(
+        without_learner.summary,
+        "Not healthy: node 3 is silent. Survives 1 more failure. All nodes that answer run the checked protocol."
+    );
+    let alone = diagnose(3, |all| (all[0], all[1], all[2]["leader"]) = Default::default());
+    assert_eq!((&*codes(&alone), alone.survives), ("no_quorum silent silent", None));
+    assert_eq!(diagnose(3, |all| all.fill(Value::Null)).summary, "Not healthy: no node tells its status.");
+}
+
+#[test]
+fn it_blames_no_node_for_what_it_cannot_see() {
+    let at_fenced = diagnose(3, |all| (all[0], all[1], all[2]["fenced"]) = (Value::Null, Value::Null, "why".into()));
+    assert_eq!((&*codes(&at_fenced), &*at_fenced.summary), ("fenced no_answer", "Not healthy: node 2 is fenced."));
+    assert_eq!(codes(&diagnose(3, |all| all[..2].fill(Value::Null))), "unreachable unreachable");
+    let trips = json!([{"node": 1, "heartbeat_ms": 300}, {"node": 2, "heartbeat_ms": 300}]);
+    let with_resend = |ms: u32| {
+        diagnose(3, |all| (all[0]["vitals"]["peers"], all[0]["vitals"]["resend_ms"]) = (trips.clone(), ms.into()))
+    };
+    assert_eq!(with_resend(50).findings[0].title, "the network of node 0 is slow");
+    assert!(with_resend(900).healthy);
+}

@@ -1,0 +1,41 @@
+"""The browser of the Explorer's test and the cluster of etcd's, for the console."""
+
+import json
+import os
+import sys
+import urllib.request
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+sys.path += [str(ROOT / "spec/tests"), str(ROOT / "tests/etcd")]
+
+from browser import until, window  # noqa: E402
+from cluster import DIRECT, PROGRAMS, Cluster  # noqa: E402
+from common import main  # noqa: E402
+from links import Links  # noqa: E402
+
+__all__ = ["PROGRAMS", "ROOT", "Cluster", "Links", "ask", "inspect", "main", "shows", "until", "window"]
+
+
+def ask(node, method, path, body=None):
+    data = None if body is None else json.dumps(body).encode()
+    with DIRECT.open(urllib.request.Request(f"http://{node.http}{path}", data, method=method), timeout=60) as answer:
+        return json.load(answer)
+
+
+def shows(browser, place, *texts):
+    """Waits for up to a minute until an element is visible and has all these texts."""
+    script = "const it = document.querySelector(arguments[0]); return it?.checkVisibility() ? it.textContent : ''"
+    try:
+        until("text", lambda: all(map(browser.run(script, place).__contains__, texts)))
+    except AssertionError:
+        raise AssertionError(f"{place} lacks {texts}: {browser.run('return document.body.innerText')[:3000]}") from None
+
+
+def inspect(browser, name):
+    """Demands that the page fits its window, and that no script has failed or broken the policy."""
+    if pictures := os.environ.get("CONSOLE_PICTURES"):
+        Path(pictures, f"{name}.png").write_bytes(browser.screenshot())
+    assert browser.run("return document.documentElement.scrollWidth <= innerWidth"), f"{name} is too wide"
+    log = browser.ask("POST", f"{browser.session}/se/log", {"type": "browser"})
+    assert not [line for line in log if line["level"] == "SEVERE" and line["source"] != "network"], log
