@@ -28,9 +28,11 @@ const SHARED_FOR: Duration = Duration::from_millis(500);
 /// How long a request waits for the probe of an idle disk.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
+type Dated = (Instant, Arc<Diagnosis>);
+
 #[derive(Default)]
 pub(super) struct Survey {
-    latest: Arc<Mutex<Option<(Instant, Arc<Diagnosis>)>>>,
+    latest: Arc<Mutex<Option<Dated>>>,
     requests: AtomicU64,
     failed: AtomicU64,
     microseconds: AtomicU64,

@@ -138,7 +138,7 @@ fn watches_of_the_same_keys_each_get_their_own_events_once() {
     }
     let sizes = [1, 2000, 70_000, 3];
     for size in sizes {
-        client.put("a", &"v".repeat(size));
+        client.put("a", "v".repeat(size));
     }
     let mut wanted = vec![sizes.to_vec(); 170];
     (wanted[150], wanted[160]) = (sizes[2..].to_vec(), Vec::new());
