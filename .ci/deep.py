@@ -42,6 +42,8 @@ class Job:
     subject: tuple[str, ...] = ()
     # Whether a result that the job must leave in the tree is missing. Then it is stale.
     missing: bool = False
+    # A command that does the work of the whole group, sooner than its jobs would one by one.
+    for_group: str = ""
 
     @property
     def group(self) -> str:
@@ -123,6 +125,22 @@ class Deep:
             self._note(job, lambda _: Line(inputs, date, seconds, subject))
         else:
             print(f"== {job.name} stays stale: its inputs changed while it ran")
+
+    def run_group(self, jobs: list[Job], shell: Shell) -> None:
+        """Runs all `jobs` of a group by one command. If that fails, none of them has passed."""
+        tree = Tree()
+        before = [(job.digest(tree), tree.digest(job.subject) if job.subject else NONE) for job in jobs]
+        self.prepare(jobs[0], shell)
+        try:
+            shell.run(jobs[0].for_group)
+        except Failed:
+            write({**read(), **{job.name: replace(_line(job, read()), inputs=NONE, date=NONE) for job in jobs}})
+            raise
+        tree, lines, date = Tree(), read(), time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime())
+        for job, (inputs, subject) in zip(jobs, before):
+            if job.digest(tree) == inputs:
+                lines[job.name] = replace(_line(job, lines), inputs=inputs, date=date, subject=subject)
+        write(lines)
 
     def run_until(self, jobs: list[Job], shell: Shell, deadline: float) -> list[Job]:
         """The share of a plain run: ends at the first failure. Returns the jobs that found no time.

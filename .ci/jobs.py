@@ -149,9 +149,10 @@ def mutants() -> list[Job]:
     for file, patches in sorted(by_file.items()):
         subject = (file, *map(str, patches))
         names = " ".join(patch.stem for patch in patches)
-        command = f'CARGO_BUILD_BUILD_DIR="$PWD/{MUTANTS_CACHE}" {CHECK} mutants {names}'
+        command = f'CARGO_BUILD_BUILD_DIR="$PWD/{MUTANTS_CACHE}" {CHECK} mutants'
         name = f"mutants:{file.removeprefix('model/src/')}"
-        jobs.append(rust(name, OF_CHECK + subject, command, builds=(BUILD_CHECK, SEED_MUTANTS_CACHE), subject=subject))
+        more = {"builds": (BUILD_CHECK, SEED_MUTANTS_CACHE), "subject": subject, "for_group": command}
+        jobs.append(rust(name, OF_CHECK + subject, f"{command} {names}", **more))
     return jobs
 
 

@@ -68,8 +68,11 @@ def is_named(job: Job, names: list[str]) -> bool:
 def by_name(names: list[str], deep: Deep, shell: Shell) -> None:
     for name in names:
         run_all(jobs.PARTS.get(name, ()), shell)
-        for job in deep.catalogue():
-            if is_named(job, [name]):
+        named = [job for job in deep.catalogue() if is_named(job, [name])]
+        if len(named) > 1 and named[0].for_group:
+            deep.run_group(named, shell)
+        else:
+            for job in named:
                 deep.run(job, shell)
 
 

@@ -128,6 +128,15 @@ class DeepJobs(InRepository):
         put("src/a.rs", "fn a() {}")
         self.assertEqual(stale(editing), ["editing"])
 
+    def test_a_group_passes_or_fails_as_a_whole_by_its_one_command(self):
+        both = [job(name, for_group="echo group >>target/ran; [ ! -e target/broken ]") for name in ("g:a", "g:b")]
+        main.by_name(["g"], Deep(lambda: both), Shell())
+        self.assertEqual((ran(), stale(both)), (["group"], []))
+        put("target/broken", "")
+        with self.assertRaises(Failed):
+            main.by_name(["g"], Deep(lambda: both), Shell())
+        self.assertEqual(stale(both), ["g:a", "g:b"])
+
     def test_a_build_runs_once_and_its_failure_is_no_pass(self):
         run_deep([job(name, builds=("echo build >>target/ran",)) for name in "ab"])
         self.assertEqual(ran(), ["build", "a", "b"])
