@@ -10,7 +10,7 @@ use super::state::Service;
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tracing::field::display;
 
@@ -30,6 +30,22 @@ pub(super) struct Denials(Mutex<Window>);
 struct Window {
     logged: BTreeSet<(Option<String>, Option<IpAddr>, String)>,
     left_out: u64,
+}
+
+/// Ends the window when it is dropped, so also when the node stops.
+struct OpenWindow {
+    denials: Arc<Denials>,
+    this_node: u64,
+}
+
+impl Drop for OpenWindow {
+    fn drop(&mut self) {
+        let Window { left_out, .. } =
+            std::mem::take(&mut *self.denials.0.lock().unwrap_or_else(PoisonError::into_inner));
+        if left_out > 0 {
+            tracing::warn!(target: TARGET, this_node = self.this_node, outcome = "denied", left_out, "audit");
+        }
+    }
 }
 
 /// An action under way. It is logged when this is dropped, so a caller who hangs up leaves a line, too.
@@ -92,17 +108,7 @@ impl Service {
         metrics::counter!("paxos_http_denied_total").increment(1);
         let (this_node, user) = (self.about.node, self.name_of(caller));
         let mut window = self.denials.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if window.logged.is_empty() {
-            let denials = self.denials.clone();
-            tokio::spawn(async move {
-                tokio::time::sleep(WINDOW).await;
-                let Window { left_out, .. } =
-                    std::mem::take(&mut *denials.0.lock().unwrap_or_else(PoisonError::into_inner));
-                if left_out > 0 {
-                    tracing::warn!(target: TARGET, this_node, outcome = "denied", left_out, "audit");
-                }
-            });
-        }
+        let is_first = window.logged.is_empty();
         let kind = (user.clone(), caller.address.map(|from| from.ip()), request.to_owned());
         let alike = || window.logged.iter().filter(|(other, ..)| other.is_some() == user.is_some());
         let own = alike().filter(|(other, host, _)| (other, host) == (&kind.0, &kind.1)).count();
@@ -111,6 +117,16 @@ impl Service {
             tracing::warn!(target: TARGET, this_node, user, from, action = request, detail = why, outcome = "denied", "audit");
         } else {
             window.left_out += 1;
+        }
+        // A runtime that is stopping drops the task at once.
+        drop(window);
+        if is_first {
+            let open = OpenWindow { denials: self.denials.clone(), this_node };
+            let mut stop = self.stop.clone();
+            tokio::spawn(async move {
+                let _ = tokio::time::timeout(WINDOW, stop.wait_for(|stop| *stop)).await;
+                drop(open);
+            });
         }
     }
 }

@@ -58,16 +58,12 @@ fn it_says_who_has_administered_and_shows_no_secret() {
 
 #[test]
 fn denials_of_both_apis_are_counted_and_a_flood_hides_nobody_else() {
-    let cluster = logged(2);
+    let mut cluster = logged(2);
     let (admin, stranger) = (Client::admin(&cluster), Client::anonymous(&cluster));
     let shop = admin.user("shop", "read:shop/");
     (0..50).for_each(|_| assert_eq!(stranger.ask("GET", "/diagnosis", "").status, 401));
     assert_eq!(shop.ask("PUT", "/kvstore/secret", r#"{"val": "secret"}"#).status, 403);
     assert_eq!(shop.ask("POST", "/v3/kv/range", r#"{"key": "YQ=="}"#).status, 403);
-    let trail = trail(&cluster, r#""denied","left_out":49"#);
-    let wanted = ["-, GET /diagnosis", "shop, PUT /kvstore/{key}", "shop, /etcdserverpb.KV/Range"];
-    assert_eq!(in_short(&trail)[1..], wanted.map(|line| format!("{line}, denied")));
-    assert!(!json!(trail).to_string().contains("secret"));
     let metrics = admin.done("GET", "/metrics", "");
     let of = |name: &str| sample(metrics.as_str().expect("text"), name);
     for (kind, denied) in [("operator", 50.0), ("put", 1.0), ("etcd", 1.0)] {
@@ -75,4 +71,9 @@ fn denials_of_both_apis_are_counted_and_a_flood_hides_nobody_else() {
         assert_eq!(["denied", "malformed"].map(count), [Some(denied), Some(0.0)], "{kind}");
     }
     assert_eq!(of("paxos_http_denied_total"), Some(52.0));
+    cluster.terminate(0);
+    let trail = trail(&cluster, r#""denied","left_out":49"#);
+    let wanted = ["-, GET /diagnosis", "shop, PUT /kvstore/{key}", "shop, /etcdserverpb.KV/Range"];
+    assert_eq!(in_short(&trail)[1..], wanted.map(|line| format!("{line}, denied")));
+    assert!(!json!(trail).to_string().contains("secret"));
 }

@@ -23,7 +23,7 @@ const OPTIONS_OF_OTHERS: &str = "--all-targets --bin --example --features --git 
     --lib --nocapture --path --release --retry --retry-all-errors --root --test --test-threads --tries --version --workspace";
 /// The same for etcd's programs and Kubernetes.
 const OPTIONS_OF_ETCD: &str = "--advertise-client-urls --bump-revision --data-dir --endpoints --etcd-cafile \
-    --etcd-certfile --etcd-keyfile --etcd-servers --listen-client-urls --listen-peer-urls --mark-compacted --rev";
+    --etcd-certfile --etcd-keyfile --etcd-servers --listen-client-urls --listen-peer-urls --load --mark-compacted --rev";
 const NAMES_OF_OTHERS: &str = "AuthDisable AuthEnable RangeStream RESOURCE_EXHAUSTED INVALID_ARGUMENT HttpClient HttpURLConnection net/http proxy_next_upstream retryPost";
 /// The first directories of absolute paths. Any other path that begins with `/` is a route.
 const ROOTS: &str = "dev etc opt proc tmp usr var";
@@ -180,6 +180,7 @@ fn every_identifier_that_a_page_names_is_in_the_sources() {
         "examples",
         "benches",
         "tests/node",
+        "tests/console",
         ".ci",
         "packaging",
     ];
@@ -223,6 +224,7 @@ fn options_in_rust(source: &str) -> Vec<String> {
 fn every_option_that_a_page_names_belongs_to_some_program() {
     let places = [
         "src/bin",
+        "crates/manual",
         "spec/src",
         "spec/rules",
         "spec/proof",

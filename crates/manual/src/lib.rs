@@ -29,9 +29,11 @@ fn write(command: Command, name: &'static str, directory: &Path) -> io::Result<(
         (Shell::Fish, "fish/vendor_completions.d", format!("{name}.fish")),
         (Shell::Zsh, "zsh/vendor-completions", format!("_{name}")),
     ] {
+        // The generator for bash takes a hyphen in the name for the start of a subcommand.
+        let plain: &str = if shell == Shell::Bash { name.replace('-', "_").leak() } else { name };
         let mut script = Vec::new();
-        clap_complete::generate(shell, &mut command.clone(), name, &mut script);
-        fs::write(below(path)?.join(file), script)?;
+        clap_complete::generate(shell, &mut command.clone().name(plain), plain, &mut script);
+        fs::write(below(path)?.join(file), String::from_utf8_lossy(&script).replace(plain, name))?;
     }
     clap_mangen::generate_to(command, below("man/man1")?)
 }

@@ -149,6 +149,13 @@ pub(crate) async fn dev_cluster(
         store.1.init(false)?;
         servers.push((seat.number(), start(&config, seat, store, sockets, metrics.clone(), trace)?));
     }
+    // The node deletes the file once the token counts. If it cannot, its log says why.
+    let counts = async {
+        while encrypts && config.nodes[0].data.join(first_token::FILE).exists() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    let _ = tokio::time::timeout(Duration::from_secs(10), counts).await;
     until_stopped(servers, signals, |servers| {
         let (Some(token), Some((_, first))) = (token, servers.first()) else { return };
         let ca = root.join(TLS).join("ca.pem");

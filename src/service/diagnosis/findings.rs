@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A certificate with fewer days is critical.
 const CRITICAL_DAYS: u64 = 3;
-/// More elections than this in ten minutes are more than a rolling restart causes.
+/// How many leaders may be lost in ten minutes. A planned hand-over does not count.
 const ELECTIONS_MAX: usize = 5;
 /// The time in which a node that has started connects to its peers, in seconds.
 const CONNECT_SECONDS: u64 = 5;
@@ -59,6 +59,12 @@ const NO_QUORUM: Kind = (
     "no_quorum",
     "Ask the silent voters yourself: they may serve beyond a broken network. Otherwise start them. Only if a \
      majority is lost for good, use `node recover`.",
+);
+const NO_WINNER: Kind = (
+    Critical,
+    "no_quorum",
+    "Enough voters run. Repair slow disks, or raise `election_timeout_ms` above several syncs. Otherwise check the \
+     network between the `rpc` addresses, and the certificates.",
 );
 const FENCED: Kind = (Critical, "fenced", "Do what the node says. Do not run `node init` on a disk that was lost.");
 const FULL: Kind = (Critical, "store_full", "Delete keys, free space on its file system, or raise `store_max_mib`.");
@@ -232,7 +238,7 @@ impl Rules<'_> {
             let detail = format!(
                 "voters that answer and may vote: {up} of {all}. None knows a leader, which needs {needed} that hear each other"
             );
-            self.add(NO_QUORUM, &[], "no quorum", detail);
+            self.add(if up < needed { NO_QUORUM } else { NO_WINNER }, &[], "no quorum", detail);
         }
     }
 
@@ -335,14 +341,11 @@ impl Rules<'_> {
     }
 
     fn elections(&mut self) {
-        let count = self.picture.events().iter().filter(|event| event.is_election() && event.ms_ago < 600_000).count();
+        let events = self.picture.events();
+        let lost = events.iter().filter(|event| event.ms_ago < 600_000).filter_map(|event| event.lost_ballot());
+        let count = lost.collect::<BTreeSet<_>>().len();
         if count > ELECTIONS_MAX {
-            self.add(
-                ELECTIONS,
-                &[],
-                "the leader keeps changing",
-                format!("there were {count} elections in ten minutes"),
-            );
+            self.add(ELECTIONS, &[], "the leader keeps changing", format!("{count} leaders were lost in ten minutes"));
         }
     }
 
@@ -404,7 +407,9 @@ impl Rules<'_> {
             let each = versions.iter().map(|(version, supported)| {
                 let same = all().filter(|it| (&it.version, it.level.supported) == (*version, *supported));
                 let nodes = named(&same.map(|it| it.node).collect::<Vec<_>>());
-                format!("version {version} at {nodes} supports level {supported}")
+                let version =
+                    if version.is_empty() { "the first release".into() } else { format!("version {version}") };
+                format!("{version} at {nodes} supports level {supported}")
             });
             let detail = format!("the cluster has feature level {level}; {}", joined(each));
             self.add(UPGRADE, &[], "an upgrade is unfinished", detail);

@@ -18,6 +18,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 const EVENTS_MAX: usize = 40;
+/// The time after an election or a start in which the leader need not have heard its follower.
+const GRACE_MS: u64 = 2000;
 /// A leader of a release does not say what it had decided earlier. Then so many slots are a lag.
 const LAG_SLOTS: u64 = 10_000;
 
@@ -108,7 +110,15 @@ impl Picture {
             let (node, status) = (listed.node, status_of(listed.node));
             let contact = at_leader.and_then(|it| it.contact(node));
             let is_heard = match at_leader {
-                Some(Status { vitals: Some(_), .. }) => contact.is_some_and(|contact| !contact.silent),
+                Some(Status { vitals: Some(vitals), .. }) => {
+                    let is_recent = contact.is_some_and(|contact| !contact.silent);
+                    let is_new = vitals.reading.events.iter().any(|it| it.is_election() && it.ms_ago < GRACE_MS);
+                    match status {
+                        Some(status) => is_recent || is_new || status.uptime_seconds < GRACE_MS / 1000,
+                        // A process that has ended has closed its connection.
+                        None => is_recent && vitals.connected.contains(&node),
+                    }
+                }
                 _ => status.is_some(),
             };
             let follows = leader.is_some() && status.is_none_or(|it| it.takes_part() && it.leader == leader);
@@ -121,7 +131,9 @@ impl Picture {
                 lags: status.is_some_and(|it| it.applied < due),
                 lag_slots: status.map(|it| decided.saturating_sub(it.applied)),
                 heard_ms_ago: own().filter_map(|it| Some(it.contact(node)?.heard_ms_ago)).min(),
-                round_trip_ms: contact.and_then(|contact| contact.heartbeat_ms.or(contact.round_trip_ms)),
+                round_trip_ms: contact
+                    .filter(|_| is_heard)
+                    .and_then(|contact| contact.heartbeat_ms.or(contact.round_trip_ms)),
                 status: status.cloned(),
                 error: status.is_none().then(|| why.unwrap_or("it was not asked".into())),
             }
@@ -183,11 +195,15 @@ impl Diagnosis {
     pub fn of(answers: Vec<Answer>) -> Diagnosis {
         let picture = Picture::of(answers);
         let (findings, survives, events) = (findings::of(&picture), picture.survives(), picture.events());
-        let healthy = findings.iter().all(|finding| finding.severity == Severity::Note);
+        let troubles = findings.iter().filter(|finding| finding.severity != Severity::Note).count();
         let all_checked = picture.statuses().all(|status| status.protocol.checked);
         let all_answer = picture.statuses().count() == picture.members.len().max(1);
         let checked = (all_answer || !all_checked).then_some(all_checked);
-        let health = if healthy { "Healthy".into() } else { format!("Not healthy: {}", findings[0].title) };
+        let health = match troubles {
+            0 => "Healthy".into(),
+            1 => format!("Not healthy: {}", findings[0].title),
+            _ => format!("Not healthy: {} (and {} more)", findings[0].title, troubles - 1),
+        };
         let reserve = match survives {
             _ if picture.misses_leader() => "Only the leader knows how many failures it survives".into(),
             None if all_answer => "Serves no writes".into(),
@@ -206,6 +222,6 @@ impl Diagnosis {
             None => format!("{health}."),
         };
         let Picture { leader, members, .. } = picture;
-        Diagnosis { healthy, summary, findings, survives, checked, leader, members, events }
+        Diagnosis { healthy: troubles == 0, summary, findings, survives, checked, leader, members, events }
     }
 }

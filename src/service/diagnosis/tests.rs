@@ -31,7 +31,8 @@ fn codes(diagnosis: &Diagnosis) -> String {
 
 #[test]
 fn each_fault_has_its_finding_and_no_other() {
-    let elections: Value = (0..6).map(|round| json!({"ms_ago": 1, "text": format!("was elected {round}")})).collect();
+    let elections: Value =
+        (0..6).map(|round| json!({"ms_ago": 1, "text": format!("lost of ballot {round}")})).collect();
     for (node, path, value, wanted, survives) in [
         (1, "applied", json!(90), "", 1),
         (1, "applied", json!(89), "lagging", 0),
@@ -74,6 +75,15 @@ fn the_first_line_counts_the_voters_that_work() {
         without_learner.summary,
         "Not healthy: node 3 is silent. Survives 1 more failure. All nodes that answer run the checked protocol."
     );
+    let killed = diagnose(3, |all| (all[2], all[0]["vitals"]["connected"]) = (Value::Null, json!([1])));
+    assert_eq!((&*codes(&killed), killed.survives), ("silent", Some(0)));
+    assert!(
+        diagnose(3, |all| (all[2]["uptime_seconds"], all[0]["vitals"]["peers"]) = (0.into(), json!([{"node": 1}])))
+            .healthy
+    );
+    let undecided =
+        diagnose(3, |all| all.iter_mut().for_each(|it| (it["role"], it["leader"]) = ("candidate".into(), Value::Null)));
+    assert!(undecided.findings[0].remedy.contains("election_timeout_ms"));
     let alone = diagnose(3, |all| (all[0], all[1], all[2]["leader"]) = Default::default());
     assert_eq!((&*codes(&alone), alone.survives), ("no_quorum silent silent", None));
     assert_eq!(diagnose(3, |all| all.fill(Value::Null)).summary, "Not healthy: no node tells its status.");
@@ -82,7 +92,10 @@ fn the_first_line_counts_the_voters_that_work() {
 #[test]
 fn it_blames_no_node_for_what_it_cannot_see() {
     let at_fenced = diagnose(3, |all| (all[0], all[1], all[2]["fenced"]) = (Value::Null, Value::Null, "why".into()));
-    assert_eq!((&*codes(&at_fenced), &*at_fenced.summary), ("fenced no_answer", "Not healthy: node 2 is fenced."));
+    assert_eq!(
+        (&*codes(&at_fenced), &*at_fenced.summary),
+        ("fenced no_answer", "Not healthy: node 2 is fenced (and 1 more).")
+    );
     assert_eq!(codes(&diagnose(3, |all| all[..2].fill(Value::Null))), "unreachable unreachable");
     let trips = json!([{"node": 1, "heartbeat_ms": 300}, {"node": 2, "heartbeat_ms": 300}]);
     let with_resend = |ms: u32| {

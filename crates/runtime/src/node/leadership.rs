@@ -203,9 +203,11 @@ impl Leadership {
             {
                 format!("node {} {} with ballot {ballot}", usize::from(ballot.node), vitals::Event::ELECTED)
             }
-            Event::Lost(ballot, Why::NoQuorum) => format!("node {this_node} lost the quorum of ballot {ballot}"),
+            Event::Lost(ballot, Why::NoQuorum) => {
+                format!("node {this_node} lost the quorum{}{ballot}", vitals::Event::LOST)
+            }
             Event::Lost(ballot, Why::Silent) => {
-                format!("node {this_node} stopped hearing the leader of ballot {ballot}")
+                format!("node {this_node} stopped hearing the leader{}{ballot}", vitals::Event::LOST)
             }
             _ => return None,
         })

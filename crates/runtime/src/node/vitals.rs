@@ -113,9 +113,15 @@ pub struct Event {
 
 impl Event {
     pub(super) const ELECTED: &str = "was elected";
+    pub(super) const LOST: &str = " of ballot ";
 
     pub fn is_election(&self) -> bool {
         self.text.contains(Event::ELECTED)
+    }
+
+    /// The ballot of a leader that was lost, and has not handed over.
+    pub fn lost_ballot(&self) -> Option<&str> {
+        self.text.split_once(Event::LOST).map(|(_, ballot)| ballot)
     }
 }
 
