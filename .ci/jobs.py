@@ -14,11 +14,21 @@ from typing import Any
 from deep import Job
 from inputs import RECORD
 
+
+def apt(is_installed: str, packages: str) -> tuple[str, ...]:
+    apt_get = ("" if os.geteuid() == 0 else "sudo ") + "env DEBIAN_FRONTEND=noninteractive apt-get -q"
+    return (f"{is_installed} || {{ {apt_get} update; {apt_get} install -y --no-install-recommends {packages}; }}",)
+
+
 # ---- Every run
 
 FORMAT = "cargo fmt --all --check"
 CLIPPY = "cargo clippy {} --workspace --all-targets --features long-names --locked -- -D warnings"
-LINT_SCRIPTS = (".ci/lint-scripts", "python3 -B -m unittest discover --start-directory .ci --buffer")
+LINT_SCRIPTS = (
+    *apt("command -v npm", "npm"),
+    ".ci/lint-scripts",
+    "python3 -B -m unittest discover --start-directory .ci --buffer",
+)
 LINT_RUST = (CLIPPY.format(""),)
 # The two commands of the README. The variable makes the check verify the record, or renew it if the
 # sources have changed, so that one search serves both.
@@ -96,11 +106,6 @@ SEED_MUTANTS_CACHE = (
 )
 # Not for release: that build takes longer than the runs.
 BUILD_HARNESS = "cargo build --workspace --exclude work-queue --bins"
-
-
-def apt(is_installed: str, packages: str) -> tuple[str, ...]:
-    apt_get = ("" if os.geteuid() == 0 else "sudo ") + "env DEBIAN_FRONTEND=noninteractive apt-get -q"
-    return (f"{is_installed} || {{ {apt_get} update; {apt_get} install -y --no-install-recommends {packages}; }}",)
 
 
 @cache
