@@ -116,6 +116,9 @@ def run(options: argparse.Namespace) -> bool:
                     has_filled |= (told["compacted"] or 0) > 1 and tombstones >= 0.9 * options.tombstones_max
         finally:
             has_ended.set()
+        # Otherwise a write under way would fail when the nodes stop.
+        for client in clients:
+            client.join()
         seconds = time.monotonic() - began
         cores = (cpu_seconds(nodes.journey) + time.process_time() - cpu) / seconds
 
