@@ -134,7 +134,8 @@ class Deep:
         try:
             shell.run(jobs[0].for_group)
         except Failed:
-            write({**read(), **{job.name: replace(_line(job, read()), inputs=NONE, date=NONE) for job in jobs}})
+            lines = read()
+            write({**lines, **{job.name: replace(_line(job, lines), inputs=NONE, date=NONE) for job in jobs}})
             raise
         tree, lines, date = Tree(), read(), time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime())
         for job, (inputs, subject) in zip(jobs, before):

@@ -1,4 +1,5 @@
-# Each rule must fire for the job paxos-bad, and not for paxos-good. `packaging/monitoring/test` runs this.
+# Each rule must fire for the job paxos-bad, and not for paxos-good.
+# `packaging/monitoring/test` runs this.
 rule_files: [alerts.yml]
 tests:
   - interval: 1m

@@ -48,7 +48,7 @@ impl Drop for OpenWindow {
     }
 }
 
-/// An action under way. It is logged when this is dropped, so a caller who hangs up leaves a line, too.
+/// An action under way. It is logged on drop, so a caller who hangs up leaves a line, too.
 pub(super) struct Audited {
     this_node: u64,
     user: Option<String>,
@@ -88,11 +88,10 @@ impl Drop for Audited {
 
 impl Service {
     fn name_of(&self, caller: &Caller) -> Option<String> {
-        let record = self.permissions.borrow().clone()?;
-        caller.name_among(&self.users_of(&record))
+        self.local_users().and_then(|users| caller.name_among(&users))
     }
 
-    /// Begins an action of a caller who was admitted. `None` stands for whoever writes to the data directory.
+    /// Begins an action of an admitted caller. `None` stands for `node token`.
     pub(super) fn audit<'a>(
         &self,
         caller: impl Into<Option<&'a Caller>>,
@@ -103,7 +102,7 @@ impl Service {
         Audited { this_node: self.about.node, user, from, action, detail: detail.to_string(), outcome: Some("unknown") }
     }
 
-    /// Counts and logs a denied request. `request` names its route, with nothing that the caller chose.
+    /// Counts and logs a denied request. `request` names its route, without the caller's text.
     pub(crate) fn note_denied(&self, caller: &Caller, request: &str, why: &str) {
         metrics::counter!("paxos_http_denied_total").increment(1);
         let (this_node, user) = (self.about.node, self.name_of(caller));

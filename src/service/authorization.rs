@@ -134,6 +134,12 @@ impl Service {
         Ok(users)
     }
 
+    /// The users that this node has applied. They may be stale.
+    pub(super) fn local_users(&self) -> Option<Arc<Users>> {
+        let record = self.permissions.borrow().clone()?;
+        Some(self.users_of(&record))
+    }
+
     /// The users in the state that has this `record`.
     pub(super) fn users_of(&self, record: &PermissionsRecord) -> Arc<Users> {
         self.auth.as_ref().map_or_else(Arc::default, |cache| cache.exactly(record))

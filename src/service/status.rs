@@ -6,6 +6,7 @@ use super::error::{Error, Unavailable};
 use super::state::{About, Service};
 use futures_util::future::OptionFuture;
 use paxos_model::mvcc::{Required, Revision};
+use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::settings::Settings;
 use paxos_runtime::cluster::Member;
 use paxos_runtime::node::{Status, gauges};
@@ -74,8 +75,7 @@ impl Service {
             return readiness;
         }
         let Err(error) = self.readiness(context).await else { return Ok(()) };
-        let users = self.permissions.borrow().clone().map(|record| self.users_of(&record));
-        let may_know = users.is_some_and(|users| {
+        let may_know = self.local_users().is_some_and(|users| {
             !users.are_enforced() || context.caller.has_credentials() && context.caller.identify(&users).is_ok()
         });
         Err(if may_know { error } else { Unavailable::NotReady.because("not ready") })
@@ -163,7 +163,8 @@ impl Service {
             _ if self.is_excluded() => -1.0,
             None => -1.0,
             Some(_) if replica.role == "leader" => {
-                voters.iter().filter(is_heard).count().saturating_sub(voters.len() / 2 + 1) as f64
+                let silent = voters.iter().filter(|voter| !is_heard(voter)).count();
+                Configuration::of_voters(voters.len()).may_fail().saturating_sub(silent) as f64
             }
             // A follower hears only the leader.
             Some(_) => f64::NAN,

@@ -1,4 +1,4 @@
-//! Collects what a [diagnosis](super::diagnosis) needs: this node's vitals, and the status of its peers.
+//! Collects this node's vitals and its peers' statuses for a [diagnosis](super::diagnosis).
 //!
 //! A node asks its peers in its own name, which allows what `health` does. So the caller's token
 //! goes nowhere else, and all callers can share one round of questions.
@@ -39,7 +39,7 @@ pub(super) struct Survey {
 }
 
 impl Service {
-    /// Counts a request for data that was answered after `time`. `outcome` is the label of the metrics.
+    /// Counts a request for data that took `time`. `outcome` is the label of the metrics.
     pub(crate) fn count_request(&self, outcome: &str, time: Duration) {
         self.survey.requests.fetch_add(1, Relaxed);
         self.survey.microseconds.fetch_add(time.as_micros() as u64, Relaxed);
@@ -61,14 +61,14 @@ impl Service {
     }
 
     pub(super) fn vitals(&self) -> Vitals {
-        let (tls, permissions) = (self.tls.as_ref(), self.permissions.borrow().clone());
+        let tls = self.tls.as_ref();
         Vitals {
             reading: self.node.vitals().read(),
             connected: self.versions.levels().into_keys().collect(),
             certificate: tls.and_then(|tls| tls.first_expiry()).map(|(days, file)| Expiry { days, file: file.into() }),
             exposed: self.is_exposed,
             tls: tls.is_some_and(|tls| tls.is_required()),
-            users: permissions.is_some_and(|record| self.users_of(&record).are_enforced()),
+            users: self.local_users().is_some_and(|users| users.are_enforced()),
             traffic: Traffic {
                 uptime_ms: self.about.started.elapsed().as_millis() as u64,
                 requests: self.survey.requests.load(Relaxed),
@@ -78,7 +78,7 @@ impl Service {
         }
     }
 
-    /// Asks all members, and needs no quorum. `as_answer` gives this node's status the form of theirs.
+    /// Asks all members, and needs no quorum. `as_answer` encodes this node's own status.
     pub(crate) async fn diagnose(
         &self,
         context: &Context<'_>,
@@ -102,10 +102,9 @@ impl Service {
     }
 
     async fn ask_members(&self, as_answer: fn(NodeStatus) -> Value) -> Vec<Answer> {
-        let users = self.permissions.borrow().clone().map(|record| self.users_of(&record));
-        // A node that has not learned of the users admits callers whom its peers would not. It shows
-        // them a token that nobody has, which takes the place of its certificate.
-        let users = users.filter(|users| users.are_enforced());
+        // A node that has not learned of the users admits callers whom its peers would deny.
+        // It sends an invalid token, so that those peers don't admit it by its certificate.
+        let users = self.local_users().filter(|users| users.are_enforced());
         let token = Some(users.map_or("none".into(), |users| token_of_nodes(users.secret())));
         let (mut members, mut asked) = (self.members.all(), Vec::new());
         let address = members.remove(&self.about.node).map_or("this address".into(), |own| own.store);

@@ -91,7 +91,7 @@ def travel(j):
 
         j.step("the quorum is lost")
         j.stop(one.process, signal.SIGKILL)
-        names("no-quorum", "no quorum", "Serves no writes")
+        names("no-quorum", "no quorum", "No node that answers serves writes")
         browser.open(f"http://{own.http}/#keys?key=k")
         shows(browser, "#history", "still here")
         shows(browser, "#stale", "may be old")

@@ -61,7 +61,9 @@ fn denials_of_both_apis_are_counted_and_a_flood_hides_nobody_else() {
     let mut cluster = logged(2);
     let (admin, stranger) = (Client::admin(&cluster), Client::anonymous(&cluster));
     let shop = admin.user("shop", "read:shop/");
-    (0..50).for_each(|_| assert_eq!(stranger.ask("GET", "/diagnosis", "").status, 401));
+    for path in ["/diagnosis", "/status", "/config", "/members", "/users"] {
+        (0..10).for_each(|_| assert_eq!(stranger.ask("GET", path, "").status, 401));
+    }
     assert_eq!(shop.ask("PUT", "/kvstore/secret", r#"{"val": "secret"}"#).status, 403);
     assert_eq!(shop.ask("POST", "/v3/kv/range", r#"{"key": "YQ=="}"#).status, 403);
     let metrics = admin.done("GET", "/metrics", "");
@@ -72,8 +74,14 @@ fn denials_of_both_apis_are_counted_and_a_flood_hides_nobody_else() {
     }
     assert_eq!(of("paxos_http_denied_total"), Some(52.0));
     cluster.terminate(0);
-    let trail = trail(&cluster, r#""denied","left_out":49"#);
-    let wanted = ["-, GET /diagnosis", "shop, PUT /kvstore/{key}", "shop, /etcdserverpb.KV/Range"];
+    let trail = trail(&cluster, r#""denied","left_out":47"#);
+    let wanted = [
+        "-, GET /diagnosis",
+        "-, GET /status",
+        "-, GET /config",
+        "shop, PUT /kvstore/{key}",
+        "shop, /etcdserverpb.KV/Range",
+    ];
     assert_eq!(in_short(&trail)[1..], wanted.map(|line| format!("{line}, denied")));
     assert!(!json!(trail).to_string().contains("secret"));
 }

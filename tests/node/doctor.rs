@@ -41,6 +41,7 @@ fn it_counts_down_the_failures_that_a_cluster_survives() {
     cluster.kill(1);
     assert!(until_found(&cluster, 0, &["no quorum", "node 1 is silent", "node 2 is silent"])["survives"].is_null());
     until_tolerated(&cluster, 1, -1.0);
+    until("the loss", || cluster.ask(0, "GET", "/diagnosis", None)?.body["events"].to_string().find("leader_lost"));
     cluster.kill(0);
     let (status, printed, _) = kv(&cluster.stores, &["doctor"]);
     assert!(status == 1 && printed.contains("CRITICAL: no node tells its status") && printed.contains("Remedy:"));
@@ -65,7 +66,12 @@ fn it_finds_an_unfinished_upgrade_even_voters_and_a_second_cluster() {
 fn a_node_asks_its_peers_with_tls_and_only_for_those_who_may() {
     let mut cluster = Cluster::new(3, &[("tls", tls("required", "optional"))]);
     certify(&cluster);
-    (0..3).for_each(|node| cluster.start(node));
+    cluster.start(0);
+    // Its peers refuse plain HTTP, so node 0 cannot fall back to that.
+    let config = std::fs::read_to_string(&cluster.config).unwrap();
+    std::fs::write(&cluster.config, config.replace("optional", "required")).unwrap();
+    (1..3).for_each(|node| cluster.start(node));
+    assert_eq!(cluster.ask(1, "GET", "/", None).map(|answer| answer.status), Some(400));
     let admin = Client::admin(&cluster);
     assert_eq!(admin.user("writer", "write:").ask("GET", "/diagnosis", "").status, 403);
     let monitor = admin.user("monitor", "health");

@@ -242,11 +242,12 @@ pub(super) fn routes(service: Service) -> impl Filter<Extract = (HttpResponse,),
             let response = answer.unwrap_or_else(HttpError::into_response);
             let response = response::or_no_room(response, request.is_read());
             let outcome = if is_denied { "denied" } else { outcome(response.status().as_u16()) };
+            let time = request.received.elapsed();
             if is_traffic(kind, &request) {
-                service.count_request(outcome, request.received.elapsed());
+                service.count_request(outcome, time);
             }
             metrics::counter!("paxos_http_requests_total", "kind" => kind, "outcome" => outcome).increment(1);
-            metrics::histogram!("paxos_http_request_seconds", "kind" => kind).record(request.received.elapsed());
+            metrics::histogram!("paxos_http_request_seconds", "kind" => kind).record(time);
             // The length of a stream is not known yet: each counts the bytes that it sends.
             let length = response.body().size_hint().exact().unwrap_or(0);
             metrics::counter!("paxos_http_sent_bytes_total").increment(length);

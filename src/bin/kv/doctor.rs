@@ -13,7 +13,8 @@ use std::collections::BTreeMap;
 fn ask_everybody(client: &Client) -> Vec<Answer> {
     let mut places: BTreeMap<_, _> = client.endpoints.iter().map(|it| (it.address.clone(), None)).collect();
     let mut answers = Vec::new();
-    // An endpoint that lags may not know all members. Each round asks all, so that the answers are of one moment.
+    // An endpoint that lags may not know all members. Each round asks all, so that the answers
+    // are equally fresh.
     for _ in 0..3 {
         answers = ask_all(&Vec::from_iter(places.clone()), |(address, node)| {
             let status = diagnosis::ask(|path| ask(client, &client.endpoint(address), path, answer::is_status));

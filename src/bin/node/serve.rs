@@ -198,8 +198,7 @@ fn secure(config: &mut Config, root: &Path) -> Result<String, String> {
 /// this program's first release; or TLS is configured but not required everywhere, as during a
 /// migration.
 fn refuse_insecure(config: &Config, seat: Seat, is_wanted: bool) -> Result<(), String> {
-    let is_encrypted = |tls: &TlsOptions| tls.peers == TlsMode::Required && tls.clients == TlsMode::Required;
-    if config.tls.as_ref().is_some_and(is_encrypted) {
+    if config.tls.as_ref().is_some_and(TlsOptions::is_required) {
         return Ok(());
     }
     let why = "other hosts reach this node, and TLS is not required on every connection: whoever is on the way reads and \

@@ -1,9 +1,9 @@
 //! The rules of a diagnosis: what counts as wrong, how bad it is, and what to do about it.
 
 use super::status::{Expiry, Status, Vitals};
-use super::{Member, Picture};
+use super::{Member, Overview};
 use Severity::{Critical, Note, Warning};
-use paxos_runtime::node::vitals::{LAG_TIME, SLOW_SYNC, in_ms};
+use paxos_runtime::node::vitals::{EventKind, LAG_TIME, SLOW_SYNC, in_ms};
 use paxos_runtime::tls::WARN_DAYS;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -148,22 +148,22 @@ fn joined(parts: impl IntoIterator<Item = String>) -> String {
 }
 
 struct Rules<'a> {
-    picture: &'a Picture,
+    overview: &'a Overview,
     found: Vec<Finding>,
 }
 
 /// The worst first. Among equals, a cause comes before its effects.
-pub(super) fn of(picture: &Picture) -> Vec<Finding> {
-    let mut rules = Rules { picture, found: Vec::new() };
-    rules.unity();
-    if picture.has_witness() {
+pub(super) fn of(overview: &Overview) -> Vec<Finding> {
+    let mut rules = Rules { overview, found: Vec::new() };
+    rules.split_brain();
+    if overview.has_active_node() {
         rules.quorum();
     }
-    picture.statuses().for_each(|status| rules.store(status));
-    if picture.has_witness() {
-        picture.members.iter().for_each(|member| rules.contact(member));
+    overview.statuses().for_each(|status| rules.store(status));
+    if overview.has_active_node() {
+        overview.members.iter().for_each(|member| rules.contact(member));
     } else {
-        rules.no_witness();
+        rules.no_answer();
     }
     rules.slow_links();
     rules.elections();
@@ -188,14 +188,14 @@ impl Rules<'_> {
 
     /// One finding for all members of which `holds` is true. Their names follow the `title`.
     fn add_where(&mut self, kind: Kind, title: &str, detail: &str, holds: impl Fn(&Status) -> bool) {
-        let nodes: Vec<u64> = self.picture.statuses().filter(|it| holds(it)).map(|it| it.node).collect();
+        let nodes: Vec<u64> = self.overview.statuses().filter(|it| holds(it)).map(|it| it.node).collect();
         if !nodes.is_empty() {
             self.add(kind, &nodes, format!("{title} {}", named(&nodes)), detail);
         }
     }
 
-    fn unity(&mut self) {
-        let all = &self.picture.answered;
+    fn split_brain(&mut self) {
+        let all = &self.overview.answered;
         let is_apart = |one: &Status| all.iter().any(|(_, other)| !one.may_be_with(other));
         let mut clusters = BTreeMap::<String, Vec<&str>>::new();
         for (address, status) in all.iter().filter(|(_, status)| is_apart(status)) {
@@ -218,11 +218,11 @@ impl Rules<'_> {
         }
     }
 
-    fn no_witness(&mut self) {
-        let picture = self.picture;
-        let of_members = picture.members.iter().filter_map(|it| Some((&it.address, it.error.as_ref()?)));
-        let errors = picture.unknown.iter().map(|(address, why)| (address, why)).chain(of_members);
-        let title = if picture.answered.is_empty() {
+    fn no_answer(&mut self) {
+        let overview = self.overview;
+        let of_members = overview.members.iter().filter_map(|it| Some((&it.address, it.error.as_ref()?)));
+        let errors = overview.unknown.iter().map(|(address, why)| (address, why)).chain(of_members);
+        let title = if overview.answered.is_empty() {
             "no node tells its status"
         } else {
             "only fenced or removed nodes answer"
@@ -231,10 +231,10 @@ impl Rules<'_> {
     }
 
     fn quorum(&mut self) {
-        let picture = self.picture;
-        if picture.leader.is_none() {
-            let up = picture.voters().filter(|voter| voter.status.as_ref().is_some_and(Status::takes_part)).count();
-            let (all, needed) = (picture.voters().count(), picture.quorum());
+        let overview = self.overview;
+        if overview.leader.is_none() {
+            let up = overview.voters().filter(|voter| voter.status.as_ref().is_some_and(Status::takes_part)).count();
+            let (all, needed) = (overview.voters().count(), overview.quorum());
             let detail = format!(
                 "voters that answer and may vote: {up} of {all}. None knows a leader, which needs {needed} that hear each other"
             );
@@ -256,7 +256,7 @@ impl Rules<'_> {
             );
         }
         for peer in &status.refuses {
-            if !self.picture.statuses().any(|it| it.node == peer.node && !it.takes_part()) {
+            if !self.overview.statuses().any(|it| it.node == peer.node && !it.takes_part()) {
                 self.add(
                     REFUSED,
                     &[peer.node],
@@ -282,12 +282,12 @@ impl Rules<'_> {
             member.heard_ms_ago.map_or(String::new(), |ms| format!(". A peer last heard it {} s ago", ms / 1000));
         let Some(status) = &member.status else {
             let detail = format!("at {address}: {}{heard}", member.error.as_deref().unwrap_or_default());
-            return match member.in_contact || self.picture.misses_leader() {
+            return match member.in_contact || self.overview.misses_leader() {
                 true => self.add(UNREACHABLE, &[node], format!("node {node} does not tell its status"), detail),
                 false => self.add(SILENT, &[node], format!("node {node} is silent"), detail),
             };
         };
-        let Some(leader) = self.picture.leader.filter(|_| status.takes_part()) else { return };
+        let Some(leader) = self.overview.leader.filter(|_| status.takes_part()) else { return };
         if !member.in_contact {
             let way = if status.leader == Some(leader) { "is not heard by" } else { "does not hear" };
             let detail = format!("it answers clients, but {way} node {leader}{heard}");
@@ -314,7 +314,8 @@ impl Rules<'_> {
                 && !it.lags
                 && it.status.as_ref().is_some_and(|status| status.uptime_seconds >= CONNECT_SECONDS)
         };
-        let peers = self.picture.members.iter().filter(|peer| is_settled(member) && is_settled(peer)).map(|it| it.node);
+        let peers =
+            self.overview.members.iter().filter(|peer| is_settled(member) && is_settled(peer)).map(|it| it.node);
         let missing: Vec<u64> = peers.filter(|peer| *peer != node && !vitals.connected.contains(peer)).collect();
         if !missing.is_empty() {
             let title = format!("node {node} has no connection from {}", named(&missing));
@@ -323,9 +324,9 @@ impl Rules<'_> {
     }
 
     fn slow_links(&mut self) {
-        let Some(Status { node: leader, vitals: Some(vitals), .. }) = self.picture.at_leader() else { return };
+        let Some(Status { node: leader, vitals: Some(vitals), .. }) = self.overview.at_leader() else { return };
         let limit = SLOW_LINK_MS.max(vitals.reading.resend_ms);
-        let peers = self.picture.members.iter().filter(|it| it.in_contact && it.node != *leader);
+        let peers = self.overview.members.iter().filter(|it| it.in_contact && it.node != *leader);
         let slow_trip = |peer: &Member| {
             // An answer may wait for two syncs.
             let syncs = 2.0 * peer.status.as_ref()?.vitals.as_ref()?.reading.sync_ms?;
@@ -341,8 +342,11 @@ impl Rules<'_> {
     }
 
     fn elections(&mut self) {
-        let events = self.picture.events();
-        let lost = events.iter().filter(|event| event.ms_ago < 600_000).filter_map(|event| event.lost_ballot());
+        let events = self.overview.statuses().flat_map(|it| &it.vitals).flat_map(|it| &it.reading.events);
+        let lost = events.filter_map(|event| match &event.kind {
+            EventKind::LeaderLost { ballot } if event.ms_ago < 600_000 => Some(ballot),
+            _ => None,
+        });
         let count = lost.collect::<BTreeSet<_>>().len();
         if count > ELECTIONS_MAX {
             self.add(ELECTIONS, &[], "the leader keeps changing", format!("{count} leaders were lost in ten minutes"));
@@ -351,7 +355,7 @@ impl Rules<'_> {
 
     fn security(&mut self) {
         let mut ending = BTreeMap::<_, Vec<u64>>::new();
-        for status in self.picture.statuses() {
+        for status in self.overview.statuses() {
             if let Some(Vitals { certificate: Some(Expiry { days: days @ ..=WARN_DAYS, file }), .. }) = &status.vitals {
                 ending.entry((*days, file)).or_default().push(status.node);
             }
@@ -384,23 +388,23 @@ impl Rules<'_> {
     }
 
     fn membership(&mut self) {
-        let picture = self.picture;
-        let voters = picture.voters().count();
+        let overview = self.overview;
+        let voters = overview.voters().count();
         if voters > 0 && voters.is_multiple_of(2) {
             let detail =
                 format!("{voters} voters survive no more failures than {}, and need a larger quorum", voters - 1);
             self.add(EVEN, &[], "the number of voters is even", detail);
         }
-        for (address, Status { node, .. }) in picture.answered.iter().filter(|(_, status)| status.removed) {
+        for (address, Status { node, .. }) in overview.answered.iter().filter(|(_, status)| status.removed) {
             self.add(REMOVED, &[*node], format!("node {node} was removed"), format!("it still runs at {address}"));
         }
-        for (address, why) in picture.unknown.iter().filter(|_| !picture.answered.is_empty()) {
+        for (address, why) in overview.unknown.iter().filter(|_| !overview.answered.is_empty()) {
             self.add(UNREACHABLE, &[], format!("the endpoint {address} does not tell its status"), why);
         }
     }
 
     fn versions(&mut self) {
-        let all = || self.picture.statuses();
+        let all = || self.overview.statuses();
         let level = all().filter(|it| it.applied > 0 || it.leader.is_some()).map(|it| it.level.present).max();
         let versions: BTreeSet<_> = all().map(|it| (&it.version, it.level.supported)).collect();
         if let Some(level) = level.filter(|level| versions.len() > 1 || all().any(|it| it.level.supported > *level)) {

@@ -1,7 +1,7 @@
 //! Says what is wrong with a cluster, from the status of each node. `kv doctor` and the console
 //! differ only in who asks the nodes.
 //!
-//! This file puts the answers together to one picture, and `findings.rs` judges that. Both are pure.
+//! This file merges the answers into one overview, which `findings.rs` judges. Both are pure.
 
 mod findings;
 pub(super) mod status;
@@ -10,7 +10,8 @@ mod tests;
 
 pub use findings::{Finding, Severity};
 
-use paxos_runtime::node::vitals::Event;
+use paxos_model::replica::configuration::Configuration;
+use paxos_runtime::node::vitals::{Event, EventKind};
 use serde::Serialize;
 use serde_json::Value;
 use status::Status;
@@ -66,7 +67,7 @@ struct Member {
 }
 
 /// The answers, put together.
-struct Picture {
+struct Overview {
     /// With their addresses, also those of other clusters and of removed nodes.
     answered: Vec<(String, Status)>,
     /// Addresses without an answer that belong to no known member, and why.
@@ -75,8 +76,8 @@ struct Picture {
     members: Vec<Member>,
 }
 
-impl Picture {
-    fn of(answers: Vec<Answer>) -> Picture {
+impl Overview {
+    fn of(answers: Vec<Answer>) -> Overview {
         let (mut answered, mut errors) = (Vec::new(), Vec::new());
         for Answer { node, address, status } in answers {
             let read = |body| serde_json::from_value::<Status>(body).map_err(|_| "its answer is no status".to_owned());
@@ -112,7 +113,8 @@ impl Picture {
             let is_heard = match at_leader {
                 Some(Status { vitals: Some(vitals), .. }) => {
                     let is_recent = contact.is_some_and(|contact| !contact.silent);
-                    let is_new = vitals.reading.events.iter().any(|it| it.is_election() && it.ms_ago < GRACE_MS);
+                    let is_new =
+                        vitals.reading.events.iter().any(|it| it.kind == EventKind::Elected && it.ms_ago < GRACE_MS);
                     match status {
                         Some(status) => is_recent || is_new || status.uptime_seconds < GRACE_MS / 1000,
                         // A process that has ended has closed its connection.
@@ -141,7 +143,7 @@ impl Picture {
         let members: Vec<Member> = best.iter().flat_map(|best| &best.members).map(member).collect();
         let unknown = errors.into_iter().filter(|(node, ..)| node.is_none() || answered.is_empty());
         let unknown = unknown.map(|(_, address, why)| (address, why)).collect();
-        Picture { answered, unknown, leader, members }
+        Overview { answered, unknown, leader, members }
     }
 
     fn voters(&self) -> impl Iterator<Item = &Member> {
@@ -153,7 +155,7 @@ impl Picture {
     }
 
     /// Whether any node answers that is neither fenced nor removed.
-    fn has_witness(&self) -> bool {
+    fn has_active_node(&self) -> bool {
         self.answered.iter().any(|(_, status)| status.takes_part())
     }
 
@@ -167,7 +169,8 @@ impl Picture {
     }
 
     fn quorum(&self) -> usize {
-        self.voters().count() / 2 + 1
+        let voters = self.voters().count();
+        voters - Configuration::of_voters(voters).may_fail()
     }
 
     /// `None` without a leader. A leader that has no quorum steps down by itself.
@@ -181,7 +184,7 @@ impl Picture {
         let mut events = Vec::new();
         for Status { node, vitals, uptime_seconds, .. } in self.statuses() {
             let ms_ago = vitals.as_ref().map_or(uptime_seconds.saturating_mul(1000), |it| it.traffic.uptime_ms);
-            events.push(Event { ms_ago, text: format!("node {node} started") });
+            events.push(Event { ms_ago, kind: EventKind::Other, text: format!("node {node} started") });
             events.extend(vitals.iter().flat_map(|vitals| vitals.reading.events.clone()));
         }
         let mut seen = BTreeSet::new();
@@ -193,11 +196,11 @@ impl Picture {
 
 impl Diagnosis {
     pub fn of(answers: Vec<Answer>) -> Diagnosis {
-        let picture = Picture::of(answers);
-        let (findings, survives, events) = (findings::of(&picture), picture.survives(), picture.events());
+        let overview = Overview::of(answers);
+        let (findings, survives, events) = (findings::of(&overview), overview.survives(), overview.events());
         let troubles = findings.iter().filter(|finding| finding.severity != Severity::Note).count();
-        let all_checked = picture.statuses().all(|status| status.protocol.checked);
-        let all_answer = picture.statuses().count() == picture.members.len().max(1);
+        let all_checked = overview.statuses().all(|status| status.protocol.checked);
+        let all_answer = overview.statuses().count() == overview.members.len().max(1);
         let checked = (all_answer || !all_checked).then_some(all_checked);
         let health = match troubles {
             0 => "Healthy".into(),
@@ -205,7 +208,7 @@ impl Diagnosis {
             _ => format!("Not healthy: {} (and {} more)", findings[0].title, troubles - 1),
         };
         let reserve = match survives {
-            _ if picture.misses_leader() => "Only the leader knows how many failures it survives".into(),
+            _ if overview.misses_leader() => "Only the leader knows how many failures it survives".into(),
             None if all_answer => "Serves no writes".into(),
             None => "No node that answers serves writes".into(),
             Some(0) => "Survives no further failure".into(),
@@ -217,11 +220,11 @@ impl Diagnosis {
             Some(false) => "Not all nodes run",
             None => "All nodes that answer run",
         };
-        let summary = match picture.statuses().find(|status| status.takes_part()) {
+        let summary = match overview.statuses().find(|status| status.takes_part()) {
             Some(_) => format!("{health}. {reserve}. {protocol} the checked protocol."),
             None => format!("{health}."),
         };
-        let Picture { leader, members, .. } = picture;
+        let Overview { leader, members, .. } = overview;
         Diagnosis { healthy: troubles == 0, summary, findings, survives, checked, leader, members, events }
     }
 }

@@ -31,8 +31,10 @@ fn codes(diagnosis: &Diagnosis) -> String {
 
 #[test]
 fn each_fault_has_its_finding_and_no_other() {
-    let elections: Value =
-        (0..6).map(|round| json!({"ms_ago": 1, "text": format!("lost of ballot {round}")})).collect();
+    let loss = |round| json!({"ms_ago": 2, "kind": "leader_lost", "ballot": format!("{round}.0"), "text": ""});
+    // These push the losses out of the list that is shown.
+    let newer = (0..EVENTS_MAX).map(|number| json!({"ms_ago": 1, "kind": "unknown", "text": number.to_string()}));
+    let losses = |count: u32| (0..count).map(loss).chain(newer.clone()).collect::<Value>();
     for (node, path, value, wanted, survives) in [
         (1, "applied", json!(90), "", 1),
         (1, "applied", json!(89), "lagging", 0),
@@ -55,7 +57,8 @@ fn each_fault_has_its_finding_and_no_other() {
         (1, "vitals exposed", json!(true), "no_tls no_users", 1),
         (1, "vitals certificate", json!({"days": 31, "file": "ca"}), "", 1),
         (1, "vitals certificate", json!({"days": 30, "file": "ca"}), "certificate", 1),
-        (1, "vitals events", elections, "elections", 1),
+        (1, "vitals events", losses(5), "", 1),
+        (1, "vitals events", losses(6), "elections", 1),
     ] {
         let found = diagnose(3, |all| *path.split(' ').fold(&mut all[node], |it, name| &mut it[name]) = value.clone());
         assert_eq!((&*codes(&found), found.survives), (wanted, Some(survives)), "{path}: {value}");

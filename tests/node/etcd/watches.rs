@@ -126,7 +126,8 @@ fn watches_of_the_same_keys_each_get_their_own_events_once() {
     let client = Client::at(&cluster.stores[0]);
     let (mut stream, a) = (client.open(WATCH), || message().with(1, "a"));
     let before = client.put("a", "0");
-    // More than share one poll. Watch 140 wants previous values, 150 starts later, and 160 wants no puts.
+    // These are too many watches for one shared poll. Watch 140 wants previous values,
+    // 150 starts later, and 160 wants no puts.
     for id in 0..170 {
         let request = match id {
             140 => a().with_number(6, 1),

@@ -5,7 +5,7 @@
 
 use crate::machine::Hosted;
 use crate::node::NodeHandle;
-use crate::node::vitals::{Contact, SLOW_SYNC, in_ms};
+use crate::node::vitals::{Contact, EventKind, SLOW_SYNC, in_ms};
 use paxos_model::replica::configuration::Configuration;
 use stateright::actor::Id;
 use std::time::Duration;
@@ -95,7 +95,10 @@ pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, this_node: u64) {
         if damper.look(to.is_some(), Instant::now()) {
             let successor = to.map(usize::from);
             tracing::warn!(this_node, successor, sync_ms, "handing over: a majority has much faster disks");
-            vitals.note_event(format!("node {this_node} gave up ballot {} because of its slow disk", status.ballot));
+            vitals.note_event(
+                EventKind::Other,
+                format!("node {this_node} gave up ballot {} because of its slow disk", status.ballot),
+            );
             node.hand_over(to);
         }
     }

@@ -49,6 +49,11 @@ pub struct TlsOptions {
 }
 
 impl TlsOptions {
+    /// Whether neither peers nor clients can connect without TLS.
+    pub fn is_required(&self) -> bool {
+        self.peers == TlsMode::Required && self.clients == TlsMode::Required
+    }
+
     /// The options of node `number`.
     pub(crate) fn of_node(&self, number: u64) -> TlsOptions {
         let own = |path: &PathBuf| match path.to_str() {

@@ -4,7 +4,7 @@
 //! This module only observes. After each turn of the node loop, it compares the replica's view of
 //! the leader with the view after the previous turn.
 
-use super::vitals::{self, Vitals};
+use super::vitals::{EventKind, Vitals};
 use crate::telemetry::log_throttle::ChangeLimit;
 use metrics::Counter;
 use paxos_model::replica::ballot::Ballot;
@@ -119,7 +119,7 @@ impl Leadership {
     /// Logs what has changed since the last call.
     pub(super) fn observe(&mut self, view: View, vitals: &Vitals, now: Instant) {
         if let Some(event) = self.changed(view, now) {
-            self.in_short(event).into_iter().for_each(|text| vitals.note_event(text));
+            self.record(event, vitals);
             if self.limit.admits(now) {
                 self.log(event);
             }
@@ -194,23 +194,24 @@ impl Leadership {
         if ballot.node == self.id { format!("node {node} (this one)") } else { format!("node {node}") }
     }
 
-    /// The event as the console lists it.
-    fn in_short(&self, event: Event) -> Option<String> {
-        let this_node = usize::from(self.id);
-        Some(match event {
-            Event::Follows(ballot, How::Elected) | Event::Moved(_, ballot) | Event::QuorumRegained(ballot, _)
-                if ballot.node == self.id || !matches!(event, Event::QuorumRegained(..)) =>
-            {
-                format!("node {} {} with ballot {ballot}", usize::from(ballot.node), vitals::Event::ELECTED)
-            }
-            Event::Lost(ballot, Why::NoQuorum) => {
-                format!("node {this_node} lost the quorum{}{ballot}", vitals::Event::LOST)
-            }
-            Event::Lost(ballot, Why::Silent) => {
-                format!("node {this_node} stopped hearing the leader{}{ballot}", vitals::Event::LOST)
-            }
-            _ => return None,
-        })
+    /// Records the events that the console lists.
+    fn record(&self, event: Event, vitals: &Vitals) {
+        let elected = |ballot: Ballot| {
+            let text = format!("node {} was elected with ballot {ballot}", usize::from(ballot.node));
+            vitals.note_event(EventKind::Elected, text);
+        };
+        let lost = |ballot: Ballot, how: &str| {
+            let text = format!("node {} {how} of ballot {ballot}", usize::from(self.id));
+            vitals.note_event(EventKind::LeaderLost { ballot: ballot.to_string() }, text);
+        };
+        match event {
+            Event::Follows(ballot, How::Elected) | Event::Moved(_, ballot) => elected(ballot),
+            // A follower that was cut off may have found a leader that was elected long ago.
+            Event::QuorumRegained(ballot, _) if ballot.node == self.id => elected(ballot),
+            Event::Lost(ballot, Why::NoQuorum) => lost(ballot, "lost the quorum"),
+            Event::Lost(ballot, Why::Silent) => lost(ballot, "stopped hearing the leader"),
+            _ => {}
+        }
     }
 
     fn log(&self, event: Event) {

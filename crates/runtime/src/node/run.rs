@@ -15,7 +15,7 @@ use super::output_router::{OutputRouter, Peers};
 use super::peer_contact::PeerContact;
 use super::pending_requests::PendingRequests;
 use super::timers::now;
-use super::vitals::OfLoop;
+use super::vitals::{EventKind, OfLoop};
 use crate::StoredOf;
 use crate::machine::{Hosted, PermissionsRecord};
 use crate::node::cluster_settings::DifferenceLog;
@@ -483,7 +483,7 @@ impl<M: Hosted> ActorThread<M> {
             if let Some(before) = &self.publish_common.borrow().settings {
                 member_events::between(before, settings)
                     .into_iter()
-                    .for_each(|text| self.router.vitals.note_event(text));
+                    .for_each(|text| self.router.vitals.note_event(EventKind::Other, text));
             }
             self.differences.look(settings);
             self.contact.follow(settings.latest().members.keys().copied(), now());

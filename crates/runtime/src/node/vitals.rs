@@ -42,7 +42,7 @@ struct Measured {
     of_loop: OfLoop,
     /// The first undecided slot, from [`LAG_TIME`] ago up to now.
     decided: VecDeque<(Instant, Slot)>,
-    events: VecDeque<(Instant, String)>,
+    events: VecDeque<(Instant, EventKind, String)>,
 }
 
 /// What a peer answers. Only a vote needs its disk.
@@ -105,24 +105,24 @@ pub struct Contact {
 }
 
 /// All nodes have the same text for the same event.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Event {
     pub ms_ago: u64,
+    #[serde(flatten)]
+    pub kind: EventKind,
     pub text: String,
 }
 
-impl Event {
-    pub(super) const ELECTED: &str = "was elected";
-    pub(super) const LOST: &str = " of ballot ";
-
-    pub fn is_election(&self) -> bool {
-        self.text.contains(Event::ELECTED)
-    }
-
-    /// The ballot of a leader that was lost, and has not handed over.
-    pub fn lost_ballot(&self) -> Option<&str> {
-        self.text.split_once(Event::LOST).map(|(_, ballot)| ballot)
-    }
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+pub enum EventKind {
+    Elected,
+    /// A planned hand-over is no loss.
+    LeaderLost {
+        ballot: String,
+    },
+    #[serde(other)]
+    Other,
 }
 
 /// Rounded to microseconds.
@@ -185,10 +185,10 @@ impl Vitals {
         self.lock().round_trips.entry((peer, trip)).or_default().add(sent, now);
     }
 
-    pub(crate) fn note_event(&self, text: String) {
+    pub(crate) fn note_event(&self, kind: EventKind, text: String) {
         let events = &mut self.lock().events;
         events.truncate(EVENTS_MAX - 1);
-        events.push_front((now(), text));
+        events.push_front((now(), kind, text));
     }
 
     pub(super) fn publish(&self, of_loop: OfLoop, now: Instant) {
@@ -223,7 +223,7 @@ impl Vitals {
             events: measured
                 .events
                 .iter()
-                .map(|(at, text)| Event { ms_ago: ms_ago(*at), text: text.clone() })
+                .map(|(at, kind, text)| Event { ms_ago: ms_ago(*at), kind: kind.clone(), text: text.clone() })
                 .collect(),
         }
     }

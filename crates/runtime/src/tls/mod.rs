@@ -266,9 +266,9 @@ impl Tls {
         self.unusable.lock().unwrap_or_else(PoisonError::into_inner).is_some()
     }
 
-    /// Whether neither peers nor clients can connect without TLS.
+    /// See [`TlsOptions::is_required`].
     pub fn is_required(&self) -> bool {
-        [self.peers(), self.clients()] == [TlsMode::Required; 2]
+        self.options.is_required()
     }
 
     /// The whole days until the first certificate expires, and the option that names its file.

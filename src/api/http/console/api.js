@@ -83,7 +83,7 @@ export async function* lines(path, parameters, signal) {
 /** Whether asking again would only be refused again, and fill the audit trail. */
 export const isFinal = (error) => ['unauthorized', 'forbidden', 'level_too_low'].includes(error.body?.code);
 
-/** Calls `step` with pauses while the page is visible, until it returns false or `signal` aborts. */
+/** Repeats `step` while the page is visible, until it returns false or `signal` aborts. */
 export async function repeat(pauseMs, signal, step) {
   while (!signal?.aborted && (document.hidden || await step() !== false)) {
     await new Promise((wake) => setTimeout(wake, pauseMs));

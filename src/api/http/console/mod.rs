@@ -1,4 +1,4 @@
-//! Serves the console. Its files hold no data: the page asks the public API with its reader's token.
+//! Serves the console. Its files hold no data: the page calls the API with its reader's token.
 
 use super::errors::{ErrorCode, HttpError};
 use super::request::HttpRequest;

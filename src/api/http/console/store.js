@@ -1,4 +1,4 @@
-// Reads and writes keys. Below feature level 2 it uses `/kvstore/`, which has versions but no revisions.
+// Reads and writes keys. Below feature level 2 it uses `/kvstore/`, which has no revisions.
 
 import {ask, lines, read} from './api.js';
 import {encode, endOf} from './bytes.js';
@@ -19,7 +19,7 @@ async function range(get) {
   return (await read('txn', BASE64, {success: [{get}]})).responses[0].get;
 }
 
-/** Up to `limit` keys of `prefix` from `start` on, and from level 2 on the `count` of all from there. */
+/** Up to `limit` keys of `prefix` from `start` on. Level 2 adds their total `count`. */
 export const keys = (prefix, start, limit) =>
   range({key: btoa(start || '\0'), end: btoa(endOf(prefix)), limit, keys_only: true}).then(
     (found) => ({...found, keys: found.records.map((record) => atob(record.key))}),
@@ -33,7 +33,7 @@ export const get = (key, revision = 0) => range({key: btoa(key), revision}).then
   (found) => ({...ofRange(key, found), at: revision || found.revision}),
   belowLevel2(async () => ofEntry(key, await read('kvstore/', {key: text(key)}))));
 
-/** Writes `val`, or deletes with `null`, if the key is still `base`. Returns `done`, and the `record` now. */
+/** Writes `val` (`null` deletes) if the key is still `base`. Returns `done` and the `record`. */
 export async function replace(base, val) {
   if (base.mod_revision === undefined) {
     return ask('kvstore/', {key: text(base.key)}, {val: text(val ?? ''), ver: base.ver + 1}).then(
