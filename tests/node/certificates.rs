@@ -2,6 +2,7 @@
 
 use super::security::{node, tls};
 use paxos_harness::{Cluster, program, text, until};
+use serde_json::Value;
 use std::fs;
 use std::process::Command;
 
@@ -62,6 +63,19 @@ fn a_revoked_node_gets_nothing_more() {
             continue;
         }
         until("node 2 to be told", || log(2).contains("it was revoked").then_some(()));
+        let until_told = |what: &str, holds: fn(&Value) -> bool| {
+            until(what, || {
+                let mut curl = Command::new("curl");
+                curl.args(["--noproxy", "*", "--cacert"]).arg(files.join("ca.pem"));
+                let output = curl.arg(format!("https://{}/diagnosis", cluster.stores[0])).output().unwrap();
+                holds(&serde_json::from_slice::<Value>(&output.stdout).ok()?["members"]).then_some(())
+            });
+        };
+        until_told("only node 1 to be asked", |members| {
+            members[1]["status"].is_object() && members[2]["error"].to_string().contains("it was revoked")
+        });
+        cluster.signal(2, "STOP");
+        until_told("the time limit", |members| members[2]["error"] == "no answer within 2 s");
         cluster.kill(2);
         let stored = stored(cluster.data(2));
         assert!(stored.contains("early") && !stored.contains("secret"), "{stored}");

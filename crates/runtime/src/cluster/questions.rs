@@ -1,11 +1,12 @@
 //! Asks other nodes at their addresses for clients. Every call blocks.
 
+use crate::config::TlsMode;
 use crate::tls::Tls;
 use paxos_client::no_answer;
 use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
-use ureq::tls::TlsConfig;
+use ureq::Agent;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -33,25 +34,23 @@ pub(super) fn why_refused(status: u16, body: &Value) -> String {
 
 /// Sends a GET request to the node at `address`. Returns the status and the body of the answer.
 pub(super) fn get(address: &str, path: &str, asker: &Asker) -> Result<(u16, Value), String> {
-    let schemes = asker.tls.as_ref().map_or_else(|| vec![("http", None)], |tls| tls.schemes());
-    let mut answers =
-        schemes.into_iter().map(|(scheme, tls)| get_by(scheme, tls, asker.token.as_deref(), address, path));
-    let first = answers.next().unwrap_or_else(|| Err("there is no way to ask".into()));
-    if first.is_ok() { first } else { answers.next().filter(Result::is_ok).unwrap_or(first) }
+    // Neither a proxy of the environment nor a redirect may lead to another host.
+    let config = || {
+        let config = Agent::config_builder().proxy(None).max_redirects(0).http_status_as_error(false);
+        config.timeout_global(Some(TIMEOUT))
+    };
+    let by =
+        |scheme: &str, agent: Agent| get_by(&agent, &format!("{scheme}://{address}{path}"), asker.token.as_deref());
+    let plain = || by("http", Agent::new_with_config(config().build()));
+    let Some(tls) = asker.tls.as_ref().filter(|tls| tls.clients() != TlsMode::Off) else { return plain() };
+    match by("https", tls.agent(address, config())) {
+        Err(why) if tls.clients() == TlsMode::Optional => plain().or(Err(why)),
+        answer => answer,
+    }
 }
 
-fn get_by(
-    scheme: &str,
-    tls: Option<TlsConfig>,
-    token: Option<&str>,
-    address: &str,
-    path: &str,
-) -> Result<(u16, Value), String> {
-    // Neither a proxy of the environment nor a redirect may lead to another host.
-    let config = ureq::Agent::config_builder().proxy(None).max_redirects(0).http_status_as_error(false);
-    let config = config.timeout_global(Some(TIMEOUT)).tls_config(tls.unwrap_or_default());
-    let agent = ureq::Agent::new_with_config(config.build());
-    let mut request = agent.get(format!("{scheme}://{address}{path}"));
+fn get_by(agent: &Agent, url: &str, token: Option<&str>) -> Result<(u16, Value), String> {
+    let mut request = agent.get(url);
     if let Some(token) = token {
         request = request.header("authorization", format!("Bearer {token}"));
     }

@@ -5,6 +5,7 @@
 //! | `files.rs` | reads certificates, keys and revocation lists |
 //! | `names.rs` | maps certificates to nodes and users |
 //! | `material.rs` | builds the TLS configurations, and verifies certificates |
+//! | `https.rs` | asks other nodes over HTTPS |
 //! | `secured.rs` | a plain or encrypted connection |
 //! | `shown.rs` | re-verifies the certificates of open connections |
 //! | `revocation.rs` | decides whether a certificate is revoked |
@@ -20,6 +21,7 @@
 pub mod authority;
 mod client_certificate;
 mod files;
+mod https;
 mod issuer;
 mod material;
 pub mod names;
@@ -57,6 +59,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
+use ureq::{config::ConfigBuilder, typestate::AgentScope};
 
 /// The time that a handshake may take once it has begun.
 const HANDSHAKE_TIME: Duration = Duration::from_secs(5);
@@ -194,14 +197,9 @@ impl Tls {
         stream.map(|stream| Secured::Encrypted(Box::new(stream.into()))).map_err(|error| of_io(&error))
     }
 
-    /// The URL schemes and TLS configurations for HTTP requests to peers, in the order to try them.
-    pub(crate) fn schemes(&self) -> Vec<(&'static str, Option<ureq::tls::TlsConfig>)> {
-        let encrypted = ("https", Some(self.present().questions.clone()));
-        match self.clients() {
-            TlsMode::Off => vec![("http", None)],
-            TlsMode::Optional => vec![encrypted, ("http", None)],
-            TlsMode::Required => vec![encrypted],
-        }
+    /// A client for one request over HTTPS to the node at `address`.
+    pub(crate) fn agent(&self, address: &str, config: ConfigBuilder<AgentScope>) -> ureq::Agent {
+        https::agent(&self.present(), self.options.revoked.is_some(), address, config)
     }
 
     /// Reloads the certificate files if they have changed: all of them, or none if one is unusable.
