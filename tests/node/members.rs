@@ -101,6 +101,20 @@ fn a_dead_node_is_replaced_and_comes_back_as_nobody() {
     assert_eq!(cluster.get(3, "k").expect("an answer").body["val"], "w");
 }
 
+#[test]
+fn a_leader_that_is_removed_between_two_resend_ticks_hands_over() {
+    let cluster = Cluster::started(3, &[("resend_ms", json!(1000)), ("election_timeout_ms", json!([5000, 6000]))]);
+    (0..3).for_each(|node| until_ready(&cluster, node));
+    let old = cluster.leader(0);
+    let other = (old + 1) % 3;
+    member(&cluster, &["remove", &old.to_string()]);
+    until("a write", || cluster.put(other, "k", "v", None).filter(|answer| answer.status == 200));
+    for node in (0..3).filter(|node| *node != old) {
+        let log = std::fs::read_to_string(cluster.log(node)).expect("a log");
+        assert!(!log.contains("leader lost"), "{log}");
+    }
+}
+
 /// Gives each of `nodes` a new peer address (`rpc`) in the configuration file. Returns the previous
 /// text of the file.
 fn renumber(cluster: &mut Cluster, nodes: &[usize]) -> String {
