@@ -33,7 +33,22 @@ fn write(command: Command, name: &'static str, directory: &Path) -> io::Result<(
         let plain: &str = if shell == Shell::Bash { name.replace('-', "_").leak() } else { name };
         let mut script = Vec::new();
         clap_complete::generate(shell, &mut command.clone().name(plain), plain, &mut script);
-        fs::write(below(path)?.join(file), String::from_utf8_lossy(&script).replace(plain, name))?;
+        let script = String::from_utf8_lossy(&script).replace(plain, name);
+        let script = if shell == Shell::Zsh { with_subcommand_first(&command, script) } else { script };
+        fs::write(below(path)?.join(file), script)?;
     }
     clap_mangen::generate_to(command, below("man/man1")?)
+}
+
+/// The generator for zsh expects a subcommand after the positional arguments. Ours stand in their
+/// place, so the first word is a subcommand or a file.
+fn with_subcommand_first(command: &Command, script: String) -> String {
+    let (name, count) = (command.get_name(), command.get_positionals().count());
+    let Some((head, tail)) = script.split_once(&format!("\n\":: :_{name}_commands\"")).filter(|_| count > 0) else {
+        return script;
+    };
+    // Each positional argument has one line, and they are the last ones.
+    let options = head.rsplitn(count + 1, '\n').last().unwrap_or(head);
+    let tail = tail.replace(&format!("$line[{}]", count + 1), "$line[1]");
+    format!("{options}\n\":: :{{_{name}_commands; _files}}\"{tail}")
 }
