@@ -5,8 +5,10 @@ use super::status::{CLIENT_GONE, Code, Status, TOO_MANY_REQUESTS};
 use bytes::{Buf, Bytes, BytesMut};
 use h2::RecvStream;
 use hyper::body::{Body, Incoming};
+use metrics::Counter;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
+use std::sync::LazyLock;
 use std::task::Poll;
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -22,6 +24,7 @@ pub(super) const PREFIX: usize = 5;
 const ARRIVAL_TIME: Duration = Duration::from_secs(30);
 /// Memory for the requests of all calls, in bytes. A message has its share until it is answered.
 static FREE_BYTES: Semaphore = Semaphore::const_new(256 << 20);
+static RECEIVED_BYTES: LazyLock<Counter> = LazyLock::new(|| metrics::counter!("paxos_http_received_bytes_total"));
 
 pub(super) enum Source {
     Grpc(RecvStream),
@@ -100,6 +103,7 @@ impl Inbox {
             let Some(data) = self.next_in_time().await? else {
                 return if self.is_empty() { Ok(None) } else { Err(unreadable("it broke off".into())) };
             };
+            RECEIVED_BYTES.increment(data.len() as u64);
             let count = u32::try_from(data.len()).unwrap_or(u32::MAX);
             let share = FREE_BYTES.try_acquire_many(count).map_err(|_| TOO_MANY_REQUESTS)?;
             match &mut self.share {

@@ -2,6 +2,7 @@
 
 use super::one_node;
 use crate::levels::until_ready;
+use crate::metrics::{metrics, sample};
 use crate::released::send;
 use crate::users::Client;
 use paxos_harness::{Cluster, PATIENCE, until};
@@ -20,6 +21,7 @@ fn answers_have_the_form_of_etcd_and_foreign_pages_get_none() {
     let (status, refused) = post("/v3/kv/put", json!({"origin": "http://elsewhere.example"}), put);
     assert_eq!((status, &refused["code"]), (403, &json!(7)));
     assert_eq!(post("/v3beta/kv/put", json!({}), put).1["header"]["revision"], "2");
+    assert_eq!(sample(&metrics(&cluster, 0), "paxos_http_received_bytes_total"), Some(put.len() as f64));
     let (_, found) = post("/v3/kv/range", json!({}), r#"{"key": "AA==", "rangeEnd": "AA==", "limit": 1}"#);
     let kv = json!({"key": "YQ==", "value": "MQ==", "create_revision": "2", "mod_revision": "2", "version": "1"});
     assert_eq!(found, json!({"header": found["header"], "kvs": [kv], "count": "1"}));
