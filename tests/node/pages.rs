@@ -386,7 +386,7 @@ fn every_configuration_in_a_page_is_one() {
 #[test]
 fn every_limit_in_a_page_is_that_of_the_code() {
     for (file, says) in [
-        ("README.md", format!("Keys have up to {KEY_MAX} bytes, values up to {} MiB", VALUE_MAX >> 20)),
+        ("README.md", format!("keys have up to {KEY_MAX} bytes, values up to {} MiB", VALUE_MAX >> 20)),
         ("docs/http.md", format!("up to {KEY_MAX} bytes")),
         ("docs/http.md", format!("up to {TIMEOUT_MS_MAX}")),
         ("docs/http.md", format!("up to {RESTORE_MAX} entries")),

@@ -3,6 +3,7 @@
 use super::import_options::ImportTask;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgAction, Args, Parser, Subcommand};
+use paxos::model::mvcc::limits::TTL_MAX;
 use paxos::{TIMEOUT_MS_MAX, text_file, tls};
 use paxos_client::nodes::Credentials;
 use std::ffi::OsString;
@@ -21,7 +22,7 @@ const ENDPOINT: &str = "http://localhost:4000";
 ///
 /// Exit status: 0 done; 1 refused and certainly not done, or a read got no
 /// answer; 2 wrong usage or a malformed request; 3 a version conflict or
-/// a failed condition; 4 the outcome is unknown; 5 the revision is compacted.
+/// a failed condition; 4 the outcome is unknown; 5 the revision to read is compacted.
 /// `kv lock` has the status of its command.
 #[derive(Parser)]
 #[command(version = paxos::checked_build::VERSION, after_help = EXAMPLES, verbatim_doc_comment)]
@@ -299,7 +300,7 @@ pub(crate) struct PutOptions {
     #[arg(long, requires = "file", conflicts_with = "val")]
     pub(crate) binary: bool,
     /// The key is deleted after so many seconds, unless its new lease is renewed.
-    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=TTL_MAX as u64))]
     pub(crate) ttl: Option<u64>,
     /// The key is deleted when this lease ends.
     #[arg(long, value_name = "ID", conflicts_with = "ttl", allow_negative_numbers = true)]
@@ -312,7 +313,7 @@ pub(crate) struct LockTask {
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub(crate) name: String,
     /// How long the lock outlives a holder that has died or is cut off.
-    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u64).range(2..))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u64).range(2..=TTL_MAX as u64))]
     pub(crate) ttl: u64,
     /// Gives up after so many seconds. With 0, takes only a lock that is free.
     #[arg(long, value_name = "SECONDS")]
@@ -327,7 +328,7 @@ pub(crate) enum LeaseTask {
     /// Grants a lease, and prints its ID.
     Grant {
         /// Its time to live in seconds, at least 2.
-        #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+        #[arg(value_parser = clap::value_parser!(u64).range(1..=TTL_MAX as u64))]
         ttl: u64,
         /// Its ID. Without this, the store chooses one.
         #[arg(long, allow_negative_numbers = true)]

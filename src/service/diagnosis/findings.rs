@@ -42,6 +42,7 @@ pub struct Finding {
 type Kind = (Severity, &'static str, &'static str);
 
 const NO_ANSWER: Kind = (Critical, "no_answer", "Ask another node. Check the addresses, the CA and the token.");
+const ONLY_EXCLUDED: Kind = (Critical, "no_answer", "Ask another member: the cluster may be healthy.");
 const TWO_CLUSTERS: Kind = (
     Critical,
     "two_clusters",
@@ -72,8 +73,8 @@ const REFUSED: Kind = (Warning, "store_refused", "Mount the right disk, or run `
 const SILENT: Kind = (
     Warning,
     "silent",
-    "Read the end of its log, and start it. If its process runs, it hangs or the network drops its packets. If \
-     the host is gone, run `kv member replace`.",
+    "Read the end of its log, and start it: a new member with `node join`. If its process runs, it hangs, its \
+     certificate is refused, or the network drops its packets. If the host is gone, run `kv member replace`.",
 );
 const CUT_OFF: Kind = (
     Warning,
@@ -222,12 +223,12 @@ impl Rules<'_> {
         let overview = self.overview;
         let of_members = overview.members.iter().filter_map(|it| Some((&it.address, it.error.as_ref()?)));
         let errors = overview.unknown.iter().map(|(address, why)| (address, why)).chain(of_members);
-        let title = if overview.answered.is_empty() {
-            "no node tells its status"
+        let (kind, title) = if overview.answered.is_empty() {
+            (NO_ANSWER, "no node tells its status")
         } else {
-            "only fenced or removed nodes answer"
+            (ONLY_EXCLUDED, "only fenced or removed nodes answer")
         };
-        self.add(NO_ANSWER, &[], title, joined(errors.map(|(address, why)| format!("{address}: {why}"))));
+        self.add(kind, &[], title, joined(errors.map(|(address, why)| format!("{address}: {why}"))));
     }
 
     fn quorum(&mut self) {

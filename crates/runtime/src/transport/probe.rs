@@ -35,7 +35,13 @@ pub async fn has_quorum(members: &[(Id, Role)], book: &AddressBook, pins: &Pins)
     for node in configuration.voters().filter(|node| !alive.contains(node)) {
         let number = usize::from(node) as u64;
         for address in pins.roster.addresses_of(number, book) {
-            probes.push(async move { probe(number, address, book, pins).await.ok().map(|_| node) });
+            probes.push(async move {
+                let answer = probe(number, address, book, pins).await;
+                answer
+                    .inspect_err(|why| tracing::debug!(node = number, why, "a voter does not answer"))
+                    .ok()
+                    .map(|_| node)
+            });
         }
     }
     while !configuration.is_quorum(&alive) {
