@@ -27,8 +27,14 @@ use std::ops::Range;
 const BEYOND: Slot = 2;
 /// Random runs of each scope.
 const RUNS: Range<u64> = 0..3;
-/// Further ones. CI takes them when the check or the replica changed, and otherwise in turns.
+/// Further ones.
 const MORE_RUNS: Range<u64> = 3..20;
+/// No node of the abstract protocol forgets a promise, so the proof does not cover a voter that
+/// keeps its number on a new disk. The check judges `agreement` in these scopes directly.
+const FORGOTTEN_PROMISES: [&str; 2] = [
+    "promise-of-a-lost-disk, in its beginning: stores the promise 0.0, but promised 4.1",
+    "promise-of-a-lost-disk-in-a-snapshot, in its beginning: stores the promise 0.0, but promised 4.1",
+];
 
 /// The abstract state after everything that was ever stored and sent.
 #[derive(Clone)]
@@ -66,17 +72,24 @@ impl History {
         })
     }
 
-    /// Notes the members that the decisions so far imply.
-    fn rule(&mut self) {
+    /// The domain with the members that the decisions below slot `end` imply.
+    fn domain_by(&self, end: Slot) -> Domain {
         let decided = self.state.decided.iter().filter_map(|(slot, value)| Some((*slot, value.as_ref()?)));
         let log: BTreeMap<Slot, &Entry<Tagged>> = decided.collect();
-        let log: Vec<_> = (0..).map_while(|slot| log.get(&slot).map(|entry| (slot, *entry))).collect();
+        let log: Vec<_> = (0..end).map_while(|slot| log.get(&slot).map(|entry| (slot, *entry))).collect();
         let end = log.len() as Slot;
-        if let Some(settings) = sessions::settings(log.into_iter(), &self.configuration) {
-            let ruling = settings.ruling(end).into_iter();
-            let quorums = ruling.map(|(from, voters)| (from, majorities(&voters))).collect();
-            self.domain = Domain::of_quorums(quorums, self.domain.ballots.clone(), self.domain.slots.clone());
-        }
+        let quorums = match sessions::settings(log.into_iter(), &self.configuration) {
+            Some(settings) => {
+                settings.ruling(end).into_iter().map(|(from, voters)| (from, majorities(&voters))).collect()
+            }
+            None => refines::quorums_always(&self.configuration),
+        };
+        Domain::of_quorums(quorums, self.domain.ballots.clone(), self.domain.slots.clone())
+    }
+
+    /// Notes the members that all decisions so far imply.
+    fn rule(&mut self) {
+        self.domain = self.domain_by(Slot::MAX);
     }
 
     fn take(&mut self, action: &Action<Value<Audit>>) -> Result<(), String> {
@@ -87,7 +100,10 @@ impl History {
     /// Judges the state after a step.
     fn judge(&mut self, seen: &Seen<'_>) -> Result<(), String> {
         self.rule();
-        refines::has_come_about(&self.configuration, &self.domain, &self.state, seen)?;
+        // A leader that has missed a change has no promises of the new members. It needs them once
+        // it proposes in their slots, which the guard of that action demands by all decisions.
+        let known = self.domain_by(seen.after.durable.decided);
+        refines::has_come_about(&self.configuration, &known, &self.state, seen)?;
         // The invariant's clauses are also checked for the ballot just below each ballot with a
         // proposal, even if no node has begun that lower ballot. The reason is that
         // `ProposalIsSafe` makes a claim about every ballot below that of a proposal.
@@ -111,15 +127,15 @@ impl History {
 
 /// Plays the script that sets up a scope (its `prefix`), and then random runs from the resulting
 /// state. Calls `each` for every step of a replica, with the history as it was before that step.
-fn on_steps(scope: &Scope, runs: Range<u64>, mut each: impl FnMut(&History, &Seen<'_>)) {
+fn on_steps(scope: &Scope, runs: Range<u64>, mut each: impl FnMut(&History, &Seen<'_>)) -> Result<(), String> {
     let step = |history: &mut History, seen: &Seen<'_>, place: &str| {
-        history.step(seen).unwrap_or_else(|why| panic!("{}, {place}: {why}", scope.name));
+        history.step(seen).map_err(|why| format!("{}, {place}: {why}", scope.name))
     };
     let mut begun = History::of(scope);
     for played in scope.begin(None).expect("it can begin").steps {
         if let Some(seen) = played.seen() {
             each(&begun, &seen);
-            step(&mut begun, &seen, "in its beginning");
+            step(&mut begun, &seen, "in its beginning")?;
         }
     }
     let system = scope.system(Variation::default()).expect("it can begin");
@@ -129,10 +145,17 @@ fn on_steps(scope: &Scope, runs: Range<u64>, mut each: impl FnMut(&History, &See
             let sends: Vec<_> = record.sends.iter().map(|(dst, message, _)| (*dst, message.clone())).collect();
             if let Some(seen) = Referee::seen_of_path(&record, &sends) {
                 each(&history, &seen);
-                step(&mut history, &seen, &format!("run {run}"));
+                step(&mut history, &seen, &format!("run {run}"))?;
             }
         }
     }
+    Ok(())
+}
+
+/// Does [`on_steps`] in every scope. Only the steps in [`FORGOTTEN_PROMISES`] may fail, and must.
+fn on_all_steps(runs: Range<u64>, mut each: impl FnMut(&Scope, &History, &Seen<'_>)) {
+    let failure = |scope: &Scope| on_steps(scope, runs.clone(), |history, seen| each(scope, history, seen)).err();
+    assert_eq!(catalogue::scopes().iter().filter_map(failure).collect::<Vec<_>>(), FORGOTTEN_PROMISES);
 }
 
 /// The name of an action.
@@ -152,11 +175,7 @@ const KINDS: [&str; 7] = ["CastVote", "Decide", "DecideMarked", "Mark", "Promise
 
 fn are_runs_of_the_abstract_protocol(runs: &Range<u64>) {
     let mut kinds = BTreeSet::new();
-    for scope in catalogue::scopes() {
-        on_steps(&scope, runs.clone(), |history, seen| {
-            kinds.extend(history.actions(seen).iter().flatten().map(kind));
-        });
-    }
+    on_all_steps(runs.clone(), |_, history, seen| kinds.extend(history.actions(seen).iter().flatten().map(kind)));
     assert_eq!(kinds, KINDS.into());
 }
 
@@ -181,24 +200,22 @@ fn the_histories_of_more_runs_are_some_of_the_abstract_protocol() {
 #[ignore = "slow without optimisation: see `.ci/run`"]
 fn an_action_that_is_left_out_is_missed() {
     let mut missed = BTreeSet::new();
-    for scope in catalogue::scopes() {
-        on_steps(&scope, 0..1, |history, seen| {
-            let actions = history.actions(seen).expect("the step is one of the abstract protocol");
-            let mut whole = history.clone();
-            actions.iter().for_each(|action| whole.take(action).expect("it has its guards"));
-            for (place, action) in actions.iter().enumerate() {
-                let mut without = history.clone();
-                let mut others = actions.iter().enumerate().filter(|(other, _)| *other != place);
-                let taken = others.all(|(_, other)| without.take(other).is_ok());
-                if !taken || without.judge(seen).is_err() {
-                    missed.insert(kind(action));
-                } else if without.state != whole.state {
-                    // A leader's claim about its decisions is judged only when the leader sends it.
-                    assert_eq!(kind(action), "Mark", "{}: {action:?} is not missed", scope.name);
-                }
+    on_all_steps(0..1, |scope, history, seen| {
+        let actions = history.actions(seen).expect("the step is one of the abstract protocol");
+        let mut whole = history.clone();
+        actions.iter().for_each(|action| whole.take(action).expect("it has its guards"));
+        for (place, action) in actions.iter().enumerate() {
+            let mut without = history.clone();
+            let mut others = actions.iter().enumerate().filter(|(other, _)| *other != place);
+            let taken = others.all(|(_, other)| without.take(other).is_ok());
+            if !taken || without.judge(seen).is_err() {
+                missed.insert(kind(action));
+            } else if without.state != whole.state {
+                // A leader's claim about its decisions is judged only when the leader sends it.
+                assert_eq!(kind(action), "Mark", "{}: {action:?} is not missed", scope.name);
             }
-        });
-    }
+        }
+    });
     // A leader has already decided what it marks as decided.
     assert_eq!(missed, KINDS.into_iter().filter(|kind| *kind != "DecideMarked").collect());
 }
