@@ -4,6 +4,7 @@
 //! Many of them only save time or messages, so that no guarantee depends on them. The cases say
 //! what each rule is meant to do. They do not show that the rule is right.
 
+mod levels;
 mod members;
 mod stores;
 
@@ -77,5 +78,6 @@ fn explore(tally: &Tally) -> Result<(), Broken> {
     let joining = Replica::new(Configuration::of_voters(0), options.clone());
     let cluster = Cluster { tally, listed: Replica::new(file, options), joining, settings };
     members::cases(&cluster)?;
-    stores::cases(&cluster)
+    stores::cases(&cluster)?;
+    levels::cases(&cluster)
 }

@@ -1,0 +1,115 @@
+//! Cases of the feature level at which a cluster is founded, and of raising it.
+
+use super::{Cluster, elected};
+use crate::scopes::probe::{Broken, Probe, configuration, openings, operation, receivers};
+use paxos_model::machine::StateMachine;
+use paxos_model::replica::Timer;
+use paxos_model::replica::ballot::Ballot;
+use paxos_model::replica::durable::Durable;
+use paxos_model::replica::executor::Executor;
+use paxos_model::replica::message::{Act, Entry, Message, Operation, Vote};
+use paxos_model::replica::operation::{OperationId, SessionId};
+use paxos_model::replica::settings::Settings;
+use std::sync::Arc;
+
+pub(super) fn cases(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    founders(cluster)?;
+    members_asked(cluster)?;
+    machine_told(cluster)
+}
+
+/// A cluster is founded at the lowest level that a founder wants. A vote is no such wish.
+fn founders(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    let mut replica = cluster.listed.clone();
+    replica.level = 2;
+    let earlier = Ballot { round: 1, node: 1.into() };
+    for (own, others) in [(1, 1), (1, 2), (2, 1), (2, 2)] {
+        for has_voted in [false, true] {
+            cluster.tally.situation();
+            let situation = "all stores are for a new cluster, and may have a vote in slot 1";
+            let mut node = Probe::start(cluster.tally, &replica, 0, Executor::default(), situation);
+            node.state.durable = Arc::new(Durable { promised: earlier, ..Durable::of_founder_at(77, own) });
+            node.fire(Timer::Election);
+            let mark = if others == 1 { Entry::Noop } else { Entry::Batch([].into()) };
+            let mut votes = vec![Vote { slot: 0, ballot: Ballot::default(), entry: mark }];
+            votes.extend(has_voted.then_some(Vote { slot: 1, ballot: earlier, entry: Entry::Noop }));
+            let promise = Message::Promise { ballot: node.ballot(), first: 0, votes };
+            node.deliver(1, promise.clone());
+            let level = node.deliver(2, promise).iter().find_map(|(_, sent)| {
+                let Message::Accept { slot: 0, entry, .. } = sent else { return None };
+                let Operation::InSession { act: Act::RaiseLevel(to), .. } = entry.operations().last()? else {
+                    return None;
+                };
+                Some(to.level)
+            });
+            node.expect("the level at which it founds the cluster", level, Some(own.min(others)))?;
+        }
+    }
+    Ok(())
+}
+
+/// At level 0 the leader's file has the members, whatever the file of the asking node says.
+fn members_asked(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    let mut plain = Executor::default();
+    plain.apply(0, &Entry::Batch(openings(1).collect()), cluster.settings.latest());
+    let mut leader =
+        elected(cluster.start(0, plain, "the cluster is at level 0, and a raise names only nodes 0 and 1"));
+    let fewer = Settings::of_file(&configuration(&[0, 1], &[]), &cluster.listed.options);
+    let sends = leader.forward(&operation(1, Act::RaiseLevel(fewer.into())));
+    let asked = receivers(&sends, |sent| matches!(sent, Message::AskLevel { .. }));
+    leader.expect("the nodes that it asks for their levels", asked, [1, 2, 3].into())
+}
+
+/// The store ignores level 1, but a user's machine may not.
+fn machine_told(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    let node = cluster.start(0, Executor::default(), "raises to the levels 1, 1, 3 and 2 are applied");
+    let raise = |(sequence, level): (u64, u32)| {
+        let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence };
+        let act = Act::RaiseLevel(Settings { level, ..cluster.settings.clone() }.into());
+        Operation::InSession { id, by_node: true, acknowledged_below: sequence, act }
+    };
+    let open = Operation::Open { node: 0.into(), incarnation: 0 };
+    let entry = Entry::Batch([open].into_iter().chain((1..).zip([1, 1, 3, 2]).map(raise)).collect());
+    let mut executor = Executor::<LevelsTold>::default();
+    executor.apply(0, &entry, cluster.settings.latest());
+    node.expect("the levels of which its machine is told", executor.machine.0, vec![1, 2])
+}
+
+/// A machine that only notes each raise.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct LevelsTold(Vec<u32>);
+
+impl StateMachine for LevelsTold {
+    type Command = ();
+    type Reply = ();
+    type Query = ();
+    type Answer = ();
+    type Place = ();
+    type Item = ();
+
+    fn raise_level(&mut self, level: u32) {
+        self.0.push(level);
+    }
+
+    fn apply(&mut self, (): &()) {}
+
+    fn query(&self, (): &()) {}
+
+    fn put(&mut self, (): (), (): ()) {}
+
+    fn items(&self, _: Option<&()>) -> impl Iterator<Item = ((), ())> {
+        std::iter::empty()
+    }
+
+    fn size((): &()) -> usize {
+        0
+    }
+
+    fn reply_size((): &()) -> usize {
+        0
+    }
+
+    fn item_size((): &(), (): &()) -> usize {
+        0
+    }
+}
