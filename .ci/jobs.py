@@ -164,7 +164,8 @@ def mutants() -> list[Job]:
 def mutation() -> list[Job]:
     """Every small change of a file of the model, which the check must refute unless it is listed."""
     files = re.findall(r"^\[(.+)\]$", Path("spec/mutation/survivors.txt").read_text(), re.MULTILINE)
-    return [rust(f"mutation:{file}", (*OF_CHECK, "spec/mutation"), f"spec/mutation/run {file}") for file in files]
+    inputs, run = (*OF_CHECK, "spec/mutation"), "spec/mutation/run"
+    return [rust(f"mutation:{file}", inputs, f"{run} {file}", for_group=run) for file in files]
 
 
 def node_mutants() -> list[Job]:
