@@ -9,7 +9,7 @@ use crate::cluster::Member;
 use crate::cluster::level;
 use crate::cluster::maintenance;
 use crate::cluster::replacement;
-use crate::cluster::{Members, leaving, promote, register, removal, slow_disk};
+use crate::cluster::{Members, promote, register, removal, slow_disk};
 use crate::config::{Config, TlsMode};
 use crate::machine::Hosted;
 use crate::node::differing_state;
@@ -219,7 +219,6 @@ impl<M: Hosted> Running<M> {
             tokio::spawn(removal::run(node.clone(), pins.versions.clone(), pins.refused.removed())),
             tokio::spawn(replacement::run(pins.clone(), node.clone())),
             of_peers.spawn(tcp::listen(listeners, book.clone(), pins.clone(), node.clone())),
-            tokio::spawn(leaving::run(node.clone(), (number as usize).into())),
             tokio::spawn(slow_disk::run(node.clone(), number)),
             tokio::spawn(maintenance::run(node.clone(), config.limits())),
         ];

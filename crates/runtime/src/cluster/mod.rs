@@ -7,7 +7,6 @@
 pub mod desired;
 mod history;
 pub mod leases;
-pub(crate) mod leaving;
 pub mod level;
 pub mod maintenance;
 mod members;

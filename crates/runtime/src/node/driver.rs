@@ -177,6 +177,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     fn step(&mut self, step: Step<M>, now: Instant) -> bool {
         let state = self.state.take().expect("the state is back after every step");
         let (followed, applied) = (state.following, state.executor.applied);
+        let was_leaving = self.is_leaving_leader(&state);
         let before = self.space.is_full().then(|| state.clone());
         let mut cow = Cow::Owned(state);
         let mut out = Out::new();
@@ -203,15 +204,23 @@ impl<M: Hosted> ReplicaDriver<M> {
         if state.following != followed {
             self.router.keepalive().follow(state.following);
         }
+        // The previous leader may have lost the requests that this node forwarded to it.
         let asks_again = waits && state.following.is_some() && state.following != followed;
+        // With fast disks a removal is complete before the next tick. Then the peers would refuse
+        // the hand-over, and wait for an election timeout.
+        let hands_over = !was_leaving && self.is_leaving_leader(&state);
         self.state = Some(state);
         self.carry_out(out, now);
-        // The leader has changed, and the previous one may have lost the requests that this node
-        // forwarded to it. Resend them to the new leader without waiting for the timer.
-        if asks_again && self.timers.cancel(&Timer::Resend) {
+        // The replica does both on a resend tick.
+        if (asks_again || hands_over) && self.timers.cancel(&Timer::Resend) {
             self.timers.set(Timer::Resend, Duration::ZERO..Duration::ZERO, now);
         }
         true
+    }
+
+    fn is_leaving_leader(&self, state: &State<M>) -> bool {
+        let settings = state.executor.settings.as_ref();
+        matches!(state.role, Role::Leading(_)) && settings.is_some_and(|it| !it.latest().is_voter(self.id))
     }
 
     /// Sets the timers of a step at once, and puts its save and its messages into the batch. The
