@@ -99,7 +99,8 @@ fn a_leader_with_a_slow_disk_says_so_and_hands_over() {
     until_found(&cluster, 0, &[&format!("node {slow} has a slow disk")]);
     until("the warning", || cluster.put(slow, "k", "v", None).filter(|_| has_logged("the disk is slow")));
     until("another leader", || cluster.put(slow, "k", "v", None).filter(|_| cluster.leader(slow) != slow));
-    assert!(has_logged("handing over"));
+    // The log is on the slow disk, too.
+    until("the reason", || has_logged("handing over").then_some(()));
     shims[slow].delay_us(0).unwrap();
     until_found(&cluster, 0, &[]);
 }

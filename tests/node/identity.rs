@@ -140,8 +140,7 @@ fn a_node_that_requires_init_founds_only_after_it_and_not_again_after_a_loss() {
     cluster.start_with(0, &["--require-init"]);
     // Together these wait for longer than a node listens before it founds by itself.
     serves_nobody(&cluster, 0, 800);
-    let log = fs::read_to_string(cluster.log(0)).expect("a log");
-    assert!(log.contains("node init"), "{log}");
+    until("the remedy", || fs::read_to_string(cluster.log(0)).ok()?.find("node init"));
     assert_eq!(run(&cluster, "init", &["0"]).0, 1, "the node runs");
     cluster.kill(0);
     (0..2).for_each(|_| succeed(&cluster, "init", &["0"]));

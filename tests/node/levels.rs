@@ -72,8 +72,8 @@ fn settings_are_changed_for_all_nodes_once_the_level_is_raised() {
     );
     let (status, said, _) = kv(&cluster.stores, &["config", "set", "replies-max=2048"]);
     assert!(status == 0 && said.contains(r#""replies_max":2048"#), "{said}");
-    let log = std::fs::read(cluster.log(0)).expect("a log");
-    assert!(text(&log).contains("the configuration file has other settings than the cluster"));
+    let log = || std::fs::read_to_string(cluster.log(0)).expect("a log");
+    until("the warning", || log().find("the configuration file has other settings than the cluster"));
 }
 
 /// The longest time without an answer of node `other`, under load, while `change` is made.
