@@ -5,6 +5,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "how long it takes is a part of what is promised")]
 
+use paxos_harness::programs::kv;
 use paxos_harness::{Cluster, until};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -139,10 +140,16 @@ fn a_node_that_was_away_is_brought_up_by_a_snapshot_even_if_it_is_killed_meanwhi
     write_much(&cluster, 0..2, &mut last);
     let had = status(&cluster, 2, "/decided");
     assert!(cluster.terminate(2).success());
-    write_much(&cluster, 2..5, &mut last);
-    let early = takes(&cluster);
-    write_much(&cluster, 5..25, &mut last);
-    let late = takes(&cluster);
+    // The history has a limit of its own, far above these writes. Nothing else may grow.
+    let [early, late] = [2..5, 5..25].map(|rounds| {
+        for round in rounds {
+            write_much(&cluster, round..round + 1, &mut last);
+            let revision = until("a revision", || cluster.status(0)?["revision"].as_u64());
+            let (status, _, why) = kv(&cluster.stores[..2], &["compact", &revision.to_string()]);
+            assert_eq!(status, 0, "{why}");
+        }
+        takes(&cluster)
+    });
     println!("bytes in memory and on the disk: {early:?}, and five times the writes later {late:?}");
     for (early, late) in early.into_iter().zip(late) {
         assert!(late.0 < early.0 + (16 << 20) && late.1 < 2 * early.1, "{early:?}, then {late:?}");
