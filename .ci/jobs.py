@@ -244,8 +244,8 @@ def catalogue() -> list[Job]:
         rust(
             "fuzz",
             OF_NODE,
-            "FUZZ_CASES=1000000 cargo test --lib etcd::tests",
-            builds=("cargo test --lib --no-run",),
+            "FUZZ_CASES=1000000 cargo test --tests etcd::tests",
+            builds=("cargo test --tests --no-run",),
         ),
         rust("original", OF_CHECK, f"{CHECK} original", builds=(BUILD_CHECK,)),
         # The default scopes again, by stateright's own checker and with another salt.
