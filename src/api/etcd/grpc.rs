@@ -7,6 +7,8 @@ use super::call::{Api, Call, Client};
 use super::inbox::Source;
 use super::methods;
 use super::outbox::Outbox;
+use super::paced_socket::{Burst, PacedSocket};
+use super::request_body::RequestBody;
 use super::status::{Code, Status};
 use crate::api::listener::{ConnectionActivity, stopped};
 use bytes::Bytes;
@@ -16,6 +18,7 @@ use h2::RecvStream;
 use h2::server::{Builder, SendResponse};
 use hyper::http::header::CONTENT_TYPE;
 use hyper::http::{Method, Request, Response, StatusCode};
+use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,16 +57,21 @@ pub(in crate::api) async fn serve(api: Arc<Api>, stream: impl AsyncRead + AsyncW
         return;
     }
     let mut stop = api.service.stop.clone();
+    let burst = Burst::default();
     let handshake = Builder::new()
         .max_concurrent_streams(STREAMS_MAX)
         .max_header_list_size(HEADERS_MAX)
         .initial_window_size(WINDOWS.0)
         .initial_connection_window_size(WINDOWS.1)
         .max_send_buffer_size(SEND_BUFFER_BYTES)
-        // A client may have given up all its calls while the node was paused.
-        .max_pending_accept_reset_streams(STREAMS_MAX as usize)
+        // These three guards would close the connection of a client that sends many small messages,
+        // gives up many calls, or sends on in calls that the node has ended. No finite limit will
+        // do, since two of them count over the connection's life. `PacedSocket` bounds the memory.
+        .data_frame_budget(usize::MAX)
+        .max_pending_accept_reset_streams(usize::MAX)
+        .max_local_error_reset_streams(None)
         .max_concurrent_reset_streams(STREAMS_MAX as usize)
-        .handshake::<_, Bytes>(stream);
+        .handshake::<_, Bytes>(PacedSocket::new(stream, &burst));
     let mut connection = tokio::select! {
         shaken = timeout(idle_timeout, handshake) => match shaken {
             Ok(Ok(connection)) => connection,
@@ -77,10 +85,18 @@ pub(in crate::api) async fn serve(api: Arc<Api>, stream: impl AsyncRead + AsyncW
     let (mut idle, mut is_closing) = (pin!(sleep(idle_timeout)), false);
     loop {
         let (was_idle, was_closing) = (calls.is_empty(), is_closing);
+        let accept = poll_fn(|cx| {
+            let accepted = connection.poll_accept(cx);
+            // Until a stream is accepted, no call takes its frames.
+            if accepted.is_pending() {
+                burst.restart(cx);
+            }
+            accepted
+        });
         tokio::select! {
             biased;
             Some(must_reconnect) = calls.next() => is_closing |= must_reconnect,
-            accepted = connection.accept() => match accepted {
+            accepted = accept => match accepted {
                 Some(Ok((request, response))) => {
                     calls.push(answer(&api, &client, refusal.as_ref(), request, response));
                     is_closing |= api.service.is_excluded();
@@ -136,6 +152,7 @@ async fn answer(
         }
     };
     let call = Call::new(api.clone(), client, request.headers());
-    let mut inbox = call.inbox(method, Source::Grpc(request.into_body()));
-    call.run(method, &mut inbox, outbox).await
+    let body = RequestBody::new(request.into_body());
+    let mut inbox = call.inbox(method, Source::Grpc(body.clone()));
+    body.receive_during(pin!(call.run(method, &mut inbox, outbox))).await
 }

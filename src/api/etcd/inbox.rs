@@ -1,9 +1,9 @@
 //! The messages that a client sends in one call.
 
 use super::encoding::{self, JsonScanner, Message};
-use super::status::{CLIENT_GONE, Code, Status, TOO_MANY_REQUESTS};
+use super::request_body::RequestBody;
+use super::status::{Code, Status, TOO_MANY_REQUESTS};
 use bytes::{Buf, Bytes, BytesMut};
-use h2::RecvStream;
 use hyper::body::{Body, Incoming};
 use metrics::Counter;
 use std::future::poll_fn;
@@ -27,7 +27,7 @@ static FREE_BYTES: Semaphore = Semaphore::const_new(256 << 20);
 static RECEIVED_BYTES: LazyLock<Counter> = LazyLock::new(|| metrics::counter!("paxos_http_received_bytes_total"));
 
 pub(super) enum Source {
-    Grpc(RecvStream),
+    Grpc(RequestBody),
     Gateway(Incoming, JsonScanner),
 }
 
@@ -64,11 +64,7 @@ pub(super) async fn within<T>(deadline: impl FnOnce() -> Instant, work: impl Fut
 impl Source {
     async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         match self {
-            Source::Grpc(stream) => {
-                let data = stream.data().await.transpose().map_err(|_| CLIENT_GONE)?;
-                let _ = stream.flow_control().release_capacity(data.as_ref().map_or(0, Bytes::len));
-                Ok(data)
-            }
+            Source::Grpc(body) => poll_fn(|_| body.poll_next()).await,
             Source::Gateway(body, _) => {
                 let frame = poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await.transpose();
                 let frame = frame.map_err(|error| unreadable(error.to_string()))?;

@@ -22,6 +22,8 @@ mod maintenance;
 mod messages;
 mod methods;
 mod outbox;
+mod paced_socket;
+mod request_body;
 mod status;
 #[cfg(test)]
 mod tests;

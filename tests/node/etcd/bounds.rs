@@ -56,8 +56,17 @@ fn watchers_that_grant_no_window_cost_little_and_delay_nobody() {
     assert_eq!(events.take(3).map(|event| event.at(2).number(3)).collect::<Vec<_>>(), revisions[..3]);
 }
 
-fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+pub(super) fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
+}
+
+/// The payload of the HEADERS frame that begins a call.
+pub(super) fn headers(path: &str) -> Vec<u8> {
+    let literal = |name: &str, value: &str| {
+        [&[0, name.len() as u8], name.as_bytes(), &[value.len() as u8], value.as_bytes()].concat()
+    };
+    let head = [(":method", "POST"), (":scheme", "http"), (":path", path), ("content-type", "application/grpc")];
+    head.into_iter().flat_map(|(name, value)| literal(name, value)).collect()
 }
 
 #[test]
@@ -71,11 +80,7 @@ fn pings_are_answered_and_streams_beyond_the_limit_are_refused() {
     // The preface may come in pieces.
     socket.write_all(b"PRI * HTTP/2.0\r\n").unwrap();
     let mut sent = [b"\r\nSM\r\n\r\n", &frame(4, 0, 0, &[])[..]].concat();
-    let literal = |name: &str, value: &str| {
-        [&[0, name.len() as u8], name.as_bytes(), &[value.len() as u8], value.as_bytes()].concat()
-    };
-    let head = [(":method", "POST"), (":scheme", "http"), (":path", WATCH), ("content-type", "application/grpc")];
-    let head: Vec<u8> = head.into_iter().flat_map(|(name, value)| literal(name, value)).collect();
+    let head = headers(WATCH);
     for number in 0..1100 {
         sent.extend([frame(HEADERS, 4, 2 * number + 1, &head), frame(PING, 0, 0, &[0; 8])].concat());
     }

@@ -1,6 +1,7 @@
 //! etcd's API. The programs that use it are tried by the deep jobs in `tests/etcd/`.
 
 mod bounds;
+mod bursts;
 mod calls;
 mod faults;
 mod gateway;
