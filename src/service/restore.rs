@@ -8,7 +8,9 @@ use super::state::Service;
 use paxos_model::kv::{Command, Entry, FLOOR_MAX, Put, VERSION_MAX};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::RESTORE_BATCH_MAX;
-use paxos_model::mvcc::{self, Account, KeyRange, LeaseId, Record, Request, Required, Response, Restore, Revision};
+use paxos_model::mvcc::{
+    self, Account, KeyRange, LeaseId, Mvcc, Record, Request, Required, Response, Restore, Revision,
+};
 use paxos_runtime::machine::users::random_text;
 use paxos_runtime::{KEY_MAX, Machine, RESTORE_MAX, VALUE_MAX};
 use std::sync::Arc;
@@ -52,8 +54,19 @@ impl Service {
     }
 
     /// Writes those `records` that the cluster lacks, with their revisions, or none of them.
+    ///
+    /// The store would let a record replace a key with a lower version. No part of a restore leaves
+    /// such a key, so a client has written it, and it is a conflict. A write that is decided
+    /// between this read and the batch is not seen.
     pub(crate) async fn restore_records(&self, context: &Context<'_>, records: Vec<Record>) -> Result<Restored, Error> {
+        let state =
+            self.authorized_state(context, &Required::Write(KeyRange::all()), Consistency::Linearizable).await?;
         let count = records.len();
+        if let Some(present) = first_overwritten(&state.machine, &records) {
+            let audited = self.audit(context.caller, ACTION, format!("{count} keys"));
+            return end_batch(audited, Ok(Restored::Conflict(present)));
+        }
+        drop(state);
         self.restore_keys(context, Restore::Records(records), count).await
     }
 
@@ -151,6 +164,15 @@ impl Service {
         };
         Ok(Restored::Done { written, present: count.saturating_sub(written) })
     }
+}
+
+/// The first key or tombstone of `store` that one of `records` would replace.
+fn first_overwritten(store: &Mvcc, records: &[Record]) -> Option<Record> {
+    // Below feature level 2 the store refuses all records.
+    let records = records.iter().filter(|_| store.released().is_none());
+    records.map(|record| (store.get(&record.key), record.ver)).find_map(|(present, ver)| {
+        (present.ver < ver && (present.exists() || present.ver > store.floor())).then_some(present)
+    })
 }
 
 /// What it takes to restore the entries of these keys. A batch that names none, or more than it

@@ -2,6 +2,7 @@
 //! that state back. Both must refuse work that they cannot complete.
 
 mod batches;
+mod resume;
 mod whole;
 
 use paxos_harness::{Cluster, kv, until};

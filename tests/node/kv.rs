@@ -207,8 +207,6 @@ fn a_restore_whose_answers_are_lost_is_done_once() {
 
     let to = Cluster::started(3, &[]);
     until("a leader", || to.get(0, "k").filter(|answer| answer.status == 200));
-    // Use `--resume`, because without it `kv` first requests a backup to check that the cluster is
-    // empty. A backup is streamed, and the test's proxy cannot forward a stream.
     let (status, out, err) = kv(&[lossy(&to.stores[0]), to.stores[1].clone()], &["restore", "--resume", file]);
     assert_eq!((status, err.as_str()), (0, ""));
     let told: Value = serde_json::from_str(&out).expect("JSON");

@@ -280,7 +280,7 @@ pub(crate) enum Task {
         /// The file, from `kv backup` or from `etcdctl snapshot save` at a node. If it is truncated
         /// or altered, nothing is written. `-` is the standard input.
         file: PathBuf,
-        /// Continues an interrupted restore of the same file. The cluster need not be empty.
+        /// Continues an interrupted restore of the same file. The cluster must have no other keys.
         #[arg(long)]
         resume: bool,
     },

@@ -9,9 +9,10 @@ use super::etcd::Etcd;
 use super::etcd_cursor::Cursor;
 use super::import_options::ImportTask;
 use super::output::{self, Exit};
+use super::restore;
+use super::resume::Origin;
 use super::saved::Saved;
-use super::{backup, restore};
-use paxos::backup::format2::{Line, Reader, Writer};
+use paxos::backup::format2::Writer;
 use paxos::model::mvcc::limits::{KEY_BYTES_MAX, KEYS_MAX, LEASES_MAX, REQUEST_BYTES_MAX};
 use paxos::model::mvcc::{LeaseId, Record, Request, Restore, Revision};
 use paxos_client::answer::Failure;
@@ -20,7 +21,7 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, BufWriter};
+use std::io::{self, BufWriter};
 use std::time::{Duration, Instant};
 
 /// The least time between two lines of progress.
@@ -38,13 +39,10 @@ pub(crate) fn run(client: &Client, task: &ImportTask) -> Result<(), Exit> {
         restore::refuse_unless_empty(client)?;
     }
     let (file, found) = read(&mut etcd, task.revision).map_err(before_writing)?;
-    let mut saved = Saved::from(file);
-    if task.resume {
-        refuse_unless_part(client, &mut saved, &found).map_err(before_writing)?;
-    }
     let mut progress = Progress::new("wrote", found.keys, "keys");
     let bad_copy = |why| Failure::Refused(format!("nothing was written, since the copy of etcd {why}"));
-    let restored = restore::load(client, saved, bad_copy, task.resume, &mut |done| progress.show(done))?;
+    let resume = task.resume.then_some(Origin::Etcd);
+    let restored = restore::load(client, Saved::from(file), bad_copy, resume, &mut |done| progress.show(done))?;
     warn_of_writes(&mut etcd, found.revision);
     output::note("etcd's users and roles are not copied");
     if task.etcd_user.is_some() || task.etcd_cert.is_some() {
@@ -176,43 +174,6 @@ impl Copying<'_> {
         };
         Ok(keys.as_mut())
     }
-}
-
-/// Fails if the cluster has a key that the copy lacks, or has in another form. Otherwise a resumed
-/// import would mix two revisions of etcd, or write into a cluster that is in use.
-fn refuse_unless_part(client: &Client, copy: &mut Saved, found: &Found) -> Result<(), Exit> {
-    let bad_copy = |why| Exit::new(1, format!("the copy of etcd {why}"));
-    let bad_backup = |why| Exit::new(1, format!("the backup of the cluster {why}"));
-    let mut copied = records(copy.text().and_then(Reader::new).map_err(bad_copy)?).peekable();
-    for present in records(Reader::new(BufReader::new(backup::begin(client)?)).map_err(bad_backup)?) {
-        let present = present.map_err(bad_backup)?;
-        // Both have their keys in order.
-        while copied.next_if(|next| next.as_ref().is_ok_and(|next| next.key < present.key)).is_some() {}
-        let same_key = copied.next_if(|next| !next.as_ref().is_ok_and(|next| next.key > present.key));
-        let fits = match same_key.transpose().map_err(bad_copy)? {
-            Some(record) => record == present,
-            // Its lease has ended in etcd, and will end here.
-            None => present.lease != 0 && !matches!(found.leases.get(&present.lease), Some(Some(_))),
-        };
-        if !fits {
-            let (name, revision) = (format!("{:?}", present.key), found.revision);
-            let remedy = "Add --revision with the one that the interrupted import has printed, or use an empty cluster";
-            return Err(Exit::new(
-                1,
-                format!("the cluster's key {name:.120} is not as in etcd at revision {revision}. {remedy}"),
-            ));
-        }
-    }
-    Ok(())
-}
-
-/// The keys that exist in a backup.
-fn records(reader: Reader<impl BufRead>) -> impl Iterator<Item = Result<Record, String>> {
-    reader.filter_map(|line| match line {
-        Ok(Line::Key(key)) => key.record().exists().then(|| Ok(key.record().clone())),
-        Ok(_) => None,
-        Err(why) => Some(Err(why)),
-    })
 }
 
 fn warn_of_writes(etcd: &mut Etcd, copied: Revision) {

@@ -20,6 +20,7 @@ mod output;
 mod process;
 mod records;
 mod restore;
+mod resume;
 mod saved;
 mod status;
 mod user;

@@ -1,5 +1,6 @@
 //! `kv restore`: writes a backup to an empty cluster.
 
+use super::resume::{self, Earlier, Origin};
 use super::saved::Saved;
 use super::{backup, output};
 use paxos::RESTORE_MAX;
@@ -67,19 +68,20 @@ struct Contents {
 /// Restores the backup in `path`, and returns a summary.
 pub(crate) fn restore(client: &Client, path: &Path, resume: bool) -> Result<Value, Failure> {
     let bad_file = |why: String| Failure::Refused(format!("nothing was written, since {} {why}", path.display()));
-    load(client, Saved::open(path).map_err(bad_file)?, bad_file, resume, &mut |_| ())
+    load(client, Saved::open(path).map_err(bad_file)?, bad_file, resume.then_some(Origin::File), &mut |_| ())
 }
 
 /// Restores `input`, and returns a summary. `progress` is told how many keys are done.
+/// Unless `resume` says where an earlier run had its input from, the cluster must be empty.
 pub(super) fn load(
     client: &Client,
     mut input: Saved,
     bad_file: impl Fn(String) -> Failure,
-    resume: bool,
+    resume: Option<Origin>,
     progress: &mut dyn FnMut(u64),
 ) -> Result<Value, Failure> {
     let (mut users, mut stages) = (Vec::new(), BTreeSet::new());
-    let (head, state) = read_all(&mut input, bad_file, |line| {
+    let (head, state) = read_all(&mut input, &bad_file, |line| {
         match stage_of(&line) {
             Some((stage, _)) => drop(stages.insert(stage)),
             None => users.push(line),
@@ -87,7 +89,15 @@ pub(super) fn load(
         Ok(())
     })?;
     let contents = Contents { head, state, users, stages };
-    let summary = write(client, &mut input, &contents, resume, progress).map_err(|failure| match failure {
+    let earlier = match resume {
+        Some(origin) => input.text().map_err(&bad_file).and_then(|text| resume::check(client, text, &bad_file, origin)),
+        None => refuse_unless_empty(client).map(|()| Earlier::Resumable),
+    };
+    let summary = earlier.and_then(|earlier| match earlier {
+        Earlier::Resumable => write(client, &mut input, &contents, progress),
+        Earlier::Complete { keys, floor } => Ok(summary(&contents, (0, keys), floor)),
+    });
+    let summary = summary.map_err(|failure| match failure {
         Failure::Usage(why) => Failure::Usage(why + &about_users(client, &contents)),
         Failure::Unknown(why) => Failure::Unknown(why + &about_users(client, &contents)),
         other => other,
@@ -100,12 +110,8 @@ fn write(
     client: &Client,
     input: &mut Saved,
     contents: &Contents,
-    resume: bool,
     progress: &mut dyn FnMut(u64),
 ) -> Result<Value, Failure> {
-    if !resume {
-        refuse_unless_empty(client)?;
-    }
     let session = client.open_session()?;
     let mut restore = Restore { client, session, sequence: 0, has_written: false, restored: 0, present: 0, progress };
     let floor = restore.run(input, contents);
@@ -128,7 +134,11 @@ fn write(
             Failure::Unknown(format!("{restored} entries were restored; go on with --resume: {why}"))
         }
     })?;
-    Ok(json!({"cluster": contents.head.cluster, "restored": restored, "present": present, "floor": floor}))
+    Ok(summary(contents, (restored, present), floor))
+}
+
+fn summary(contents: &Contents, (restored, present): (u64, u64), floor: u64) -> Value {
+    json!({"cluster": contents.head.cluster, "restored": restored, "present": present, "floor": floor})
 }
 
 pub(super) fn is_below_level_2(client: &Client) -> bool {

@@ -37,8 +37,7 @@ fn format_1_is_restored_in_large_batches_from_feature_level_2_on() {
             }
             Way::Through
         });
-        // Without `--resume`, `kv` would ask for a stream, which the proxy cannot forward.
-        let (status, out, err) = kv(&[proxy], &["restore", "--resume", path(&file)]);
+        let (status, out, err) = kv(&[proxy], &["restore", path(&file)]);
         assert!(status == 0 && out.contains(r#""restored":70"#), "{status} {out} {err}");
         let mut batches = batches.lock().expect("no thread panicked");
         // A request may have been repeated.

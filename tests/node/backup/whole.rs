@@ -9,10 +9,10 @@ use serde_json::{Value, json};
 use std::process::Command;
 
 /// A caller of a cluster of one node. An empty token is none.
-struct Caller<'a>(&'a Cluster, &'a str);
+pub(super) struct Caller<'a>(pub(super) &'a Cluster, pub(super) &'a str);
 
 impl Caller<'_> {
-    fn ask(&self, method: &str, path: &str, body: Value) -> Answer {
+    pub(super) fn ask(&self, method: &str, path: &str, body: Value) -> Answer {
         let Caller(cluster, token) = self;
         let headers = if token.is_empty() { json!({}) } else { json!({"authorization": format!("Bearer {token}")}) };
         let path = format!("{path}{}timeout_ms=60000", if path.contains('?') { '&' } else { '?' });
@@ -20,14 +20,14 @@ impl Caller<'_> {
         send(cluster, 0, &json!({"method": method, "path": path, "headers": headers, "body": body}))
     }
 
-    fn done(&self, method: &str, path: &str, body: Value) -> Value {
+    pub(super) fn done(&self, method: &str, path: &str, body: Value) -> Value {
         let Answer { status, body } = self.ask(method, path, body);
         assert_eq!(status, 200, "{method} {path}: {body}");
         body
     }
 
     /// Runs `kv`, which must end with `status`. Returns its standard error.
-    fn kv(&self, arguments: &[&str], status: i32) -> String {
+    pub(super) fn kv(&self, arguments: &[&str], status: i32) -> String {
         let mut kv = Command::new(program("kv"));
         kv.env("PAXOS_TOKEN", self.1).arg(format!("--endpoint=http://{}", self.0.stores[0]));
         let output = kv.arg("--timeout-ms=60000").args(arguments).output().expect("kv runs");
@@ -36,31 +36,31 @@ impl Caller<'_> {
     }
 
     /// The lines of a backup, which must give no warning.
-    fn backup(&self) -> Vec<Value> {
+    pub(super) fn backup(&self) -> Vec<Value> {
         let file = self.0.directory.path().join("backup");
         assert_eq!(self.kv(&["backup", "--force", path(&file)], 0), "");
         lines(&file)
     }
 
-    fn add_user(&self, name: &str, permission: &str) -> String {
+    pub(super) fn add_user(&self, name: &str, permission: &str) -> String {
         let made = self.done("PUT", &format!("/users/{name}"), json!({"rights": [permission]}));
         made["token"].as_str().expect("a token").to_owned()
     }
 }
 
-fn at_level(level: u64) -> Cluster {
+pub(super) fn at_level(level: u64) -> Cluster {
     let cluster = Cluster::started(1, &[("initial_feature_level", json!(level))]);
     until_registered(&cluster);
     cluster
 }
 
 /// The file to which [`Caller::backup`] writes.
-fn file_of(cluster: &Cluster) -> String {
+pub(super) fn file_of(cluster: &Cluster) -> String {
     path(&cluster.directory.path().join("backup")).to_owned()
 }
 
 /// Makes the administrator `admin`, and returns its token once it counts.
-fn first_token(cluster: &Cluster, options: &[&str]) -> String {
+pub(super) fn first_token(cluster: &Cluster, options: &[&str]) -> String {
     let token = node(cluster, &[&["token", "config.json", "0"], options].concat());
     let users = || Caller(cluster, &token).ask("GET", "/users", Value::Null).body;
     until("the token to count", || users()["users"][0].is_object().then_some(()));
@@ -134,8 +134,10 @@ fn a_cluster_with_keys_takes_users_only_from_its_administrator() {
     let (from, to) = (at_level(2), at_level(2));
     let old = first_token(&from, &["--prepare"]);
     let shop = Caller(&from, &old).add_user("shop", "write:");
+    Caller(&from, &old).done("PUT", "/kvstore/own", json!({"val": "1"}));
     assert_eq!(Caller(&from, &old).backup()[1]["users"], "prepared");
     let file = file_of(&from);
+    // The cluster has the backup's key, and no restore has brought it.
     Caller(&to, "").done("PUT", "/kvstore/own", json!({"val": "1"}));
     let said = Caller(&to, "").kv(&["restore", "--resume", &file], 4);
     assert!(said.contains("only the users are refused") && said.contains("node token"), "{said}");

@@ -93,16 +93,23 @@ fn a_restore_whose_first_request_finds_no_node_is_not_done() {
     let cluster = Cluster::started(1, &[]);
     let file = cluster.directory.path().join("backup").display().to_string();
     until("a backup", || (kv(&cluster.stores, &["backup", &file]).0 == 0).then_some(()));
-    // This proxy lets a session be opened, and makes no tunnel afterwards.
+    let empty = std::fs::read_to_string(&file).expect("a backup");
+    // This proxy shows an empty cluster, lets a session be opened, and makes no tunnel afterwards.
     let proxy = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let proxy_at = proxy.local_addr().expect("it is bound").to_string();
     std::thread::spawn(move || {
         let session = "HTTP/1.1 200 X\r\nconnection: close\r\ncontent-length: 17\r\n\r\n{\"session\":\"7.0\"}";
         let mut connections = proxy.incoming().flatten();
-        let mut first = connections.next().expect("kv connects");
-        for answer in ["HTTP/1.1 200 X\r\n\r\n", session] {
-            BufReader::new(&first).lines().map_while(Result::ok).find(String::is_empty);
-            first.write_all(answer.as_bytes()).expect("kv waits");
+        let backup = format!(
+            "HTTP/1.1 200 X\r\nconnection: close\r\ncontent-type: application/x-ndjson\r\ncontent-length: {}\r\n\r\n{empty}",
+            empty.len()
+        );
+        for answer in [&backup, session] {
+            let mut tunnel = connections.next().expect("kv connects");
+            for answer in ["HTTP/1.1 200 X\r\n\r\n", answer] {
+                BufReader::new(&tunnel).lines().map_while(Result::ok).find(String::is_empty);
+                tunnel.write_all(answer.as_bytes()).expect("kv waits");
+            }
         }
         connections.for_each(drop);
     });
@@ -111,6 +118,7 @@ fn a_restore_whose_first_request_finds_no_node_is_not_done() {
     let output = with_proxy(&mut kv, Some(&proxy_at)).output().expect("kv runs");
     assert_eq!(output.status.code(), Some(1), "{}", text(&output.stderr));
     assert!(text(&output.stderr).contains("nothing was written: "), "{}", text(&output.stderr));
+    assert!(!text(&output.stderr).contains("the backup of the cluster"), "{}", text(&output.stderr));
 }
 
 #[test]

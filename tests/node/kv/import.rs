@@ -159,6 +159,14 @@ fn an_import_is_resumed_only_if_etcd_has_what_the_cluster_has() {
 }
 
 #[test]
+fn an_import_is_not_resumed_in_a_cluster_whose_only_key_has_a_lease() {
+    let cluster = started();
+    let put = cluster.ask(0, "PUT", "/kvstore/lock?ttl=3600", Some(json!({"val": "held"})));
+    assert_eq!(put.expect("an answer").status, 200);
+    assert_refused(import(&cluster, &etcd(&cluster), &["--resume"]), 1, "\"lock\" is not as in etcd");
+}
+
+#[test]
 fn an_import_that_cannot_read_all_writes_nothing_and_says_why() {
     let cluster = started();
     let refused = |instead: fn(&str) -> Option<Way>, status, why| {

@@ -14,6 +14,12 @@ fn message(stream: &mut TcpStream) -> Option<Vec<u8>> {
         bytes.push(byte[0]);
     }
     let head = text(&bytes).to_lowercase();
+    if head.contains("transfer-encoding: chunked") {
+        while !bytes.ends_with(b"\r\n0\r\n\r\n") {
+            stream.read_exact(&mut byte).ok()?;
+            bytes.push(byte[0]);
+        }
+    }
     let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok()).unwrap_or(0);
     let mut body = vec![0; length];
     stream.read_exact(&mut body).ok()?;

@@ -1,0 +1,165 @@
+//! Decides whether `--resume` may go on, by comparing a backup of the cluster with the input.
+//!
+//! The cluster keeps no record of which backup it was restoring. So it must hold nothing that the
+//! restore of this input would not have left there: then a resume overwrites no client's write, and
+//! ends in the same state as a restore that was never interrupted.
+
+use super::backup;
+use paxos::backup::format2::{Line, Reader};
+use paxos::model::mvcc::{Account, LeaseId, Record, Revision};
+use paxos_client::answer::Failure;
+use paxos_client::nodes::Client;
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::io::{BufRead, BufReader};
+use std::sync::Arc;
+
+/// A restore at feature level 2 begins by raising the revision at least this far.
+const RAISED_REVISION: Revision = 1 << 30;
+
+/// Where the input comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    File,
+    /// A running etcd, whose leases may have ended since the interrupted import read it.
+    Etcd,
+}
+
+/// How far an earlier run has come.
+pub(super) enum Earlier {
+    /// It was interrupted, or only repeats itself if it goes on.
+    Resumable,
+    /// It has restored the users, which come last. Going on would undo later changes of users,
+    /// settings and leases.
+    Complete { keys: u64, floor: u64 },
+}
+
+/// The keys of a backup in order, and what else was read on the way.
+struct Keys<R, F> {
+    reader: Reader<R>,
+    /// Makes the failure for a backup that cannot be read.
+    unreadable: F,
+    leases: BTreeSet<LeaseId>,
+    token_hashes: BTreeSet<Arc<str>>,
+}
+
+impl<R: BufRead, F: Fn(String) -> Failure> Keys<R, F> {
+    fn new(input: R, unreadable: F) -> Result<Self, Failure> {
+        let reader = Reader::new(input).map_err(&unreadable)?;
+        Ok(Keys { reader, unreadable, leases: BTreeSet::new(), token_hashes: BTreeSet::new() })
+    }
+
+    /// `None` in format 1.
+    fn revision(&self) -> Option<Revision> {
+        self.reader.state.as_ref().map(|state| state.revision)
+    }
+
+    /// The next key, which may be a deleted one. A record of format 1 has no revisions.
+    fn next(&mut self) -> Result<Option<Record>, Failure> {
+        for line in &mut self.reader {
+            match line.map_err(&self.unreadable)? {
+                Line::Key(key) => return Ok(Some(key.record().clone())),
+                Line::Entry(entry) => {
+                    let version = i64::from(!entry.val.is_empty());
+                    let (key, value) = (entry.key.into(), entry.val.into());
+                    return Ok(Some(Record { key, value, ver: entry.ver, version, ..Record::default() }));
+                }
+                Line::Lease(lease) => drop(self.leases.insert(<(LeaseId, i64)>::from(lease).0)),
+                Line::User(user) => self.token_hashes.extend(Account::from(user).tokens),
+                _ => {}
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// Fails unless the cluster holds nothing but a part of `input`.
+pub(super) fn check(
+    client: &Client,
+    input: impl BufRead,
+    bad_input: impl Fn(String) -> Failure,
+    origin: Origin,
+) -> Result<Earlier, Failure> {
+    let mut input = Keys::new(input, bad_input)?;
+    let bad_backup = |why| Failure::Refused(format!("nothing was written: the backup of the cluster {why}"));
+    let stream = backup::begin(client).map_err(|failure| match failure {
+        Failure::Refused(why) => Failure::Refused(format!("nothing was written: {why}")),
+        other => other,
+    })?;
+    let mut cluster = Keys::new(BufReader::new(stream), bad_backup)?;
+    let revision = input.revision();
+    let refusal = |record: &Record| refusal(origin, revision, record);
+    let has_revisions = revision.and(cluster.revision()).is_some();
+    let may_have_ended_leases = origin == Origin::Etcd && cluster.revision() >= Some(RAISED_REVISION);
+    // The first value without a lease that the cluster lacks, and its keys that the input lacks.
+    let (mut lacking, mut leased_extras) = (None, Vec::<Record>::new());
+    let (mut keys, mut next_present) = (0, cluster.next()?);
+    loop {
+        let wanted = input.next()?;
+        while let Some(extra) = next_present.take_if(|it| wanted.as_ref().is_none_or(|wanted| it.key < wanted.key)) {
+            if !may_have_ended_leases || extra.exists() && (extra.lease == 0 || Some(extra.mod_revision) > revision) {
+                return Err(refusal(&extra));
+            }
+            if extra.exists() {
+                leased_extras.push(Record { key: extra.key, lease: extra.lease, ..Record::default() });
+            }
+            next_present = cluster.next()?;
+        }
+        let Some(wanted) = wanted else { break };
+        keys += 1;
+        match next_present.take_if(|present| present.key == wanted.key) {
+            Some(present) if is_restored(&wanted, &present, has_revisions) => next_present = cluster.next()?,
+            Some(present) if origin == Origin::File && present.ver >= wanted.ver => return Err(conflict(&present)),
+            Some(present) => return Err(refusal(&present)),
+            None if wanted.exists() && wanted.lease == 0 => lacking = lacking.or(Some(wanted)),
+            None => {}
+        }
+    }
+    // If its lease has ended in etcd, it will end here, too.
+    if let Some(extra) = leased_extras.iter().find(|extra| input.leases.contains(&extra.lease)) {
+        return Err(refusal(extra));
+    }
+    let floor = cluster.reader.head.floor;
+    let has_users = !input.token_hashes.is_disjoint(&cluster.token_hashes);
+    match lacking {
+        // A restore writes these values before anything that raises the floor, and before the
+        // users. So a client has deleted the key, and the cluster has collected its tombstone.
+        Some(lacking) if floor > 0 || has_users => Err(refusal(&lacking)),
+        None if has_users => Ok(Earlier::Complete { keys, floor }),
+        _ => Ok(Earlier::Resumable),
+    }
+}
+
+/// Whether the cluster's record `present` is what a restore of `wanted` leaves.
+fn is_restored(wanted: &Record, present: &Record, has_revisions: bool) -> bool {
+    match (wanted.exists(), present.exists()) {
+        (true, true) if has_revisions => wanted == present,
+        (true, true) | (false, false) => (&wanted.value, wanted.ver) == (&present.value, present.ver),
+        // Its lease has ended since.
+        (true, false) => wanted.lease != 0 && present.ver > wanted.ver,
+        (false, true) => false,
+    }
+}
+
+fn refusal(origin: Origin, revision: Option<Revision>, record: &Record) -> Failure {
+    let why = match origin {
+        Origin::File => "the backup, so the cluster is in use or has a part of another backup. Restore into an empty \
+                         cluster"
+            .into(),
+        Origin::Etcd => format!(
+            "etcd at revision {}. Add --revision with the one that the interrupted import has printed, or use an empty \
+             cluster",
+            revision.unwrap_or_default()
+        ),
+    };
+    let name = format!("{:?}", record.key);
+    Failure::Refused(format!("nothing was written: the cluster's key {name:.120} is not as in {why}"))
+}
+
+/// The failure that the cluster itself gives for a key whose version forbids the write.
+fn conflict(Record { key, value, ver, .. }: &Record) -> Failure {
+    match key.as_text().zip(value.as_text()) {
+        Some((key, val)) => Failure::Conflict(json!({"key": key, "val": val, "ver": ver})),
+        None => Failure::Usage(format!("nothing was written: the key {key:?} has another value or a greater version")),
+    }
+}

@@ -1,0 +1,128 @@
+//! `kv restore --resume` goes on with an interrupted restore, and never overwrites a client's
+//! write.
+
+use super::whole::{Caller, at_level, file_of, first_token};
+use paxos_harness::Cluster;
+use serde_json::{Value, json};
+
+fn put(cluster: &Cluster, key: &str, val: &str) {
+    Caller(cluster, "").done("PUT", &format!("/kvstore/{key}"), json!({"val": val}));
+}
+
+/// A cluster whose keys `a` and `b` have version 5, and the lines of its backup.
+fn backed_up(level: u64) -> (Cluster, Vec<Value>) {
+    let from = at_level(level);
+    for key in ["a", "b"] {
+        Caller(&from, "").done("PUT", &format!("/kvstore/{key}"), json!({"val": "old", "ver": 5}));
+    }
+    let lines = Caller(&from, "").backup();
+    (from, lines)
+}
+
+/// A cluster in which the restore of `lines` was interrupted after the key `a`.
+fn interrupted(level: u64, lines: &[Value]) -> Cluster {
+    let to = at_level(level);
+    let revision = lines[1]["revision"].as_i64();
+    if level == 2 {
+        Caller(&to, "").done("POST", "/restore", json!({"begin": {"revision": revision.unwrap_or(0)}}));
+    }
+    let part = if revision.is_some() { json!({"records": [lines[2]]}) } else { json!({"entries": [lines[1]]}) };
+    Caller(&to, "").done("POST", "/restore", part);
+    to
+}
+
+/// Resumes, and expects `status` and a cluster that is as before, with the same revision.
+fn assert_changes_nothing(caller: &Caller, file: &str, status: i32) -> String {
+    let state = || {
+        let lines = caller.backup();
+        (lines[0]["floor"].clone(), lines[1..lines.len() - 1].to_vec())
+    };
+    let before = state();
+    let said = caller.kv(&["restore", "--resume", file], status);
+    assert_eq!(state(), before);
+    said
+}
+
+#[test]
+fn a_resume_is_refused_once_a_client_has_written() {
+    for (from_level, to_level) in [(0, 0), (1, 1), (1, 2), (2, 2)] {
+        let (from, lines) = backed_up(from_level);
+        let refused = |to: &Cluster, key: &str| {
+            let said = assert_changes_nothing(&Caller(to, ""), &file_of(&from), 1);
+            assert!(said.contains(&format!("key \"{key}\" is not as in the backup")), "{said}");
+        };
+        let never_begun = at_level(to_level);
+        put(&never_begun, "other", "new");
+        refused(&never_begun, "other");
+
+        let used_meanwhile = interrupted(to_level, &lines);
+        for val in ["new", ""] {
+            put(&used_meanwhile, "b", val);
+            refused(&used_meanwhile, "b");
+        }
+
+        let unused = interrupted(to_level, &lines);
+        Caller(&unused, "").kv(&["restore", "--resume", &file_of(&from)], 0);
+        assert_eq!(Caller(&unused, "").done("GET", "/kvstore/b", Value::Null)["val"], "old");
+        put(&unused, "c", "new");
+        refused(&unused, "c");
+    }
+}
+
+#[test]
+fn a_resume_with_another_backup_is_refused() {
+    let (from, lines) = backed_up(2);
+    let to = interrupted(2, &lines);
+    put(&from, "a", "later");
+    Caller(&from, "").backup();
+    assert_changes_nothing(&Caller(&to, ""), &file_of(&from), 1);
+}
+
+#[test]
+fn a_resume_brings_back_no_key_whose_tombstone_was_collected() {
+    let (from, lines) = backed_up(2);
+    let to = interrupted(2, &lines);
+    // This is all that remains of a client's put and delete of `b`.
+    Caller(&to, "").done("POST", "/restore", json!({"floor": 2}));
+    assert_changes_nothing(&Caller(&to, ""), &file_of(&from), 1);
+}
+
+#[test]
+fn a_resume_goes_on_after_a_restored_lease_has_ended() {
+    let (from, to) = (at_level(2), at_level(2));
+    Caller(&from, "").done("PUT", "/kvstore/a?ttl=3600", json!({"val": "old"}));
+    Caller(&from, "").done("PUT", "/kvstore/b?ttl=3600", json!({"val": "old"}));
+    let lines = Caller(&from, "").backup();
+    let (caller, a) = (Caller(&to, ""), &lines[4]);
+    for part in [json!({"begin": {"revision": 3}}), json!({"leases": lines[2..4]}), json!({"records": [a]})] {
+        caller.done("POST", "/restore", part);
+    }
+    caller.kv(&["lease", "revoke", &a["lease"].to_string()], 0);
+    caller.kv(&["restore", "--resume", &file_of(&from)], 0);
+    assert_eq!(caller.done("GET", "/kvstore/", Value::Null), json!(["b"]));
+}
+
+#[test]
+fn a_resume_of_a_complete_restore_brings_back_no_user_and_no_setting() {
+    let (from, to) = (at_level(2), at_level(2));
+    let token = first_token(&from, &[]);
+    Caller(&from, &token).add_user("former", "write:");
+    Caller(&from, &token).done("PUT", "/kvstore/a", json!({"val": "old"}));
+    Caller(&from, &token).backup();
+    Caller(&to, "").kv(&["restore", &file_of(&from)], 0);
+    let admin = Caller(&to, &token);
+    admin.done("DELETE", "/users/former", Value::Null);
+    admin.done("PUT", "/config", json!({"window": 7}));
+    assert_changes_nothing(&admin, &file_of(&from), 0);
+}
+
+#[test]
+fn records_that_are_sent_directly_replace_no_key_and_no_tombstone() {
+    let (_from, lines) = backed_up(2);
+    let to = interrupted(2, &lines);
+    for (val, ver) in [("new", 1), ("", 2)] {
+        put(&to, "b", val);
+        let refused = Caller(&to, "").ask("POST", "/restore", json!({"records": [lines[3]]}));
+        assert_eq!((refused.status, refused.body), (409, json!({"key": "b", "val": val, "ver": ver})));
+    }
+}
