@@ -111,6 +111,21 @@ enum Value<'a> {
     Overflow { page: u64, length: usize },
 }
 
+impl Value<'_> {
+    /// The bytes of a record. LMDB may put any record on overflow pages, in any table.
+    fn bytes(self, file: &File, page_size: usize) -> Checked<Vec<u8>> {
+        match self {
+            Value::Inline(bytes) => Ok(bytes.to_vec()),
+            Value::Overflow { page, length } => {
+                let mut bytes = vec![0; length];
+                read(file, &mut bytes, page, page * page_size as u64 + PAGE_HEADER as u64)?;
+                Ok(bytes)
+            }
+            Value::Tree(_) => Err("a tree lies among the records".into()),
+        }
+    }
+}
+
 type Visit<'v> = &'v mut dyn FnMut(&[u8], Value<'_>) -> Checked<()>;
 
 struct Walk<'f> {
@@ -140,18 +155,15 @@ impl<'f> Walk<'f> {
             }
             Value::Inline(_) | Value::Overflow { .. } => Err("a record lies among the tables".into()),
         })?;
-        let mut meta = BTreeMap::new();
+        let (mut meta, file, page_size) = (BTreeMap::new(), self.file, self.page_size);
         for (name, tree) in &trees {
             if tree.pad != 0 || tree.flags != 0 {
                 return Err(format!("table {name} has unknown flags"));
             }
             if name == META {
-                self.tree(name, tree, Ord::cmp, &mut |key, value| match value {
-                    Value::Inline(value) => {
-                        meta.insert(key.to_vec(), value.to_vec());
-                        Ok(())
-                    }
-                    Value::Tree(_) | Value::Overflow { .. } => Err("a record of meta is too large".into()),
+                self.tree(name, tree, Ord::cmp, &mut |key, value| {
+                    meta.insert(key.to_vec(), value.bytes(file, page_size)?);
+                    Ok(())
                 })?;
             } else if whole {
                 self.tree(name, tree, Ord::cmp, &mut |_, value| match value {
@@ -165,27 +177,15 @@ impl<'f> Walk<'f> {
 
     /// Fails if a page is used twice, or is both used and free.
     fn check_disjoint(&mut self, meta: &MetaPage) -> Checked<()> {
-        let mut lists = Vec::new();
+        let (mut lists, file, page_size) = (Vec::new(), self.file, self.page_size);
         self.tree("free", &meta.free, by_number, &mut |key, value| {
             if key.len() != 8 || !(1..=meta.transaction).contains(&u64_at(key, 0)) {
                 return Err("a list of free pages belongs to no transaction".into());
             }
-            lists.push(match value {
-                Value::Inline(list) => Ok(list.to_vec()),
-                Value::Overflow { page, length } => Err((page, length)),
-                Value::Tree(_) => return Err("a tree lies among the free pages".into()),
-            });
+            lists.push(value.bytes(file, page_size)?);
             Ok(())
         })?;
         for list in lists {
-            let list = match list {
-                Ok(list) => list,
-                Err((page, length)) => {
-                    let mut list = vec![0; length];
-                    read(self.file, &mut list, page, page * self.page_size as u64 + PAGE_HEADER as u64)?;
-                    list
-                }
-            };
             let numbers: Vec<u64> = list.chunks_exact(8).map(|bytes| u64_at(bytes, 0)).collect();
             let free = match numbers.split_first() {
                 Some((count, rest)) => rest.get(..usize::try_from(*count).unwrap_or(usize::MAX)),
@@ -241,6 +241,27 @@ impl<'f> Walk<'f> {
         Ok(())
     }
 
+    /// Takes the overflow pages of a record of `length` bytes in the page `leaf`. They begin at
+    /// page `first`. Returns their number.
+    ///
+    /// They may be more than the record needs: LMDB keeps them all if a transaction writes a record
+    /// and then a shorter one under the same key, as it does itself with lists of free pages. The
+    /// tree's count of overflow pages confirms the number in the header.
+    fn overflow_pages(&mut self, first: u64, length: usize, leaf: u64) -> Checked<u64> {
+        let needed = (PAGE_HEADER + length).div_ceil(self.page_size) as u64;
+        self.take(first, needed)?;
+        let mut header = [0; PAGE_HEADER];
+        read(self.file, &mut header, first, first * self.page_size as u64)?;
+        let count = u64::from(u32_at(&header, 12));
+        if u64_at(&header, 0) != first || u16_at(&header, 10) != PAGE_IS_OVERFLOW || count < needed {
+            return Err(format!("page {first} does not hold the long record to which page {leaf} refers"));
+        }
+        if count > needed {
+            self.take(first + needed, count - needed)?;
+        }
+        Ok(count)
+    }
+
     /// Walks one page and all pages below it. Each key must be at least `bounds.0` and less than
     /// `bounds.1`.
     fn page(
@@ -287,17 +308,7 @@ impl<'f> Walk<'f> {
                 NODE_IS_TREE => Value::Tree(TreeInfo::read(node.data)?),
                 NODE_ON_OVERFLOW => {
                     let (page, length) = (u64_at(node.data, 0), node.length);
-                    let count = ((PAGE_HEADER - 1 + length) / self.page_size + 1) as u64;
-                    self.take(page, count)?;
-                    let mut header = [0; PAGE_HEADER];
-                    read(self.file, &mut header, page, page * self.page_size as u64)?;
-                    if u64_at(&header, 0) != page
-                        || u16_at(&header, 10) != PAGE_IS_OVERFLOW
-                        || u64::from(u32_at(&header, 12)) != count
-                    {
-                        return Err(format!("page {page} does not hold the long record to which page {number} refers"));
-                    }
-                    counted.overflows += count;
+                    counted.overflows += self.overflow_pages(page, length, number)?;
                     Value::Overflow { page, length }
                 }
                 _ => return bad("a record has unknown flags"),

@@ -12,6 +12,7 @@ mod levels;
 mod mvcc;
 mod opening;
 mod other_process;
+mod record_sizes;
 mod snapshots;
 
 use super::codec::encode;
