@@ -2,6 +2,7 @@
 
 use super::{lines, path};
 use crate::background::until_registered;
+use crate::levels::until_ready;
 use crate::released::send;
 use crate::security::node;
 use paxos_harness::{Answer, Cluster, program, text, until};
@@ -50,7 +51,12 @@ impl Caller<'_> {
 
 pub(super) fn at_level(level: u64) -> Cluster {
     let cluster = Cluster::started(1, &[("initial_feature_level", json!(level))]);
-    until_registered(&cluster);
+    // Members register from feature level 1 on.
+    if level == 0 {
+        until_ready(&cluster, 0)
+    } else {
+        until_registered(&cluster)
+    }
     cluster
 }
 
