@@ -54,9 +54,9 @@ fn a_tree_is_checked_exactly_if_its_record_is_of_it() {
     record(json!({"protocol": first.digest}));
     assert!(judged().checked);
     for (file, from, to, counts) in [
-        ("model/src/replica/acceptor.rs", "//! ", "//! Corrected: ", false),
-        ("model/src/replica/acceptor.rs", "{\n", "{ /* corrected */\n\n", false),
-        ("model/src/replica/acceptor.rs", "fn ", "const fn ", true),
+        ("model/consensus/src/replica/acceptor.rs", "//! ", "//! Corrected: ", false),
+        ("model/consensus/src/replica/acceptor.rs", "{\n", "{ /* corrected */\n\n", false),
+        ("model/consensus/src/replica/acceptor.rs", "fn ", "const fn ", true),
         ("crates/step/src/lib.rs", "fn ", "const fn ", true),
         ("model/Cargo.toml", "[dependencies]", "[features]\nother = []\n[dependencies]", true),
         ("Cargo.toml", "stateright = \"0.31\"", "stateright = { version = \"0.31\", features = [\"other\"] }", true),

@@ -21,21 +21,28 @@
 //! Purity: the outputs of a handler depend on the replica's state and on the input, and on nothing
 //! else. No clock, randomness, file, socket or hash map is used here; the lints of the workspace
 //! refuse them.
+//!
+//! # Crates
+//!
+//! This crate only re-exports two others. `paxos-consensus` has the replica, and knows nothing of
+//! the store. `paxos-store` is [`mvcc`]. Programs depend on this crate: its paths are promised, and
+//! items marked `#[doc(hidden)]` are not.
 
 #![forbid(unsafe_code)]
 
-pub mod coverage;
-pub mod identity;
-pub mod kv;
-pub mod machine;
-pub mod mvcc;
-mod released_names;
-pub mod replica;
-pub mod trace;
-
 #[allow(deprecated, reason = "programs of the first release use it")]
-pub use released_names::mark;
+#[doc(inline)]
+pub use paxos_consensus::mark;
+#[doc(inline)]
+pub use paxos_consensus::{coverage, identity, kv, machine, replica, trace};
+#[doc(inline)]
+pub use paxos_store as mvcc;
 
-/// Whether integer overflow panics in this crate, as it does during a model check. This depends on
-/// the build profile. `None` if the compiler's flags do not reveal the setting.
-pub const OVERFLOW_CHECKS: Option<bool> = compiler_flags::overflow_checks!();
+/// Whether integer overflow panics in the model, as it does during a model check. This depends on
+/// the build profile of each crate. `None` if the compiler's flags do not reveal the setting.
+pub const OVERFLOW_CHECKS: Option<bool> =
+    match (compiler_flags::overflow_checks!(), paxos_consensus::OVERFLOW_CHECKS, paxos_store::OVERFLOW_CHECKS) {
+        (Some(true), Some(true), Some(true)) => Some(true),
+        (Some(false), _, _) | (_, Some(false), _) | (_, _, Some(false)) => Some(false),
+        _ => None,
+    };

@@ -260,7 +260,7 @@ fn the_mutants_are_counted_right_and_each_has_its_row() {
 
 /// The variants of `Message`, each with the names of its fields, read from the source.
 fn messages() -> BTreeMap<String, BTreeSet<String>> {
-    let source = read("model/src/replica/message.rs");
+    let source = read("model/consensus/src/replica/message.rs");
     let body = source.split_once("pub enum Message<").expect("message.rs has the messages").1;
     let body = body.split_once("{\n").expect("it opens").1.split_once("\n}").expect("it closes").0;
     let mut messages: Vec<(String, BTreeSet<String>)> = Vec::new();
@@ -289,10 +289,12 @@ fn the_table_of_messages_has_every_message_with_what_it_carries() {
 fn every_term_of_the_glossary_is_used_in_the_model() {
     let text = read(GUARANTEES);
     let mut sources = String::new();
-    let mut pending = vec![root().join("model/src")];
+    let mut pending = vec![root().join("model/consensus/src"), root().join("model/store/src")];
     while let Some(path) = pending.pop() {
         if path.is_dir() {
-            pending.extend(fs::read_dir(path).expect("model/src").map(|entry| entry.expect("an entry").path()));
+            pending.extend(
+                fs::read_dir(path).expect("the sources of the model").map(|entry| entry.expect("an entry").path()),
+            );
         } else {
             sources += &fs::read_to_string(path).expect("a source").to_lowercase();
         }
@@ -300,7 +302,7 @@ fn every_term_of_the_glossary_is_used_in_the_model() {
     let lines: Vec<&str> = section(&text, "Glossary").lines().filter(|line| line.starts_with("- **")).collect();
     assert!(lines.len() > 20, "the glossary is a list of terms in bold");
     for term in lines.iter().flat_map(|line| line.split("**").skip(1).step_by(2)) {
-        assert!(sources.contains(&term.to_lowercase()), "`{term}` of the glossary does not occur in model/src");
+        assert!(sources.contains(&term.to_lowercase()), "`{term}` of the glossary does not occur in the model");
     }
 }
 

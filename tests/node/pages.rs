@@ -170,7 +170,7 @@ fn every_identifier_that_a_page_names_is_in_the_sources() {
     let places = [
         "src",
         "crates",
-        "model/src",
+        "model",
         "spec/src",
         "spec/rules",
         "spec/engine",

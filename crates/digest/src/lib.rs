@@ -24,7 +24,8 @@ use toml::{Table, Value};
 /// A package: its name, and its directory below the workspace.
 pub type Package = (&'static str, &'static str);
 
-/// The packages that make up the protocol. A node runs the code of both.
+/// The packages that make up the protocol. A node runs the code of both. In every digest,
+/// `paxos-model` also stands for the crates that it re-exports.
 pub const MODEL: [Package; 2] = [("paxos-model", "model"), ("actor-step", "crates/step")];
 
 /// The inputs of a digest: byte strings by name.
@@ -44,14 +45,26 @@ pub fn compiler(rustc: Option<OsString>) -> Result<String, String> {
 /// Returns a SHA-256 digest, in hexadecimal, of `packages` in the workspace at `root`. Source files
 /// whose paths begin with an entry of `left_out` are skipped. An error is a one-line message.
 pub fn digest(root: &Path, packages: &[Package], left_out: &[&str], compiler: &str) -> Result<String, String> {
+    let mut all: Vec<(String, String)> = packages.iter().map(|(name, path)| ((*name).into(), (*path).into())).collect();
+    if let Some((_, model)) = packages.iter().find(|(name, _)| *name == MODEL[0].0) {
+        let crates = model_crates(&toml_file(root, &format!("{model}/Cargo.toml"))?);
+        all.extend(crates.into_iter().map(|folder| (format!("paxos-{folder}"), format!("{model}/{folder}"))));
+    }
     let mut parts = Parts::new();
-    for (_, directory) in packages {
+    for (_, directory) in &all {
         sources(root, &format!("{directory}/src"), left_out, &mut parts)?;
     }
-    parts.insert("declared".into(), declared(root, packages)?.into_bytes());
+    parts.insert("declared".into(), declared(root, &all)?.into_bytes());
     parts.insert("resolved".into(), resolved(&toml_file(root, "Cargo.lock")?, packages)?.into_bytes());
     parts.insert("compiler".into(), compiler.into());
     Ok(sha256(&parts))
+}
+
+/// The folders of the crates that `paxos-model` re-exports: `paxos-NAME` is in `model/NAME`. They
+/// are taken from its `manifest`, so a new crate is covered as soon as a node can run its code.
+fn model_crates(manifest: &Table) -> Vec<String> {
+    let names = manifest.get("dependencies").and_then(Value::as_table).into_iter().flat_map(Table::keys);
+    names.filter_map(|name| name.strip_prefix("paxos-")).map(String::from).collect()
 }
 
 fn sha256(parts: &Parts) -> String {
@@ -97,7 +110,7 @@ fn toml_file(root: &Path, file: &str) -> Result<Table, String> {
 
 /// Returns the dependencies, features and build profiles that the manifests declare, as the text of
 /// sorted TOML tables.
-fn declared(root: &Path, packages: &[Package]) -> Result<String, String> {
+fn declared(root: &Path, packages: &[(String, String)]) -> Result<String, String> {
     let mut found = Table::new();
     let mut names = BTreeSet::new();
     for (package, directory) in packages {

@@ -12,8 +12,8 @@
 //! they also vary between builds. Their only relevant setting is overflow checks, which the program
 //! detects by itself.
 
-use super::{MODEL, Parts, compiler, sha256, sources, toml_file};
-use std::collections::BTreeSet;
+use super::{MODEL, Parts, compiler, model_crates, sha256, sources, toml_file};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -63,11 +63,33 @@ fn read(record: &Path) -> serde_json::Value {
 /// the model. Also tells cargo to run that script again when they change.
 pub fn watched_packages() -> [(&'static str, PathBuf); 2] {
     // The build scripts of the model's packages export the directories of their sources.
-    [(MODEL[0].0, "DEP_PAXOS_MODEL_ROOT"), (MODEL[1].0, "DEP_PAXOS_MODEL_STEP")].map(|(name, variable)| {
-        let directory = PathBuf::from(std::env::var_os(variable).unwrap_or_default());
+    let packages = [(MODEL[0].0, exported("root")), (MODEL[1].0, exported("step"))];
+    // If the crates can't be listed, `judge` says so.
+    for (_, directory) in with_model_crates(&packages).unwrap_or_default() {
         println!("cargo::rerun-if-changed={}", directory.display());
-        (name, directory)
-    })
+    }
+    packages
+}
+
+/// A directory that the build script of `paxos-model` exports to those of its dependents.
+fn exported(name: &str) -> PathBuf {
+    std::env::var_os(format!("DEP_PAXOS_MODEL_{}", name.to_uppercase())).unwrap_or_default().into()
+}
+
+/// `packages`, and the crates that `paxos-model` re-exports if it is among them.
+fn with_model_crates(packages: &[(&str, PathBuf)]) -> Result<Vec<(String, PathBuf)>, String> {
+    let mut all: Vec<_> = packages.iter().map(|(name, directory)| ((*name).to_owned(), directory.clone())).collect();
+    if let Some((name, model)) = packages.iter().find(|(name, _)| *name == MODEL[0].0) {
+        for folder in model_crates(&toml_file(model, "Cargo.toml").map_err(|why| format!("{name}: {why}"))?) {
+            // A packaged crate is not below `paxos-model`, and only cargo knows where it is.
+            let directory = if *model == exported("root") { exported(&folder) } else { model.join(&folder) };
+            if directory.as_os_str().is_empty() {
+                return Err(format!("the build script of {name} does not say where paxos-{folder} is"));
+            }
+            all.push((format!("paxos-{folder}"), directory));
+        }
+    }
+    Ok(all)
 }
 
 /// Computes the digest of the protocol's `packages`, given by name and directory, and compares it
@@ -92,7 +114,11 @@ pub fn judge(packages: &[(&str, PathBuf)], record: &Path, rustc: Option<OsString
     } else if by_another_compiler() {
         "NOT checked with this compiler, but with the one that spec/record.json records"
     } else {
-        "NOT checked, since spec/record.json records another one; `check --record` checks this one"
+        let differs =
+            |(name, digest): &(String, String)| record["crates"][name].as_str().is_some_and(|it| it != digest);
+        let changed: Vec<_> = crates(packages).into_iter().flatten().filter(differs).map(|(name, _)| name).collect();
+        let other = if changed.is_empty() { "one".into() } else { changed.join(" and ") };
+        &format!("NOT checked, since spec/record.json records another {other}; `check --record` checks this one")
     };
     Judged { digest, checked, verdict: verdict.into() }
 }
@@ -101,17 +127,23 @@ pub fn judge(packages: &[(&str, PathBuf)], record: &Path, rustc: Option<OsString
 /// the dependencies and features that they declare, the versions of all their transitive
 /// dependencies, and the compiler. An error is a one-line message.
 pub fn protocol(packages: &[(&str, PathBuf)], compiler: &str) -> Result<String, String> {
-    let mut parts = Parts::new();
-    for (name, directory) in packages {
-        let mut code = Parts::new();
-        sources(directory, "src", &[], &mut code).map_err(|why| format!("{name}: {why}"))?;
-        parts.extend(code.into_iter().map(|(path, content)| (format!("{name}/{path}"), content)));
-        let declared = declared(directory).map_err(|why| format!("{name}: {why}"))?;
-        parts.insert(format!("{name}/declared"), declared.into_bytes());
-    }
+    let mut parts: Parts = crates(packages)?.into_iter().map(|(name, digest)| (name, digest.into_bytes())).collect();
     parts.insert("versions".into(), versions(VERSIONS)?.join("\n").into_bytes());
     parts.insert("compiler".into(), compiler.into());
     Ok(sha256(&parts))
+}
+
+/// The digest of each crate of the protocol, by its name: of its code and of what it declares.
+#[doc(hidden)]
+pub fn crates(packages: &[(&str, PathBuf)]) -> Result<BTreeMap<String, String>, String> {
+    let mut digests = BTreeMap::new();
+    for (name, directory) in with_model_crates(packages)? {
+        let mut parts = Parts::new();
+        sources(&directory, "src", &[], &mut parts).map_err(|why| format!("{name}: {why}"))?;
+        parts.insert("declared".into(), declared(&directory).map_err(|why| format!("{name}: {why}"))?.into_bytes());
+        digests.insert(name, sha256(&parts));
+    }
+    Ok(digests)
 }
 
 /// The name and version of each dependency of the model, as pinned in `manifest`.
@@ -167,8 +199,8 @@ fn dependency(directory: &Path, name: &str, declared: &Value) -> Result<Table, S
     }
     // A manifest refers to our own packages by `path` inside the workspace and by `version` outside
     // it. Drop both keys, so that the digest is the same in either case. Dropping the version hides
-    // no change to the two protocol crates, because the digest covers their sources.
-    if MODEL.iter().any(|(own, _)| *own == name) || name == "compiler-flags" {
+    // no change to the protocol's crates, because the digest covers their sources.
+    if name.starts_with("paxos-") || name == MODEL[1].0 || name == "compiler-flags" {
         table.retain(|key, _| key != "path" && key != "version");
     }
     Ok(table)

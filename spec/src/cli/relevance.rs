@@ -57,7 +57,7 @@ fn changed(root: &Path) -> Option<Vec<Hunk>> {
         output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
     };
     // Unlike `git diff`, this command does not take its format from the user's configuration.
-    let since = |commit: &str| Some(hunks(&git(&["diff-index", "-U0", "--relative", commit, "--", "model/src"])?));
+    let since = |commit: &str| Some(hunks(&git(&["diff-index", "-U0", "--relative", commit, "--", "model"])?));
     let uncommitted = since("HEAD")?;
     if uncommitted.is_empty() {
         since(git(&["rev-list", "-1", "HEAD", "--", record::FILE])?.trim())

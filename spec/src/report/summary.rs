@@ -179,7 +179,10 @@ fn next(text: &mut Text, run: &RunReport, context: &Context<'_>) {
     text.gap();
     text.say("Next: watch it in a browser:       ", &explore);
     if !context.is_other_machine {
-        text.say("      break a rule, see it caught: ", "edit model/src/replica/acceptor.rs, then run `cargo first`");
+        text.say(
+            "      break a rule, see it caught: ",
+            "edit model/consensus/src/replica/acceptor.rs, then run `cargo first`",
+        );
     }
     text.say("      see each scope's numbers:    ", "the same command with --table");
 }

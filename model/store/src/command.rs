@@ -1,6 +1,6 @@
 //! The commands, replies, queries and answers of the store.
 //!
-//! Each enum begins with the variants of [`crate::kv`], so that their bytes and their JSON are the
+//! Each enum begins with the variants of [`paxos_consensus::kv`], so that their bytes and their JSON are the
 //! released ones.
 
 use super::lease::Expiry;
@@ -8,7 +8,7 @@ use super::permission::Caller;
 use super::record::Revision;
 use super::request::{Call, Read, Returned};
 use super::users::FirstToken;
-use crate::kv;
+use paxos_consensus::kv;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 

@@ -12,8 +12,8 @@
 
 use super::record::{KeyRange, LeaseId, Position, Record, Revision};
 use super::{Bytes, limits};
-use crate::kv::{FLOOR_MAX, Kv, Versioned};
 use imbl::{OrdMap, OrdSet};
+use paxos_consensus::kv::{FLOOR_MAX, Kv, Versioned};
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
@@ -333,7 +333,7 @@ impl Keyspace {
         self.base.tombstones() + self.deleted.len()
     }
 
-    /// Forgets deleted keys as [`crate::kv::Command::Collect`] does.
+    /// Forgets deleted keys as [`paxos_consensus::kv::Command::Collect`] does.
     pub(super) fn collect(&mut self, keep: u64) {
         while self.tombstones() as u64 > keep {
             let in_base = self.base.lowest_tombstone().map(|(ver, key)| (ver, key.into()));

@@ -196,42 +196,6 @@ impl Kv {
         floor.into_iter().chain(keys)
     }
 
-    pub(crate) fn entries(&self) -> &OrdMap<Arc<str>, Versioned> {
-        &self.entries
-    }
-
-    pub(crate) fn lowest_tombstone(&self) -> Option<(u64, Arc<str>)> {
-        self.tombstones.get_min().map(|(lowest, ())| lowest.clone())
-    }
-
-    /// Forgets a key, and leaves no tombstone.
-    pub(crate) fn remove(&mut self, key: &str) {
-        if self.entries.contains_key(key)
-            && let Some((key, entry)) = self.entries.remove_with_key(key)
-        {
-            self.tombstones.remove(&(entry.ver, key));
-        }
-    }
-
-    pub(crate) fn raise_floor(&mut self, to: u64) {
-        self.apply(&Command::RaiseFloor { to });
-    }
-
-    pub(crate) fn size_of_puts(puts: &[Put]) -> usize {
-        puts.iter().map(|put| put.key.len() + put.val.len() + 24).sum()
-    }
-
-    /// [`StateMachine::items`], for a caller that cannot lend the key.
-    pub(crate) fn items_after(&self, after: Option<StoreKey>) -> impl Iterator<Item = (StoreKey, Versioned)> {
-        let floor = (after.is_none() && self.floor > 0).then(|| (StoreKey::Floor, self.floor_item()));
-        let from = match after {
-            Some(StoreKey::Key(key)) => Excluded(key),
-            Some(StoreKey::Floor) | None => Unbounded,
-        };
-        let keys = self.entries.range((from, Unbounded));
-        floor.into_iter().chain(keys.map(|(key, value)| (StoreKey::Key(key.clone()), value.clone())))
-    }
-
     fn floor_item(&self) -> Versioned {
         Versioned { val: Arc::from(""), ver: self.floor }
     }
@@ -268,6 +232,47 @@ impl Kv {
             self.entries.remove(&key);
             self.floor = self.floor.max(ver);
         }
+    }
+}
+
+/// For `paxos-store`, which is a `Kv` below feature level 2.
+#[doc(hidden)]
+impl Kv {
+    #[inline]
+    pub fn entries(&self) -> &OrdMap<Arc<str>, Versioned> {
+        &self.entries
+    }
+
+    pub fn lowest_tombstone(&self) -> Option<(u64, Arc<str>)> {
+        self.tombstones.get_min().map(|(lowest, ())| lowest.clone())
+    }
+
+    /// Forgets a key, and leaves no tombstone.
+    pub fn remove(&mut self, key: &str) {
+        if self.entries.contains_key(key)
+            && let Some((key, entry)) = self.entries.remove_with_key(key)
+        {
+            self.tombstones.remove(&(entry.ver, key));
+        }
+    }
+
+    pub fn raise_floor(&mut self, to: u64) {
+        self.apply(&Command::RaiseFloor { to });
+    }
+
+    pub fn size_of_puts(puts: &[Put]) -> usize {
+        puts.iter().map(|put| put.key.len() + put.val.len() + 24).sum()
+    }
+
+    /// [`StateMachine::items`], for a caller that cannot lend the key.
+    pub fn items_after(&self, after: Option<StoreKey>) -> impl Iterator<Item = (StoreKey, Versioned)> {
+        let floor = (after.is_none() && self.floor > 0).then(|| (StoreKey::Floor, self.floor_item()));
+        let from = match after {
+            Some(StoreKey::Key(key)) => Excluded(key),
+            Some(StoreKey::Floor) | None => Unbounded,
+        };
+        let keys = self.entries.range((from, Unbounded));
+        floor.into_iter().chain(keys.map(|(key, value)| (StoreKey::Key(key.clone()), value.clone())))
     }
 }
 

@@ -12,6 +12,10 @@
 //! - The work of one command and the size of its reply are bounded: see [`limits`].
 //!
 //! The structs with public fields are layouts of messages and stores. They never gain a field.
+//!
+//! Programs use this crate as `paxos_model::mvcc`. Only those paths are promised.
+
+#![forbid(unsafe_code)]
 
 mod bytes;
 mod command;
@@ -52,17 +56,20 @@ pub use waiting::Waiting;
 pub use watch::{Batch, Cursor, Event};
 pub use write::{Versions, WithLease, Write};
 
-use crate::kv::Kv;
-use crate::machine::StateMachine;
 use draft::Draft;
 use imbl::OrdMap;
 use keyspace::Keyspace;
+use paxos_consensus::kv::Kv;
+use paxos_consensus::machine::StateMachine;
 use serde::{Deserialize, Serialize};
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 /// The feature level from which the store has revisions.
 pub const LEVEL: u32 = 2;
+/// This crate's share of `paxos_model::OVERFLOW_CHECKS`.
+#[doc(hidden)]
+pub const OVERFLOW_CHECKS: Option<bool> = compiler_flags::overflow_checks!();
 /// How many records a compaction or a [`Maintenance::Sweep`] visits. A write visits twice as many
 /// as it adds, so the sweep keeps up.
 const SWEEP_RECORDS: usize = 4096;

@@ -27,7 +27,7 @@ pub struct Record {
     /// The lease with which the key is deleted.
     pub lease: LeaseId,
     /// The version of `/kvstore/`, which clients may choose and which outlives a deletion: see
-    /// [`crate::kv`].
+    /// [`paxos_consensus::kv`].
     pub ver: u64,
 }
 

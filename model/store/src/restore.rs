@@ -13,7 +13,7 @@ use super::request::Response;
 use super::txn::check_key;
 use super::users::Account;
 use super::{Bytes, Mvcc};
-use crate::kv::{Entry, VERSION_MAX};
+use paxos_consensus::kv::{Entry, VERSION_MAX};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

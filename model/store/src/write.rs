@@ -1,11 +1,11 @@
-//! The write of `/kvstore/`: one key, with the rules of [`crate::kv`] for its `ver`.
+//! The write of `/kvstore/`: one key, with the rules of [`paxos_consensus::kv`] for its `ver`.
 
 use super::draft::{deletion, next_ver, written};
 use super::error::Error;
 use super::record::{LeaseId, Record};
 use super::request::Response;
 use super::{Bytes, Mvcc};
-use crate::kv::VERSION_MAX;
+use paxos_consensus::kv::VERSION_MAX;
 use serde::{Deserialize, Serialize};
 
 /// A write of one key.

@@ -5,7 +5,7 @@
 //! - *Level 1*: the settings that decide how entries are applied are part of the applied state. An
 //!   operation raises the level and sets their initial values, and further operations change them.
 //!   So nodes with different files still have one state. The settings travel in snapshots.
-//! - *Higher levels* belong to the state machine, such as [`crate::mvcc`]. Raising the level to one
+//! - *Higher levels* belong to the state machine, such as `Mvcc`. Raising the level to one
 //!   of them changes no other setting.
 //!
 //! The cluster's level is never lowered. A leader proposes to raise it only once every member has

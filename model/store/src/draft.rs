@@ -10,7 +10,7 @@ use super::range::{Range, RangeResponse};
 use super::record::{KeyRange, LeaseId, Record, Revision};
 use super::txn::{Compare, Delete, Operation, OperationResponse, Put, Txn, TxnResponse};
 use super::{Bytes, Mvcc};
-use crate::kv::VERSION_MAX;
+use paxos_consensus::kv::VERSION_MAX;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};

@@ -25,10 +25,10 @@ use std::sync::Arc;
 /// changes its form.
 pub const FORMAT: u32 = 1;
 
-/// The format of the traces of a machine: [`FORMAT`], or 2 for [`crate::mvcc`], whose commands and
-/// digests are others.
+/// The format of the traces of a machine: [`FORMAT`], or 2 for a machine with feature levels of its
+/// own, such as `Mvcc`.
 pub fn format_of<S: StateMachine>() -> u32 {
-    if S::highest_level() < crate::mvcc::LEVEL { FORMAT } else { 2 }
+    if S::highest_level() <= crate::replica::settings::LEVEL { FORMAT } else { 2 }
 }
 
 /// A digest, to tell whether two values are equal. It can be compared only between programs from

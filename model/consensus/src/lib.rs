@@ -1,0 +1,25 @@
+//! Multi-Paxos for any state machine: the [`replica`], and the rules of [`identity`] that decide
+//! which nodes may take part.
+//!
+//! [`machine`] says what a state machine must provide. [`kv`] is the small one with which consensus
+//! is model checked. This crate does not depend on the store that nodes run, `paxos-store`, so a
+//! change of the store cannot change what was shown about it.
+//!
+//! Programs use these modules through `paxos-model`. Only those paths are promised.
+
+#![forbid(unsafe_code)]
+
+pub mod coverage;
+pub mod identity;
+pub mod kv;
+pub mod machine;
+mod released_names;
+pub mod replica;
+pub mod trace;
+
+#[allow(deprecated, reason = "programs of the first release use it")]
+pub use released_names::mark;
+
+/// This crate's share of `paxos_model::OVERFLOW_CHECKS`.
+#[doc(hidden)]
+pub const OVERFLOW_CHECKS: Option<bool> = compiler_flags::overflow_checks!();
