@@ -281,7 +281,7 @@ def catalogue() -> list[Job]:
         ),
         rust(
             "browser",
-            (*OF_CHECK, "spec/tests/browser.py", "spec/tests/layout.js", "tests/released/06fb914.tar.xz"),
+            (*OF_CHECK, "spec/tests/browser.py", "spec/tests/layout.js", "tests/data/released/06fb914.tar.xz"),
             "spec/tests/browser.py",
             builds=(BUILD_CHECK,),
             installs=apt("command -v chromedriver", "chromium chromium-driver"),

@@ -518,7 +518,7 @@ def take_picture(stack):
 
 def test(stack, pictures):
     directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-    with tarfile.open(ROOT / "tests/released/06fb914.tar.xz") as archive:
+    with tarfile.open(ROOT / "tests/data/released/06fb914.tar.xz") as archive:
         archive.extractall(directory, filter="data")
     scope, gallery = serve(stack, "explore", SCOPE), serve(stack, "explore")
     trace = serve(stack, "replay", "traces", "--explore", directory=directory)

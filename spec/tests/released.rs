@@ -5,7 +5,7 @@ use std::process::Command;
 
 #[test]
 fn traces_of_the_first_release_are_replayed() {
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/released/06fb914.tar.xz");
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/data/released/06fb914.tar.xz");
     let directory = tempfile::tempdir().expect("a temporary directory");
     let unpacked = Command::new("python3").args(["-m", "tarfile", "-e"]).arg(archive).arg(directory.path()).status();
     assert!(unpacked.expect("python3 is installed").success());

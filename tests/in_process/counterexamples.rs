@@ -12,7 +12,7 @@ use paxos_model::replica::message::Message;
 use std::path::Path;
 
 fn example(name: &str) -> Counterexample {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/simulation/counterexamples").join(name);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/counterexamples").join(name);
     let text = std::fs::read_to_string(&path).unwrap();
     read(&text).unwrap_or_else(|why| panic!("{name}: {why}"))
 }

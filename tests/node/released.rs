@@ -25,7 +25,7 @@ fn samples() -> TempDir {
 
 fn samples_of(release: &str) -> TempDir {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/released/{release}.tar.xz"));
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/data/released/{release}.tar.xz"));
     let unpacked = Command::new("python3").args(["-m", "tarfile", "-e"]).arg(archive).arg(directory.path()).output();
     let unpacked = unpacked.expect("there is python3");
     assert!(unpacked.status.success(), "{}", text(&unpacked.stderr));

@@ -1,13 +1,13 @@
 //! Programs that were written against a release still compile.
 //!
-//! `freeze_api.py` made the files in `api/`. Never edit them: if one fails, a released item has
-//! moved or changed, and it must come back under its old path. Nothing here is run, so the compiler
-//! only checks types.
+//! `freeze_api.py` made the files in `tests/data/api/`. Never edit them: if one fails, a released
+//! item has moved or changed, and it must come back under its old path. Nothing here is run, so the
+//! compiler only checks types.
 
 // If this module compiles, every public item of that release is what it was.
 #[rustfmt::skip]
 #[allow(warnings, unused, deprecated, clippy::all, reason = "generated, and never run")]
-#[path = "api/4200a16.rs"]
+#[path = "../data/api/4200a16.rs"]
 mod every_item_of_4200a16;
 
 use serde_json::Value;
@@ -65,7 +65,7 @@ fn libraries() -> BTreeMap<String, PathBuf> {
 /// which are given with their names.
 fn compile(release: &str, own_libraries: &[(&str, &str)], programs: &[&str]) {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let archive = Path::new(HERE).join(format!("api/{release}.tar.xz"));
+    let archive = Path::new(HERE).join(format!("../data/api/{release}.tar.xz"));
     run(Command::new("python3").args(["-m", "tarfile", "-e"]).arg(archive).arg(directory.path()));
 
     let mut libraries = libraries();

@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
 """Freezes the Rust API of a release, for the tests in `api.rs`. Run it once for each release.
 
-It writes two files beside this script:
+It writes two files to tests/data/api:
 
-api/COMMIT.rs       a program that uses every public item, made from rustdoc's JSON
-api/COMMIT.tar.xz   the examples of that commit and the test harness that some of them use
+COMMIT.rs       a program that uses every public item, made from rustdoc's JSON
+COMMIT.tar.xz   the examples of that commit and the test harness that some of them use
 
 Then add the release to `api.rs`, and any crate that the compiler asks for to `Cargo.toml`.
 """
@@ -544,7 +544,7 @@ def main() -> None:
     crates = {file.stem: json.loads(file.read_text()) for file in flags.json or documented(flags.commit)}
     if {crate["format_version"] for crate in crates.values()} != {FORMAT}:
         raise SystemExit(f"this script reads format {FORMAT} of rustdoc's JSON: adapt it, or use Rust 1.95")
-    directory = Path(__file__).with_name("api")
+    directory = ROOT / "tests/data/api"
     (directory / f"{flags.commit}.rs").write_text(Program(Api(crates)).text(flags.commit))
     programs = subprocess.check_output(["git", "archive", flags.commit, *PROGRAMS], cwd=ROOT)
     (directory / f"{flags.commit}.tar.xz").write_bytes(lzma.compress(programs))

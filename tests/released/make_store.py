@@ -2,7 +2,7 @@
 """Makes the stores of a released cluster at feature level 1, for `tests/node/released.rs`.
 
 Three voters and a learner get users, a changed setting, sessions and writes with idempotency keys,
-and are killed. The archive COMMIT.tar.xz beside this script holds:
+and are killed. The archive tests/data/released/COMMIT.tar.xz holds:
 
 data/             their data directories
 config.json       the configuration of the voters

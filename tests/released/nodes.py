@@ -56,7 +56,7 @@ def pack(samples: Path, commit: str) -> None:
         file.uname = file.gname = ""
         return file
 
-    archive = Path(__file__).resolve().parent / f"{commit}.tar.xz"
+    archive = ROOT / "tests/data/released" / f"{commit}.tar.xz"
     with tarfile.open(archive, "w:xz", preset=9) as packed:
         packed.add(samples, ".", filter=anonymous)
     print(f"{archive}: {archive.stat().st_size} bytes")

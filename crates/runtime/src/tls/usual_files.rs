@@ -1,4 +1,4 @@
-//! Files as people save them, and certificates as OpenSSL makes them (`samples/make.sh`).
+//! Files as people save them, and certificates as OpenSSL makes them (`test_data/make.sh`).
 
 use super::authority::{Authority, Wanted};
 use super::*;
@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
 fn sample(name: &str) -> String {
-    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("src/tls/samples").join(name)).unwrap()
+    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("src/tls/test_data").join(name)).unwrap()
 }
 
 /// The certificates of some samples, without their keys.
