@@ -4,11 +4,15 @@
 //! item has moved or changed, and it must come back under its old path. Nothing here is run, so the
 //! compiler only checks types.
 
-// If this module compiles, every public item of that release is what it was.
+// If such a module compiles, every public item of its release is what it was.
 #[rustfmt::skip]
 #[allow(warnings, unused, deprecated, clippy::all, reason = "generated, and never run")]
 #[path = "../data/api/4200a16.rs"]
 mod every_item_of_4200a16;
+#[rustfmt::skip]
+#[allow(warnings, unused, deprecated, clippy::all, reason = "generated, and never run")]
+#[path = "../data/api/d5599a87.rs"]
+mod every_item_of_d5599a87;
 
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -96,4 +100,18 @@ fn the_examples_of_4200a16_compile() {
         "model/examples/counter.rs",
     ];
     compile("4200a16", &libraries, &programs);
+}
+
+#[test]
+fn the_examples_of_d5599a87_compile() {
+    let libraries = [("paxos_harness", "tests/harness/src/lib.rs"), ("work_queue", "examples/work_queue/src/lib.rs")];
+    let programs = [
+        "benches/endurance.rs",
+        "benches/scale.rs",
+        "benches/traced.rs",
+        "examples/work_queue/src/bin/check_work_queue.rs",
+        "examples/work_queue/src/main.rs",
+        "model/examples/counter.rs",
+    ];
+    compile("d5599a87", &libraries, &programs);
 }

@@ -6,6 +6,8 @@ It writes two files to tests/data/api:
 COMMIT.rs       a program that uses every public item, made from rustdoc's JSON
 COMMIT.tar.xz   the examples of that commit and the test harness that some of them use
 
+Items with `#[doc(hidden)]` are outside the promise, and are left out.
+
 Then add the release to `api.rs`, and any crate that the compiler asks for to `Cargo.toml`.
 """
 
@@ -29,7 +31,7 @@ from nodes import ROOT, released_sources
 Json = dict[str, Any]
 # The version of rustdoc's JSON that this script reads: that of Rust 1.95.
 FORMAT = 57
-PROGRAMS = ["examples", "model/examples", "tests/harness/src"]
+PROGRAMS = [":(glob)benches/*.rs", "examples", "model/examples", "tests/harness/src"]
 # Rustdoc names a foreign item by where it is defined, which is often a private module.
 FOREIGN = [
     (r"(?:core|alloc|std)::(\w+)::.*?(\w+)", r"std::\1::\2"),
@@ -419,6 +421,9 @@ class Program:
         header, generics = item.inner["header"], item.inner["generics"]
         types = angled(name for name in names(generics) if not name.startswith("'"))
         body = f"{path}{'::' * bool(types)}{types}({', '.join(letters(len(inputs)))})"
+        if not is_named(" ".join([*inputs, output])):
+            # A signature cannot leave a type open, so only the function's path is pinned.
+            inputs, output, body = [], "", f"let _ = {body.rpartition('(')[0]};"
         if header["is_async"]:
             inputs = [f"{of} + Send" if of.startswith("impl ") else of for of in inputs]
             output = f"impl Future<Output = {output or '()'}> + Send"
@@ -467,7 +472,7 @@ class Program:
         if inner["is_synthetic"]:
             # Rustdoc leaves out the bounds that the type itself states.
             bounds = merged(bounds, {it: of for it, of in syntax.implied(inner["for"]).items() if it in bounds})
-        if not is_named(f"{this} {trait} {bounds}"):
+        if not is_named(" ".join([this, trait, *declared(bounds)])):
             return
         # What the compiler implements for one type shares a function.
         is_automatic = inner["is_synthetic"] or "automatically_derived" in impl.json["attrs"]
@@ -491,7 +496,7 @@ class Program:
 
 
 def is_named(text: str) -> bool:
-    return not re.search(rf"\b{UNNAMED}\b", text)
+    return not re.search(rf"(?<!')\b{UNNAMED}\b", text)
 
 
 def literal(item: Item, fields: dict[str, str]) -> str:
@@ -528,7 +533,7 @@ def documented(commit: str) -> list[Path]:
     cargo = ["cargo", "metadata", "--no-deps", "--format-version=1"]
     packages = json.loads(subprocess.check_output(cargo, cwd=sources))["packages"]
     published = [package["name"] for package in packages if package["publish"] != []]
-    flags = "-Z unstable-options --output-format json --document-hidden-items"
+    flags = "-Z unstable-options --output-format json"
     target = sources.parent / "api"
     environment = {**os.environ, "RUSTC_BOOTSTRAP": "1", "RUSTDOCFLAGS": flags, "CARGO_TARGET_DIR": str(target)}
     cargo = ["cargo", "doc", "--locked", "--no-deps", "--lib", *(f"--package={name}" for name in published)]
