@@ -1,32 +1,32 @@
 //! Mutation testing: shows that the model checker finds each known bug. A check that never fails
 //! would prove nothing. The table of results is called the *kill matrix*.
 //!
-//! A *mutant* is a patch in `spec/mutants/` that puts one known bug into the sources. Its header
-//! names the property that the bug violates, and the scope (a bounded system to check) in which the
-//! violation must be found. For each mutant:
+//! A *mutant* is an entry of a table in `spec/mutants/`, or a patch, that puts one known bug into
+//! the sources. It names the property that the bug violates, and the scope (a bounded system to
+//! check) in which the violation must be found. For each mutant:
 //!
-//! 1. The patch is applied to a copy of the workspace, and the checker is built there
+//! 1. Its edits are applied to a copy of the workspace, and the checker is built there
 //!    (`workshop.rs`). To save build time, mutants that change only function bodies are compiled
 //!    into one program and selected at run time (`joined.rs`).
 //! 2. The checker runs on the named scope. It must exit with status 1 and report the named property
-//!    as violated.
+//!    as violated. A patch that names neither must violate any property in a default scope.
 //! 3. If the scope is small, step 2 is repeated with the state-space reductions turned off. If only
 //!    that run finds the bug, a reduction hides violations.
 //!
 //! The run fails if a mutant goes undetected or violates only other properties. It also fails if a
-//! patch does not apply or build, or if a check times out. It changes nothing outside of `target/`,
-//! except the matrix in `spec/tables/mutants.md` when asked to.
+//! mutant does not apply or build, or if a check times out. It changes nothing outside of
+//! `target/`, except the matrix in `spec/tables/mutants.md` when asked to.
 
 mod joined;
 mod matrix;
+mod mutant;
 mod patch;
 mod programs;
 pub(crate) mod simulated;
 mod workshop;
 
 pub use matrix::{BEGIN, END, Row, Seconds};
-pub(crate) use patch::read_all;
-pub use patch::{DIRECTORY, Mutant};
+pub use mutant::{DIRECTORY, Mutant};
 
 use crate::{
     cli::{catalogue::Catalogue, console::Console, nearest::unknown},
@@ -56,12 +56,8 @@ pub(crate) fn run(
     console: &mut Console<'_>,
 ) -> Result<u8, String> {
     let scopes = catalogue.scopes();
-    let mutants = read_all(console.root, &scopes)?;
-    let chosen = choose(&mutants, names)?;
-    for mutant in &chosen {
-        let judged = catalogue.ensure_judged(&mutant.property, &mutant.scope, true);
-        judged.map_err(|unknown| format!("{DIRECTORY}/{}.patch: {unknown}", mutant.name))?;
-    }
+    let mutants = mutant::select(catalogue, names, console)?;
+    let chosen: Vec<&Mutant> = mutants.iter().collect();
     let page = console.root.join(matrix::PAGE);
     if write {
         // Writing the table must not fail after the long run.
@@ -120,20 +116,9 @@ fn read(file: &Path) -> Result<String, String> {
     fs::read_to_string(file).map_err(|error| format!("cannot read {}: {error}", matrix::PAGE).replace('\n', " "))
 }
 
-fn choose<'a>(mutants: &'a [Mutant], names: &[String]) -> Result<Vec<&'a Mutant>, String> {
-    if names.is_empty() {
-        return Ok(mutants.iter().collect());
-    }
-    let known: Vec<&str> = mutants.iter().map(|mutant| mutant.name.as_str()).collect();
-    if let Some(name) = names.iter().map(|name| patch::plain(name)).find(|name| !known.contains(name)) {
-        return Err(unknown("mutant", name, &known, DIRECTORY));
-    }
-    Ok(mutants.iter().filter(|mutant| names.iter().any(|name| patch::plain(name) == mutant.name)).collect())
-}
-
 /// Picks the scopes that a program combining several mutants must pass with no mutant selected: the
-/// first scope in `small`, and every other one there that a mutant's header names. Returns `None`
-/// if `small` is empty.
+/// first scope in `small`, and every other one there that a mutant names. Returns `None` if
+/// `small` is empty.
 fn control<'a>(mutants: &[&Mutant], small: &[&'a str]) -> Option<Vec<&'a str>> {
     let (first, others) = small.split_first()?;
     let named = others.iter().filter(|name| mutants.iter().any(|mutant| mutant.scope == **name));
@@ -145,6 +130,12 @@ fn control<'a>(mutants: &[&Mutant], small: &[&'a str]) -> Option<Vec<&'a str>> {
 /// runs the checker again without state-space reductions. Fails with the reason unless each run
 /// detects the mutant's bug.
 fn refute(workshop: &Workshop, program: &Program, mutant: &Mutant, small: bool, row: &mut Row) -> Result<(), String> {
+    if mutant.scope.is_empty() {
+        let began = now();
+        let run = workshop.check(program, &[], None, true);
+        row.seconds.reduced = began.elapsed().as_secs_f64();
+        return first_violation(&run?, row);
+    }
     let judged = |reductions| {
         let began = now();
         let run = workshop.check(program, &[&mutant.scope], mutant.alone.then_some(&mutant.property), reductions);
@@ -167,8 +158,23 @@ fn now() -> Instant {
     Instant::now()
 }
 
-/// Checks that `run` found a violation of the property named in the mutant's header. If so, returns
-/// the number of steps in the counterexample and the number of states visited.
+/// Records in `row` the first violation that `run`, a search of the default scopes, has found.
+fn first_violation(run: &RunReport, row: &mut Row) -> Result<(), String> {
+    let Some(example) = run.counterexamples.first() else {
+        return Err(match run.exit_status {
+            0 => "survived: the default scopes were exhausted, and everything holds",
+            1 => "survived: no property is violated, though a witness or a coverage point is not reached",
+            _ => "survived: incomplete, a default scope was not exhausted",
+        }
+        .into());
+    };
+    (row.scope, row.property, row.steps) = (example.scope.clone(), example.property.clone(), example.steps);
+    row.states = run.scopes.iter().find(|scope| scope.name == example.scope).map_or(0, |scope| scope.unique_states);
+    Ok(())
+}
+
+/// Checks that `run` found a violation of the property that the mutant names. If so, returns the
+/// number of steps in the counterexample and the number of states visited.
 fn judge(run: &RunReport, mutant: &Mutant) -> Result<(usize, u64), String> {
     let Some(scope) = run.scopes.iter().find(|scope| scope.name == mutant.scope) else {
         return Err(format!("the report has no scope `{}`", mutant.scope));

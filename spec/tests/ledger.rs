@@ -88,9 +88,8 @@ fn scope_names() -> BTreeSet<String> {
 }
 
 fn mutant_names() -> BTreeSet<String> {
-    let files = fs::read_dir(root().join(mutants::DIRECTORY)).expect("the mutants can be listed");
-    let names = files.map(|entry| entry.expect("the mutants can be listed").file_name().into_string().expect("UTF-8"));
-    names.filter_map(|name| name.strip_suffix(".patch").map(String::from)).collect()
+    let entries = mutant_patch::table::read_all(&root(), mutants::DIRECTORY).expect("the mutants can be read");
+    set(entries.into_iter().map(|entry| entry.name))
 }
 
 /// Every property, except the witnesses.
@@ -323,7 +322,7 @@ fn every_command_in_the_documentation_exists() {
                 ["cargo", "run", "--bin", name, ..] => {
                     let is = |path: String| root().join(path).exists();
                     let exists = is(format!("src/bin/{name}.rs")) || is(format!("src/bin/{name}/main.rs"));
-                    assert!(exists || is(format!("crates/patch/src/bin/{name}.rs")), "{file}: {line}");
+                    assert!(exists, "{file}: {line}");
                 }
                 ["cargo", "run", "-p", package, "--example", name] => {
                     let directory = package.trim_start_matches("paxos-");

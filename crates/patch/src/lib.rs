@@ -1,10 +1,10 @@
 //! Applies a patch to sources whose comments have changed since the patch was written.
 //!
-//! `git apply` fails if any line around a change is different. Our patches insert deliberate bugs
-//! (mutants), and should keep applying as the code evolves. So these differences are allowed:
+//! `git apply` fails if any line around a change is different. A patch that inserts a deliberate
+//! bug (a mutant) should keep applying as the code evolves. So these differences are allowed:
 //!
 //! - *Comments and blank lines*: a hunk is placed by its lines of code alone.
-//! - *Old names*: a patch may use the names that files and identifiers had in the first release
+//! - *Old names*: a patch may use the names that files and identifiers had in an earlier release
 //!   (`names.rs`). A line also matches if it has since been wrapped to fit the longer names.
 //! - *Imports*: if the imports that a hunk changes are gone, the hunk only adds its new ones.
 //! - *Code that moved*: a hunk that does not fit in its own file may fit in another file of the
@@ -16,8 +16,9 @@
 //! `git apply` does. A hunk that fits only in another file, or only with changed context, must fit
 //! at exactly one place.
 //!
-//! `cargo run --bin refresh-mutants` rewrites the patches that need this tolerance ([`stale`]).
-//! [`Workshop`] builds the patched sources, for `check mutants` and for `must_fail`.
+//! [`stale`] lists the patches that need this tolerance. The mutants of this workspace need none:
+//! they are edits in tables (`table.rs`). [`Workshop`] builds the changed sources, for
+//! `check mutants` and for `must_fail`.
 
 #![forbid(unsafe_code)]
 
@@ -28,6 +29,9 @@ mod mirror;
 mod names;
 mod process;
 mod refresh;
+#[doc(hidden)]
+pub mod table;
+mod tokens;
 mod workshop;
 
 pub use process::{Ended, cargo, run};
@@ -70,8 +74,12 @@ const CONTEXT: usize = 3;
 /// Applies the diff in `patch` to the sources below `root`. If a hunk does not fit, changes no file
 /// and returns a one-line error that names the hunk.
 pub fn apply(patch: &str, root: &Path) -> Result<(), String> {
-    for Change { file, after, .. } in changes(patch, root)? {
-        let path = root.join(&file);
+    write(&changes(patch, root)?, root)
+}
+
+fn write(changes: &[Change], root: &Path) -> Result<(), String> {
+    for Change { file, after, .. } in changes {
+        let path = root.join(file);
         let written = if after.is_empty() {
             fs::remove_file(path)
         } else {
@@ -109,21 +117,18 @@ impl Sources<'_> {
     }
 
     fn apply(&mut self, diff: &FileDiff) -> Result<(), String> {
-        let old = diff.old.as_deref().map(names::present_file);
-        let new = diff.new.as_deref().map(names::present_file);
-        let file = match (old, new) {
-            (Some(old), Some(new)) if old != new => {
-                let text = self.text(&old)?.ok_or_else(|| format!("{} is not there", old.display()))?;
-                self.changed.insert(old, String::new());
-                self.changed.insert(new.clone(), text);
-                new
-            }
-            (Some(file), _) | (None, Some(file)) => file,
-            (None, None) => return Ok(()),
-        };
+        let Some(named) = diff.new.as_deref().or(diff.old.as_deref()).map(names::renamed_file) else { return Ok(()) };
+        let file = names::present_file(&named, self.root);
+        if let Some(old) = diff.old.as_deref().map(|old| names::present_file(old, self.root))
+            && old != file
+        {
+            let text = self.text(&old)?.ok_or_else(|| format!("{} is not there", old.display()))?;
+            self.changed.insert(old, String::new());
+            self.changed.insert(file.clone(), text);
+        }
         let mut shift = 0;
         for (index, hunk) in diff.hunks.iter().enumerate() {
-            let mut hunk = hunk.with_present_names(&file);
+            let mut hunk = hunk.with_present_names(&named);
             let mut found = self.find(&hunk, &file, shift);
             if let (Err(_), Some(imports)) = (&found, self.text(&file)?.and_then(|text| hunk.as_new_imports(&text))) {
                 found = self.find(&imports, &file, 0);

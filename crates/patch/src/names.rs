@@ -1,13 +1,29 @@
-//! Names that the sources had in the first release, so that patches written for it still apply.
+//! Names that the sources had in earlier releases, so that patches written for them still apply.
 
 use std::path::{Path, PathBuf};
 
-/// Renamed files: the old path and the present one.
+/// Renamed files: the path in the first release, and the path before the moves of [`MOVES`].
 pub(super) const FILES: [(&str, &str); 4] = [
     ("model/src/mark.rs", "model/src/coverage.rs"),
     ("model/src/replica/gateway.rs", "model/src/replica/client_requests.rs"),
     ("model/src/replica/handing.rs", "model/src/replica/forwarding.rs"),
     ("model/src/replica/pieces.rs", "model/src/replica/snapshot_items.rs"),
+];
+
+/// What moved from the one crate of the model into its two crates: the old path and the present
+/// one. The first entry that fits a file counts.
+const MOVES: [(&str, &str); 3] = [
+    ("model/src/mvcc/mod.rs", "model/store/src/lib.rs"),
+    ("model/src/mvcc/", "model/store/src/"),
+    ("model/src/", "model/consensus/src/"),
+];
+
+/// How the store named other modules as a part of that one crate, and how it names them now.
+const STORE_PATHS: [(&str, &str); 4] = [
+    ("crate::mvcc::", "crate::"),
+    ("crate::kv", "paxos_consensus::kv"),
+    ("crate::machine", "paxos_consensus::machine"),
+    ("crate::replica", "paxos_consensus::replica"),
 ];
 
 /// Renamed identifiers of the model: the old name and the present one. The type `Place` is missing
@@ -70,16 +86,31 @@ fn with_present_options(line: &str) -> String {
     })
 }
 
-/// The present name of `file`.
-pub(super) fn present_file(file: &Path) -> PathBuf {
+/// The present path of `file` in the workspace at `root`. A file follows [`MOVES`] only if that
+/// workspace has the two crates, and lacks the file at its old path.
+pub(super) fn present_file(file: &Path, root: &Path) -> PathBuf {
+    let file = renamed_file(file);
+    if root.join(&file).exists() || !root.join("model/consensus").is_dir() {
+        return file;
+    }
+    let moved = MOVES.iter().find_map(|(old, new)| Some(format!("{new}{}", file.to_str()?.strip_prefix(old)?)));
+    moved.map_or(file, PathBuf::from)
+}
+
+/// The path of `file` after the renames of [`FILES`].
+pub(super) fn renamed_file(file: &Path) -> PathBuf {
     let renamed = FILES.iter().find(|(old, _)| file == Path::new(old));
     renamed.map_or(file, |(_, new)| Path::new(new)).to_path_buf()
 }
 
-/// A line of `file` with the present names in place of the old ones.
+/// A line of `file` with the present names in place of the old ones. `file` is the path before the
+/// moves of [`MOVES`]: a patch that has a later path has the present names too.
 pub(super) fn present_line(line: &str, file: &Path) -> String {
     // The store of feature level 2 never had the old names, and uses some of these words itself.
-    if !file.starts_with("model/src") || file.starts_with("model/src/mvcc") {
+    if file.starts_with("model/src/mvcc") {
+        return STORE_PATHS.iter().fold(line.to_string(), |line, (old, new)| line.replace(old, new));
+    }
+    if !file.starts_with("model/src") {
         return line.to_string();
     }
     let is_part_of_word = |character: char| character.is_alphanumeric() || character == '_';

@@ -7,6 +7,7 @@ use super::{
     CONTEXT, Change, Sources, changes,
     diff::{self, Hunk, Kind},
     files,
+    table::is_table,
 };
 use std::{
     collections::BTreeMap,
@@ -27,14 +28,15 @@ pub struct Stale {
     pub refreshed: Result<String, String>,
 }
 
-/// Finds the mutants of the workspace at `root` that `git apply` refuses or might misplace. Writes
-/// nothing.
+/// Finds the patches among the mutants of the workspace at `root` that `git apply` refuses or might
+/// misplace. Writes nothing.
 pub fn stale(root: &Path) -> Result<Vec<Stale>, String> {
     let mut stale = Vec::new();
     for directory in DIRECTORIES {
         let mut patches = files(root, Path::new(directory))?;
+        let has_tables = patches.iter().any(|file| is_table(file));
         patches.retain(|file| file.extension().is_some_and(|extension| extension == "patch"));
-        if patches.is_empty() {
+        if patches.is_empty() && !has_tables {
             return Err(format!("there is no mutant in {}", root.join(directory).display()));
         }
         for file in patches {

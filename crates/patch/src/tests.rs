@@ -160,6 +160,21 @@ fn names_of_the_first_release_stand_for_the_present_ones() {
 }
 
 #[test]
+fn a_patch_for_the_one_crate_of_the_model_applies_to_its_two_crates() {
+    for (old, new, added, expected) in [
+        ("lib.rs", "src/lib.rs", "b();", "b();"),
+        ("replica/gateway.rs", "consensus/src/replica/client_requests.rs", "ask();", "send_fetch();"),
+        ("mvcc/mod.rs", "store/src/lib.rs", "crate::mvcc::ask();", "crate::ask();"),
+        ("mvcc/range.rs", "store/src/range.rs", "crate::kv::b();", "paxos_consensus::kv::b();"),
+    ] {
+        let root = sources(&[("../consensus/Cargo.toml", ""), (&format!("../{new}"), "a();\n")]);
+        let change =
+            Change { file: Path::new("model").join(new), before: "a();\n".into(), after: format!("{expected}\n") };
+        assert_eq!(changes(&hunk(old, 1, &format!("-a();\n+{added}\n")), root.path()), Ok(vec![change]));
+    }
+}
+
+#[test]
 fn a_patch_changes_adds_removes_and_renames_files() {
     let root = sources(&[("a", "1\n"), ("gone", "1\n"), ("old", "1\n"), ("other", "1\n")]);
     let patch = "A header.\n\
@@ -254,25 +269,23 @@ const WORKSPACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 fn old_names_are_no_longer_in_use() {
     let root = Path::new(WORKSPACE);
     for (old, new) in names::FILES {
-        assert!(!root.join(old).exists() && root.join(new).exists(), "{old} is {new}");
+        assert!(root.join(names::present_file(Path::new(old), root)).exists(), "{old} is {new}");
     }
-    for file in files(root, Path::new("model/src")).unwrap() {
+    for file in files(root, Path::new("model/consensus/src")).unwrap() {
         // The old paths of public items.
         if file.ends_with("released_names.rs") {
             continue;
         }
         let text = fs::read_to_string(root.join(&file)).unwrap();
+        let old = Path::new("model/src").join(file.strip_prefix("model/consensus/src").unwrap());
         for line in text.lines().filter(|line| !line.trim().starts_with("//") && !line.contains("released_names::")) {
-            assert_eq!(names::present_line(line, &file), line, "{}", file.display());
+            assert_eq!(names::present_line(line, &old), line, "{}", file.display());
         }
     }
 }
 
 #[test]
-fn each_mutant_applies_exactly() {
-    let line = |stale: super::Stale| {
-        format!("{}: {}\n", stale.file.display(), stale.refreshed.err().as_deref().unwrap_or("stale"))
-    };
-    let stale: String = stale(Path::new(WORKSPACE)).unwrap().into_iter().map(line).collect();
-    assert!(stale.is_empty(), "{stale}run `cargo run --bin refresh-mutants`, and commit the patches");
+fn a_workspace_with_tables_has_no_stale_patch() {
+    assert_eq!(stale(Path::new(WORKSPACE)), Ok(vec![]));
+    assert!(stale(sources(&[]).path()).unwrap_err().starts_with("there is no mutant in "));
 }

@@ -5,8 +5,10 @@
 //! again: the copy shares them with the workspace.
 
 use super::{
+    Change,
     mirror::mirror,
     process::{cargo, run},
+    write,
 };
 use std::{
     fs,
@@ -52,6 +54,13 @@ impl Workshop {
     pub fn restore(&self) -> Result<(), String> {
         let failed = |error| format!("cannot copy the workspace to {DIRECTORY}: {error}");
         mirror(&self.root, &self.copy, true).map_err(failed)
+    }
+
+    /// Makes the copy equal to the workspace with `changes`.
+    #[doc(hidden)]
+    pub fn mutate(&self, changes: &[Change]) -> Result<(), String> {
+        self.restore()?;
+        write(changes, &self.copy)
     }
 
     /// Builds `binaries` from the copy as it is, and returns their directory. `options` go to

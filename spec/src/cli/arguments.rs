@@ -166,7 +166,8 @@ pub(super) enum Command {
     Original,
     /// Put each known bug of spec/mutants into a copy of the sources, and fail unless it is found
     Mutants {
-        /// Mutants to run; without any name all of them run
+        /// Mutants to run, or paths of patches; without any, all mutants run. A patch without a
+        /// header is searched for in the default scopes
         #[arg(value_name = "NAME")]
         names: Vec<String>,
         /// Write the table of results to spec/tables/mutants.md

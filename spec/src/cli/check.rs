@@ -67,7 +67,7 @@ pub(super) fn run(
     let comparison = Comparison::prepare(arguments, every_default, console.root)?;
 
     let is_ordered = arguments.first && catalogue.is_recorded();
-    let weights = if is_ordered { relevance::weights(console.root, &scopes) } else { Default::default() };
+    let weights = if is_ordered { relevance::weights(console.root) } else { Default::default() };
     let task = |scope: &&ScopeInfo| Task {
         name: scope.name.clone(),
         options: options(arguments, scope),

@@ -1,17 +1,16 @@
 //! Says how much each scope matters for the lines of the model that have changed, so that
 //! `check --first` searches there first and longest.
 //!
-//! Each patch in `spec/mutants/` names a scope that finds a bug at its lines. A new bug near these
-//! lines is likely to show in the same scope. CI runs the patches, so they do not go stale.
+//! Each mutant in `spec/mutants/` names a scope that finds a bug at its lines. A new bug near these
+//! lines is likely to show in the same scope. CI runs the mutants, so they do not go stale.
 
-use super::catalogue::ScopeInfo;
 use crate::{mutants, record};
+use mutant_patch::table::{self, Edit};
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// A patch is near a change if at most this many lines lie between their beginnings.
+/// An edit is near a change if at most this many lines lie between their beginnings.
 const NEAR_LINES: usize = 20;
 /// The weight of a scope that finds a bug near a change.
 const NEAR: u32 = 100;
@@ -26,27 +25,28 @@ pub(super) const UNRELATED: u32 = 1;
 type Hunk = (PathBuf, usize);
 
 /// The weights of those scopes that matter more than [`UNRELATED`]. Without git or without the
-/// patches there are none: the order of a search decides only how soon it finds a violation.
-pub(super) fn weights(root: &Path, scopes: &[ScopeInfo]) -> BTreeMap<String, u32> {
+/// tables there are none: the order of a search decides only how soon it finds a violation.
+pub(super) fn weights(root: &Path) -> BTreeMap<String, u32> {
     let changed = changed(root).unwrap_or_default();
     let mut weights = BTreeMap::new();
-    for mutant in mutants::read_all(root, scopes).unwrap_or_default() {
-        let patched = hunks(&fs::read_to_string(&mutant.file).unwrap_or_default());
-        let all = patched.iter().flat_map(|patched| changed.iter().filter_map(move |changed| weight(patched, changed)));
-        if let Some(weight) = all.max() {
-            let highest = weights.entry(mutant.scope).or_insert(weight);
+    for mutant in table::read_all(root, mutants::DIRECTORY).unwrap_or_default() {
+        let weight = mutant.edits.iter().filter_map(|edit| weight(edit, &changed, root)).max();
+        if let Some((scope, weight)) = mutant.scope.zip(weight) {
+            let highest = weights.entry(scope).or_insert(weight);
             *highest = weight.max(*highest);
         }
     }
     weights
 }
 
-fn weight((patched, at): &Hunk, (changed, line): &Hunk) -> Option<u32> {
-    if patched == changed {
-        Some(if at.abs_diff(*line) <= NEAR_LINES { NEAR } else { SAME_FILE })
-    } else {
-        (patched.parent() == changed.parent()).then_some(SAME_DIRECTORY)
+fn weight(edit: &Edit, changed: &[Hunk], root: &Path) -> Option<u32> {
+    let mut lines = changed.iter().filter(|(file, _)| *file == edit.file).map(|(_, line)| line).peekable();
+    if lines.peek().is_none() {
+        return changed.iter().any(|(file, _)| file.parent() == edit.file.parent()).then_some(SAME_DIRECTORY);
     }
+    // An edit that does not apply quotes the very code that has changed.
+    let is_near = edit.line(root).ok().is_none_or(|at| lines.any(|line| at.abs_diff(*line) <= NEAR_LINES));
+    Some(if is_near { NEAR } else { SAME_FILE })
 }
 
 /// The changes of the model that are not committed. If there are none, those since the record of
@@ -66,14 +66,14 @@ fn changed(root: &Path) -> Option<Vec<Hunk>> {
     }
 }
 
-/// The hunks of a unified diff, with their lines before the change.
+/// The hunks of a unified diff, with their lines after the change.
 fn hunks(diff: &str) -> Vec<Hunk> {
     let mut file = None;
     let mut hunks = Vec::new();
     for line in diff.lines() {
         if let Some(name) = line.strip_prefix("+++ ") {
             file = name.strip_prefix("b/").map(PathBuf::from);
-        } else if let Some(range) = line.strip_prefix("@@ -") {
+        } else if let Some(range) = line.strip_prefix("@@ -").and_then(|ranges| Some(ranges.split_once(" +")?.1)) {
             hunks.extend(file.clone().zip(range.split([',', ' ']).next().and_then(|line| line.parse().ok())));
         }
     }

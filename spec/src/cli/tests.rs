@@ -283,25 +283,37 @@ fn mistakes_are_answered_in_one_line() {
     refused(&["mutants"], &["spec/mutants"]);
 }
 
+/// A table of `model/src/a.rs` whose mutant has the name of its scope.
+fn table_of_one_mutant(scope: &str, find: &str) -> String {
+    format!(
+        "file = 'model/src/a.rs'\n[[mutant]]\nname = '{scope}'\nbug = 'b'\nfrom = 'f'\nscope = '{scope}'\n\
+         property = 'agreement'\nfind = '{find}'\nreplace = ''\n"
+    )
+}
+
 #[test]
 fn a_mutant_that_cannot_be_meant_is_refused_before_anything_is_built() {
     let root = tempfile::tempdir().unwrap();
     let directory = root.path().join("spec/mutants");
     fs::create_dir_all(&directory).unwrap();
-    let refused = |text: &str, expected: &str| {
-        fs::write(directory.join("bug.patch"), text).unwrap();
+    let refused = |file: &str, text: &str, expected: &str| {
+        fs::write(directory.join(file), text).unwrap();
         let (status, out, err) = check_in(root.path(), &Fake::new(), &["mutants"]);
         assert_eq!((status, out.as_str(), err.lines().count()), (2, "", 1), "{err}");
-        assert!(err.starts_with("check: spec/mutants/bug.patch") && err.contains(expected), "{err}");
+        assert!(err.starts_with(&format!("check: spec/mutants/{file}")) && err.contains(expected), "{err}");
         assert!(!root.path().join("target").exists(), "nothing is built");
+        fs::remove_file(directory.join(file)).unwrap();
     };
-    let whole = "Mutant: m\nFrom: f\nScope: one-slot\nProperty: agreement\n\n--- a/x\n";
-    refused("--- a/x\n+++ b/x\n", "no `Mutant:` before the diff");
-    refused("", "no `Mutant:` before the diff");
-    refused(&whole.replace("one-slot", "one-slto"), "there is no scope `one-slto`; nearest is `one-slot`");
-    refused(&whole.replace("agreement", "agreemnt"), "there is no property `agreemnt`; nearest is `agreement`");
-    refused(&whole.replace("--- a/x\n", ""), "no diff follows the header");
-    fs::remove_file(directory.join("bug.patch")).unwrap();
+    let patch = "Mutant: m\nFrom: f\nScope: one-slot\nProperty: agreement\n\n--- a/x\n";
+    let table = table_of_one_mutant("one-slot", "a");
+    for (file, whole) in [("bug.patch", patch), ("a.toml", &table)] {
+        refused(file, &whole.replace("one-slot", "one-slto"), "there is no scope `one-slto`; nearest is `one-slot`");
+        let misspelt = whole.replace("agreement", "agreemnt");
+        refused(file, &misspelt, "there is no property `agreemnt`; nearest is `agreement`");
+    }
+    refused("a.toml", &table.replace("property =", "#"), "mutant `one-slot`: give it a `scope` and a `property`");
+    refused("bug.patch", "--- a/x\n+++ b/x\n", "no `Mutant:` before the diff");
+    refused("bug.patch", &patch.replace("--- a/x\n", ""), "it has no diff");
     let (status, _, err) = check_in(root.path(), &Fake::new(), &["mutants"]);
     assert_eq!((status, err.as_str()), (2, "check: there is no mutant in spec/mutants\n"));
 }
@@ -461,14 +473,14 @@ fn the_scope_that_finds_bugs_nearest_to_a_change_is_searched_first() {
         fake.names_run()
     };
     for (scope, line) in [("one-slot", 10), ("two-slots", 90)] {
-        let header = format!("Mutant: m\nFrom: f\nScope: {scope}\nProperty: agreement\n");
-        let diff = format!("--- a/model/src/a.rs\n+++ b/model/src/a.rs\n@@ -{line},7 +{line},7 @@\n");
-        put(&format!("spec/mutants/{scope}.patch"), &(header + &diff));
+        put(&format!("spec/mutants/{scope}.toml"), &table_of_one_mutant(scope, &format!("{line} false")));
     }
     put("spec/record.json", "");
     change(100);
     ["init", "add .", "commit -m checked"].into_iter().for_each(git);
     assert_eq!(order(), ["one-slot", "two-slots"], "nothing has changed");
+    change(90);
+    assert_eq!(order(), ["two-slots", "one-slot"], "the quoted code has changed");
     change(95);
     assert_eq!(order(), ["two-slots", "one-slot"]);
     git("commit -am changed");

@@ -1,5 +1,5 @@
 //! Puts a bug of release 0.2.0 back from outside: a leader that had lost a chunk of a snapshot
-//! never asked for it again. The mutant `leader-waits-for-lost-chunk` is the same bug as a patch.
+//! never asked for it again. The mutant `leader-waits-for-lost-chunk` is the same bug in the sources.
 //!
 //! The fix is that a leader which gets a chunk out of turn asks for the one that it lacks. Keeping
 //! such chunks from the leader undoes that. The fix acts only after the leader's resend timer has

@@ -13,7 +13,7 @@ pub const END: &str = "<!-- mutants:end -->";
 /// The time that a mutant took, in seconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Seconds {
-    /// Applying the patch and building the check.
+    /// Applying the mutant and building the check.
     pub build: f64,
     /// Running the check with reductions.
     pub reduced: f64,

@@ -2,7 +2,7 @@
 //! scope and its property.
 
 use super::workshop::Workshop;
-use super::{Mutant, choose, now, patch};
+use super::{mutant, now};
 use crate::cli::{catalogue::Catalogue, console::Console};
 
 /// How long the runs may take to find a mutant.
@@ -10,11 +10,10 @@ const SECONDS: u64 = 300;
 
 /// Builds and runs the named mutants one after the other, and returns the exit status.
 pub(crate) fn run(catalogue: &dyn Catalogue, names: &[String], console: &mut Console<'_>) -> Result<u8, String> {
-    let mutants = patch::read_all(console.root, &catalogue.scopes())?;
-    let chosen: Vec<&Mutant> = choose(&mutants, names)?;
+    let mutants = mutant::select(catalogue, names, console)?;
     let workshop = Workshop::open(console.root)?;
     let mut survived = false;
-    for mutant in chosen {
+    for mutant in &mutants {
         let program = workshop.make(mutant, 0)?;
         workshop.close()?;
         let began = now();

@@ -1,4 +1,4 @@
-use super::{Mutant, choose, control, judge};
+use super::{Mutant, control, judge, mutant::choose};
 use crate::{
     cli::{self, Catalogue, Exhibit, RunOptions, ScopeInfo, ScopeRun, SimulateOptions, console::Console},
     report::{CounterexampleSummary, RunReport, Totals, Verdict, progress::Progress, samples},
@@ -52,10 +52,14 @@ fn only_the_property_that_is_named_refutes_a_mutant() {
 #[test]
 fn mutants_are_chosen_by_name_and_unknown_ones_answered_with_the_nearest() {
     let mutants = [mutant("forgets-promise"), mutant("forgets-vote")];
-    assert_eq!(choose(&mutants, &[]).unwrap().len(), 2);
-    let chosen = choose(&mutants, &["spec/mutants/forgets-vote.patch".into()]).unwrap();
-    assert_eq!(chosen, [&mutants[1]]);
-    let error = choose(&mutants, &["forgets-promis".into()]).unwrap_err();
+    let chosen = |names: &[&str]| choose(mutants.to_vec(), &Vec::from_iter(names.iter().map(|name| name.to_string())));
+    assert_eq!(chosen(&[]).unwrap(), mutants);
+    for name in ["forgets-vote", "forgets-vote.patch", "spec/mutants/forgets-vote.patch"] {
+        assert_eq!(chosen(&[name]).unwrap(), mutants[1..]);
+    }
+    let error = chosen(&["a/b.patch"]).unwrap_err();
+    assert!(error.starts_with("there is no file a/b.patch, and there is no mutant `b`"), "{error}");
+    let error = chosen(&["forgets-promis"]).unwrap_err();
     assert!(error.starts_with("there is no mutant `forgets-promis`; nearest is `forgets-promise`"), "{error}");
 }
 
@@ -92,38 +96,44 @@ fn toy(root: &Path) {
         r#"mod model;
 fn main() {
     let arguments: Vec<String> = std::env::args().collect();
-    assert_eq!(arguments[1..3], ["one-slot", "--json"]);
+    let json = if arguments.contains(&"--first".to_string()) { 1 } else { 2 };
+    assert_eq!(arguments[1..=json], ["one-slot", "--json"][2 - json..]);
     let reduced = !arguments.contains(&"--no-reductions".to_string());
     let is_there = |file: &str| std::path::Path::new(file).exists();
     let joined = include_str!("model.rs").contains("match");
     let wrong = is_there("wrong") || joined && is_there("wrong-if-joined");
     let found = wrong || !(model::right() && model::FIXED) && (model::seen_reduced() || !reduced);
-    std::fs::copy(if found { "violated.json" } else { "holds.json" }, &arguments[3]).unwrap();
+    std::fs::copy(if found { "violated.json" } else { "holds.json" }, &arguments[json + 1]).unwrap();
     std::process::exit(i32::from(found));
 }
 "#,
     );
     put("spec/tables/mutants.md", "# Spec\n<!-- mutants:begin -->\n<!-- mutants:end -->\n");
-    let patch = |name: &str, from: [&str; 3], to: [&str; 3]| {
-        let header = "Mutant: wrong\nFrom: here\nScope: one-slot\nProperty: agreement\n\n";
-        let diff = "--- a/spec/src/model.rs\n+++ b/spec/src/model.rs\n@@ -1,3 +1,3 @@\n";
-        let lines: String = from.map(|line| format!("-{line}")).concat() + &to.map(|line| format!("+{line}")).concat();
-        put(&format!("spec/mutants/{name}.patch"), &format!("{header}{diff}{lines}"));
-    };
-    let model = [RIGHT, SEEN, FIXED];
-    let wrong = |to: &'static str| RIGHT.replace("true", to);
-    patch("killed", model, [&wrong("false"), SEEN, FIXED]);
-    patch("idle", model, [&wrong("!false"), SEEN, FIXED]);
-    patch("masked", model, [&wrong("false"), &SEEN.replace("true", "false"), FIXED]);
-    patch("garbled", model, [&wrong("fals"), SEEN, FIXED]);
-    patch("fixed", model, [RIGHT, SEEN, &FIXED.replace("true", "false")]);
-    patch("stale", [&RIGHT.replace("right", "left"), SEEN, FIXED], model);
+    put("spec/mutants/model.toml", &toy_table(&TOY_MUTANTS));
+}
+
+/// The name, `find` and `replace` of each mutant. The first two are refuted.
+const TOY_MUTANTS: [(&str, &str, &str); 6] = [
+    ("killed", "fn right()->bool { true", "fn right()->bool { false"),
+    ("fixed", "= true", "= false"),
+    ("idle", "right() -> bool { true", "right() -> bool { !false"),
+    ("masked", "true } pub fn seen_reduced() -> bool { true", "false }\npub fn seen_reduced() -> bool { false"),
+    ("garbled", "right() -> bool { true", "right() -> bool { fals"),
+    ("stale", "fn left()", "fn right()"),
+];
+
+fn toy_table(mutants: &[(&str, &str, &str)]) -> String {
+    let keys = "bug = 'wrong'\nfrom = 'here'\nscope = 'one-slot'\nproperty = 'agreement'";
+    mutants.iter().fold("file = 'spec/src/model.rs'\n".into(), |table, (name, find, replace)| {
+        format!("{table}[[mutant]]\nname = {name:?}\n{keys}\nfind = {find:?}\nreplace = {replace:?}\n")
+    })
 }
 
 fn toy_report(verdict: Verdict) -> String {
     let mut run = report();
     run.scopes[0].properties[0].verdict = verdict;
     run.exit_status = u8::from(verdict == Verdict::Violated);
+    run.counterexamples.retain(|_| verdict == Verdict::Violated);
     serde_json::to_string(&run).unwrap()
 }
 
@@ -186,7 +196,7 @@ fn a_toy_workspace_goes_through_the_whole_run() {
         "garbled: FAILED: the check does not build: spec/src/model.rs:1:26: error[E0425]",
         "idle: FAILED: survived: its scope was exhausted",
         "masked: FAILED: survived: its scope was exhausted",
-        "stale: FAILED: spec/mutants/stale.patch does not apply: hunk 1 of spec/src/model.rs fits nowhere: `-pub fn left()",
+        "stale: FAILED: spec/mutants/model.toml: mutant `stale`: `find` matches no code of spec/src/model.rs",
         "2 of 6 refuted by the property that they name",
     ] {
         assert!(out.contains(line), "`{line}` is not in {out}");
@@ -210,9 +220,7 @@ fn a_toy_workspace_goes_through_the_whole_run() {
     assert_eq!(mutants(root.path(), &["--write"]).0, 1);
     let page = || fs::read_to_string(root.path().join("spec/tables/mutants.md")).unwrap();
     assert!(!page().contains("killed"), "nothing is written while one survives");
-    for name in ["idle", "masked", "garbled", "stale"] {
-        fs::remove_file(root.path().join(format!("spec/mutants/{name}.patch"))).unwrap();
-    }
+    fs::write(root.path().join("spec/mutants/model.toml"), toy_table(&TOY_MUTANTS[..2])).unwrap();
     assert_eq!(mutants(root.path(), &["--write"]).0, 0);
     assert!(page().contains("| `killed` | wrong | `agreement` | `one-slot` | 6 | 4,408 | 4,408 |"), "{}", page());
 
@@ -227,6 +235,40 @@ fn a_toy_workspace_goes_through_the_whole_run() {
     let (status, _, err) = mutants(root.path(), &[]);
     assert_eq!((status, err.lines().count()), (2, 1), "{err}");
     assert!(err.starts_with("check: spec/mutants/malformed.patch: no `From:` before the diff"), "{err}");
+}
+
+#[test]
+fn a_patch_is_run_by_its_path_with_or_without_a_header() {
+    let (root, elsewhere) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    toy(root.path());
+    let patch = |name: &str, header: &str, from: &str, to: &str| {
+        let (old, new) = (RIGHT.replace("true", from), RIGHT.replace("true", to));
+        let diff = format!("--- a/spec/src/model.rs\n+++ b/spec/src/model.rs\n@@ -1 +1 @@\n-{old}+{new}");
+        fs::write(elsewhere.path().join(name), header.to_owned() + &diff).unwrap();
+        elsewhere.path().join(name).display().to_string()
+    };
+    let header = "Mutant: wrong\nFrom: here\nScope: one-slot\nProperty: agreement\n\n";
+    // The file counts, not the mutant of the table that has its name and survives.
+    let named = patch("idle.patch", header, "true", "false");
+    let (bare, harmless) = (patch("bare.diff", "", "true", "false"), patch("harmless.patch", "", "true", "!false"));
+    let (status, out, err) =
+        mutants(root.path(), &[&named, &bare, &harmless, &patch("old.patch", "", "1", "2"), "killed"]);
+    assert_eq!(status, 1, "{out}{err}");
+    for line in [
+        "idle: refuted by agreement in 6 steps",
+        "bare.diff: refuted by agreement in 6 steps",
+        "killed: refuted by agreement in 6 steps",
+        "harmless: FAILED: survived: the default scopes were exhausted",
+        "old.patch: mutant `old`: it does not apply: hunk 1 of spec/src/model.rs fits nowhere",
+    ] {
+        assert!(err.contains(line), "`{line}` is not in {err}");
+    }
+
+    fs::copy(named, root.path().join("spec/mutants/idle.patch")).unwrap();
+    let (status, _, err) = mutants(root.path(), &["killed"]);
+    assert_eq!(status, 2);
+    assert_eq!(err, "check: spec/mutants/idle.patch: mutant `idle`: spec/mutants/model.toml has this name too\n");
+    assert_eq!(mutants(root.path(), &["spec/mutants/idle.patch"]).0, 0);
 }
 
 #[test]

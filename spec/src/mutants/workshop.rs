@@ -55,7 +55,7 @@ impl Workshop {
 
     /// The files that a mutant changes; at least one.
     pub(super) fn changes(&self, mutant: &Mutant) -> Result<Vec<Change>, String> {
-        mutant_patch::changes(&patch_of(mutant)?, &self.root).map_err(|why| does_not_apply(mutant, &why))
+        mutant.changes(&self.root)
     }
 
     /// Builds the check without any mutant.
@@ -66,8 +66,7 @@ impl Workshop {
 
     /// Builds the check of a mutant that is built alone, and keeps it under `number`.
     pub(super) fn make(&self, mutant: &Mutant, number: usize) -> Result<Program, String> {
-        self.sources.restore()?;
-        mutant_patch::apply(&patch_of(mutant)?, self.sources.copy()).map_err(|why| does_not_apply(mutant, &why))?;
+        self.sources.mutate(&self.changes(mutant)?)?;
         self.build(number)
     }
 
@@ -108,7 +107,7 @@ impl Workshop {
     }
 
     /// Runs a check on `scopes`, and reads its report. If `property` is given, only that property
-    /// is checked.
+    /// is checked. Without `scopes`, searches the default scopes until the first violation.
     pub(super) fn check(
         &self,
         program: &Program,
@@ -127,9 +126,13 @@ impl Workshop {
         check.current_dir(self.sources.copy());
         check.env(SWITCH, program.number.to_string());
         check.args(scopes).arg("--json").arg(&report).args(["--seconds", &CHECK_SECONDS.to_string()]);
-        // With a single thread the check finds the same violation in each run. The other processors
-        // check other mutants.
-        check.args(["--threads", "1"]);
+        if scopes.is_empty() {
+            check.arg("--first");
+        } else {
+            // With a single thread the check finds the same violation in each run. The other
+            // processors check other mutants.
+            check.args(["--threads", "1"]);
+        }
         check.args(["--shortening-seconds", &SHORTENING_SECONDS.to_string()]);
         if let Some(property) = property {
             check.args(["--property", property]);
@@ -157,12 +160,4 @@ fn empty(directory: &Path) -> io::Result<PathBuf> {
     }
     fs::create_dir_all(directory)?;
     fs::canonicalize(directory)
-}
-
-fn patch_of(mutant: &Mutant) -> Result<String, String> {
-    fs::read_to_string(&mutant.file).map_err(|error| format!("cannot read its patch: {error}"))
-}
-
-fn does_not_apply(mutant: &Mutant, why: &str) -> String {
-    format!("{}/{}.patch does not apply: {why}", super::DIRECTORY, mutant.name)
 }

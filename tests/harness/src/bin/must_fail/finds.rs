@@ -1,7 +1,8 @@
 //! Looks for a mutant. Each function returns how the mutant was found, or an error if it was not.
 
 use super::Cli;
-use super::mutants::{Mutant, header};
+use super::mutants::Mutant;
+use mutant_patch::table::Run;
 use paxos_harness::fire::{self, Settings, moving};
 use paxos_harness::replay;
 use std::fs;
@@ -36,11 +37,11 @@ fn by_moves(cli: &Cli, programs: &Path, mutant: &Mutant, accidents: Option<&str>
 }
 
 /// Runs nodes built from the mutant under load and injected faults, one seed after another, until a
-/// run fails with the message that is expected for this mutant (its `verdict`). If the `Run` header
-/// of the mutant's patch file says `moves` or `accidents`, runs that stress test instead.
+/// run fails with the message that is expected for this mutant (its `verdict`). If the mutant
+/// has the key `run`, runs that stress test instead.
 pub(crate) fn by_fire(cli: &Cli, programs: &Path, mutant: &Mutant) -> Result<String, String> {
-    if let Ok(run @ ("moves" | "accidents")) = header(&mutant.patch, "Run").as_deref() {
-        return by_moves(cli, programs, mutant, (run == "accidents").then(|| mutant.faults()));
+    if let Some(run) = mutant.entry.run {
+        return by_moves(cli, programs, mutant, (run == Run::Accidents).then(|| mutant.faults()));
     }
     for seed in 1..=cli.runs {
         let (node, logcat) = (programs.join("node"), programs.join("logcat"));
@@ -95,15 +96,15 @@ pub(crate) fn by_simulation(cli: &Cli, programs: &Path, mutant: &Mutant) -> Resu
 /// counterexample twice. Nodes built from the mutant must reproduce it. Nodes without the bug must
 /// differ in some step. Saves the counterexample below `target/fire/`.
 pub(crate) fn by_round_trip(copy: &Path, programs: &Path, mutant: &Mutant) -> Result<String, String> {
-    let scope = header(&mutant.patch, "Scope")?;
+    let scope = mutant.entry.scope.as_ref().ok_or_else(|| mutant.entry.error("it has no `scope`"))?;
     let file = copy.join(format!("target/check/{scope}-{}.json", mutant.verdict));
     let _ = fs::remove_file(&file);
     let mut check = Command::new(programs.join("check"));
-    check.arg(&scope).current_dir(copy).output().map_err(|error| format!("the check does not run: {error}"))?;
+    check.arg(scope).current_dir(copy).output().map_err(|error| format!("the check does not run: {error}"))?;
     let text =
         fs::read_to_string(&file).map_err(|_| format!("the check does not refute {scope} by {}", mutant.verdict))?;
     let directory = paxos_harness::programs::workspace().join("target/fire");
-    let kept = directory.join(format!("{}.json", mutant.name));
+    let kept = directory.join(format!("{}.json", mutant.entry.name));
     fs::create_dir_all(directory)
         .and_then(|()| fs::write(&kept, &text))
         .map_err(|error| format!("{}: {error}", kept.display()))?;

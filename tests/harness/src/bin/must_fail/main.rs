@@ -9,11 +9,11 @@
 //! cargo must-fail --by round-trip        # by replaying counterexamples of `check` in a node
 //! ```
 //!
-//! A mutant is a patch. Those in `tests/fire/mutants/` name the check that must catch them. Some of
-//! `spec/mutants/` are used too. A patch changes only the copy of the workspace in
+//! A mutant is an entry of a table. Those in `tests/fire/mutants/` name the check that must catch
+//! them. Some of `spec/mutants/` are used too. A mutant changes only the copy of the workspace in
 //! `target/mutants/`, which is built with the profile `dev`. Under fire, a mutant is run with
 //! several seeds, until one run detects it. The exit status is 1 if a mutant goes undetected, if
-//! its patch does not apply, or if it does not build.
+//! it does not apply, or if it does not build.
 
 #![allow(clippy::disallowed_methods, reason = "how long it takes is printed")]
 
@@ -61,7 +61,7 @@ impl By {
     fn mutants(self, root: &Path, names: &[String]) -> Result<Vec<Mutant>, String> {
         match self {
             By::Fire => mutants::of_fire(root),
-            By::Simulation => Ok(mutants::of_simulation(root)),
+            By::Simulation => mutants::of_simulation(root),
             By::RoundTrip => mutants::of_round_trip(root, names),
         }
     }
@@ -86,9 +86,7 @@ impl By {
 
 /// Builds `programs` with the mutant, and returns their directory.
 fn build(workshop: &Workshop, mutant: &Mutant, programs: &[&str]) -> Result<PathBuf, String> {
-    workshop.restore()?;
-    let patch = std::fs::read_to_string(&mutant.patch).map_err(|error| format!("its patch cannot be read: {error}"))?;
-    mutant_patch::apply(&patch, workshop.copy()).map_err(|why| format!("does not apply: {why}"))?;
+    workshop.mutate(&mutant.entry.changes(paxos_harness::programs::workspace())?)?;
     workshop.build(programs, &[]).map_err(|why| format!("does not build: {why}"))
 }
 
@@ -103,10 +101,10 @@ fn main() -> ExitCode {
         }
     };
     if cli.list {
-        all.iter().for_each(|mutant| println!("{}", mutant.name));
+        all.iter().for_each(|mutant| println!("{}", mutant.entry.name));
         return ExitCode::SUCCESS;
     }
-    if let Some(stranger) = cli.names.iter().find(|name| !all.iter().any(|mutant| mutant.name == **name)) {
+    if let Some(stranger) = cli.names.iter().find(|name| !all.iter().any(|mutant| mutant.entry.name == **name)) {
         eprintln!("must_fail: there is no mutant {stranger}");
         return ExitCode::from(2);
     }
@@ -118,15 +116,15 @@ fn main() -> ExitCode {
         }
     };
     let (mut found, mut survived) = (0, 0);
-    for mutant in all.iter().filter(|mutant| cli.names.is_empty() || cli.names.contains(&mutant.name)) {
+    for mutant in all.iter().filter(|mutant| cli.names.is_empty() || cli.names.contains(&mutant.entry.name)) {
         let begin = Instant::now();
         let outcome = build(&workshop, mutant, cli.by.programs()).and_then(|programs| {
-            println!("{}: built in {:.0} s", mutant.name, begin.elapsed().as_secs_f64());
+            println!("{}: built in {:.0} s", mutant.entry.name, begin.elapsed().as_secs_f64());
             cli.by.find(&cli, &workshop, &programs, mutant)
         });
         *(if outcome.is_ok() { &mut found } else { &mut survived }) += 1;
         let outcome = outcome.unwrap_or_else(|why| why);
-        println!("{}: {outcome} ({:.0} s)", mutant.name, begin.elapsed().as_secs_f64());
+        println!("{}: {outcome} ({:.0} s)", mutant.entry.name, begin.elapsed().as_secs_f64());
     }
     println!("{found} found, {survived} not");
     if survived == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }

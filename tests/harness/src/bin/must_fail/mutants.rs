@@ -1,8 +1,8 @@
 //! The mutants that each method must find, and the verdicts that must refute them.
 
+use mutant_patch::table::{Entry, read_all};
 use paxos_harness::judge::revisions;
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 const OWN: &str = "tests/fire/mutants";
 const OF_CHECK: &str = "spec/mutants";
@@ -11,7 +11,7 @@ const OF_SPEC: [(&str, &str); 4] = [
     ("read-without-round", LINEARIZABLE),
     ("vote-not-saved", LINEARIZABLE),
     ("local-read-after-restart", "local reads never go back"),
-    ("conflict-answered-as-applied", "every answer"),
+    ("conflict-answered-as-written", "every answer"),
 ];
 /// The mutants that the simulator must detect, each with a part of the expected failure message.
 /// Mutants of HTTP and of sockets are left out, since neither is simulated.
@@ -24,7 +24,7 @@ const BY_SIMULATION: [(&str, &str); 24] = [
     ("vote-not-saved", DURABLE),
     ("promise-not-saved", DURABLE),
     ("local-read-after-restart", "local reads never go back"),
-    ("conflict-answered-as-applied", "every answer"),
+    ("conflict-answered-as-written", "every answer"),
     ("accept-ignores-promise", DURABLE),
     ("duplicate-applied-again", LINEARIZABLE),
     ("quorum-of-half", AGREEMENT),
@@ -56,8 +56,7 @@ const ROUND_TRIPS: [&str; 5] = [
 
 /// A known bug.
 pub(crate) struct Mutant {
-    pub(crate) name: String,
-    pub(crate) patch: PathBuf,
+    pub(crate) entry: Entry,
     /// A part of the verdict that must refute the mutant.
     pub(crate) verdict: String,
 }
@@ -67,7 +66,7 @@ impl Mutant {
     /// the returned text are injected. Some bugs show only during one kind of fault, which is too
     /// rare in a schedule with all kinds.
     pub(crate) fn faults(&self) -> &'static str {
-        match self.name.as_str() {
+        match self.entry.name.as_str() {
             "local-read-after-restart" => "kill all",
             "read-without-round" => "deposed leader",
             "checksums-unchecked" => "corrupted",
@@ -79,45 +78,40 @@ impl Mutant {
 
 /// The mutants that must be found under fire.
 pub(crate) fn of_fire(root: &Path) -> Result<Vec<Mutant>, String> {
-    let mut mutants = Vec::new();
-    for entry in fs::read_dir(root.join(OWN)).map_err(|error| format!("{OWN}: {error}"))? {
-        let patch = entry.map_err(|error| error.to_string())?.path();
-        let verdict = header(&patch, "Verdict")?;
-        let name = patch.file_stem().unwrap_or_default().to_string_lossy().into_owned();
-        mutants.push(Mutant { name, patch, verdict });
+    let mut mutants = with_verdicts(&read_all(root, OF_CHECK)?, &OF_SPEC)?;
+    for entry in read_all(root, OWN)? {
+        let verdict = entry.verdict.clone().ok_or_else(|| entry.error("it has no `verdict`"))?;
+        mutants.push(Mutant { entry, verdict });
     }
-    for (name, verdict) in OF_SPEC {
-        let patch = root.join(OF_CHECK).join(format!("{name}.patch"));
-        mutants.push(Mutant { name: name.to_owned(), patch, verdict: verdict.to_owned() });
-    }
-    mutants.sort_by(|a, b| a.name.cmp(&b.name));
+    mutants.sort_by(|a, b| a.entry.name.cmp(&b.entry.name));
     Ok(mutants)
 }
 
 /// The mutants that simulated lives must find.
-pub(crate) fn of_simulation(root: &Path) -> Vec<Mutant> {
-    let mutant = |(name, verdict): (&str, &str)| {
-        let own = root.join(OWN).join(format!("{name}.patch"));
-        let patch = if own.exists() { own } else { root.join(OF_CHECK).join(format!("{name}.patch")) };
-        Mutant { name: name.to_owned(), patch, verdict: verdict.to_owned() }
-    };
-    BY_SIMULATION.map(mutant).into()
+pub(crate) fn of_simulation(root: &Path) -> Result<Vec<Mutant>, String> {
+    with_verdicts(&[read_all(root, OWN)?, read_all(root, OF_CHECK)?].concat(), &BY_SIMULATION)
 }
 
 /// The mutants whose counterexamples are repeated. All mutants of `check` can be named.
 pub(crate) fn of_round_trip(root: &Path, names: &[String]) -> Result<Vec<Mutant>, String> {
     let names = if names.is_empty() { ROUND_TRIPS.map(str::to_owned).to_vec() } else { names.to_vec() };
-    let mutant = |name: String| {
-        let patch = root.join(OF_CHECK).join(format!("{name}.patch"));
-        let verdict = header(&patch, "Property")?;
-        Ok(Mutant { name, patch, verdict })
+    let entries = read_all(root, OF_CHECK)?;
+    let mutant = |name: &String| {
+        let entry = named(&entries, name)?;
+        let verdict = entry.property.clone().ok_or_else(|| entry.error("it has no `property`"))?;
+        Ok(Mutant { entry, verdict })
     };
-    names.into_iter().map(mutant).collect()
+    names.iter().map(mutant).collect()
 }
 
-/// The value of a header line before the patch.
-pub(crate) fn header(patch: &Path, field: &str) -> Result<String, String> {
-    let text = fs::read_to_string(patch).map_err(|error| format!("{}: {error}", patch.display()))?;
-    let value = text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(": "));
-    value.map(str::to_owned).ok_or_else(|| format!("{} names no {field}", patch.display()))
+/// The mutants that `verdicts` names, each with its verdict.
+fn with_verdicts(entries: &[Entry], verdicts: &[(&str, &str)]) -> Result<Vec<Mutant>, String> {
+    verdicts
+        .iter()
+        .map(|&(name, verdict)| Ok(Mutant { entry: named(entries, name)?, verdict: verdict.into() }))
+        .collect()
+}
+
+fn named(entries: &[Entry], name: &str) -> Result<Entry, String> {
+    entries.iter().find(|entry| entry.name == name).cloned().ok_or_else(|| format!("there is no mutant {name}"))
 }

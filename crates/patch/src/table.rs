@@ -1,0 +1,205 @@
+//! Reads tables of mutants, and applies their edits. Our own tools share this module: it is no part
+//! of the API.
+//!
+//! A table is a TOML file with the mutants of one source file; `docs/checking.md` shows one. An
+//! edit replaces the code `find` by `replace`. `find` must match exactly one place of the unchanged
+//! file, ignoring layout and comments, so an edit breaks only when the code that it quotes changes.
+
+use super::{
+    Change, files, read,
+    tokens::{Token, matches, tokens},
+};
+use serde::Deserialize;
+use std::{
+    collections::BTreeMap,
+    ops::Range,
+    path::{Component, Path, PathBuf},
+};
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Table {
+    file: PathBuf,
+    mutant: Vec<Entry>,
+}
+
+/// One `[[mutant]]` of a table.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Entry {
+    /// The table, as seen from the workspace.
+    #[serde(skip)]
+    pub table: PathBuf,
+    /// The name, which no other mutant of the directory has.
+    pub name: String,
+    /// What is wrong, in one line.
+    pub bug: String,
+    /// Where such a bug was seen.
+    pub from: String,
+    /// For `check`: the scope that refutes the mutant.
+    pub scope: Option<String>,
+    /// For `check`: the property that the mutant violates.
+    pub property: Option<String>,
+    /// For `check`: whether to search for this property only.
+    #[serde(default)]
+    pub alone: bool,
+    /// For `must_fail`: a part of the failure that must be reported.
+    pub verdict: Option<String>,
+    /// For `must_fail`: the test to run instead of the usual fault injection.
+    pub run: Option<Run>,
+    /// All edits, at least one. The table writes a single edit as `find` and `replace`.
+    #[serde(default, rename = "edit")]
+    pub edits: Vec<Edit>,
+    find: Option<String>,
+    replace: Option<String>,
+}
+
+/// A test of `must_fail` that changes the members of a cluster.
+#[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq)]
+#[serde(rename_all = "lowercase")]
+pub enum Run {
+    /// The cluster moves to other nodes.
+    Moves,
+    /// Nodes lose their disks.
+    Accidents,
+}
+
+/// One replacement in a source file.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Edit {
+    /// The source file, as seen from the workspace. By default it is the table's.
+    #[serde(default)]
+    pub file: PathBuf,
+    find: String,
+    replace: String,
+}
+
+/// Reads the mutants of all tables below `directory` of the workspace at `root`, sorted by name.
+pub fn read_all(root: &Path, directory: &str) -> Result<Vec<Entry>, String> {
+    let mut entries = Vec::new();
+    for table in files(root, Path::new(directory))?.iter().filter(|file| is_table(file)) {
+        entries.extend(read_one(root, table)?);
+    }
+    entries.sort_by(|a, b| a.name.cmp(&b.name));
+    match entries.windows(2).find(|pair| pair[0].name == pair[1].name) {
+        Some([first, second]) => Err(second.error(&format!("{} has this name too", first.table.display()))),
+        _ => Ok(entries),
+    }
+}
+
+/// Whether `file` is a table, by its name.
+pub fn is_table(file: &Path) -> bool {
+    file.extension().is_some_and(|extension| extension == "toml")
+}
+
+/// Reads the mutants of one table. An error is one line that names the table.
+pub fn read_one(root: &Path, table: &Path) -> Result<Vec<Entry>, String> {
+    let text = source(root, table)?;
+    let Table { file, mutant: mut entries } = toml::from_str(&text).map_err(|error| {
+        let line = line_at(&text, error.span().map_or(0, |span| span.start));
+        format!("{}:{line}: {}", table.display(), error.message().replace('\n', " "))
+    })?;
+    for entry in &mut entries {
+        entry.table = table.into();
+        match (entry.find.take(), entry.replace.take(), entry.edits.is_empty()) {
+            (Some(find), Some(replace), true) => entry.edits.push(Edit { file: file.clone(), find, replace }),
+            (None, None, false) => (),
+            _ => return Err(entry.error("give either `find` and `replace`, or a `[[mutant.edit]]` for each edit")),
+        }
+        for edit in entry.edits.iter_mut().filter(|edit| edit.file.as_os_str().is_empty()) {
+            edit.file.clone_from(&file);
+        }
+        let is_inside = |edit: &Edit| edit.file.components().all(|part| matches!(part, Component::Normal(_)));
+        if !entry.edits.iter().all(is_inside) {
+            return Err(entry.error("`file` must be a path from the root of the workspace, without `..`"));
+        }
+    }
+    Ok(entries)
+}
+
+impl Entry {
+    /// A one-line error that names the table and this mutant before `why`.
+    pub fn error(&self, why: &str) -> String {
+        format!("{}: mutant `{}`: {why}", self.table.display(), self.name)
+    }
+
+    /// Computes the new text of each file below `root` that the mutant changes, without writing it.
+    pub fn changes(&self, root: &Path) -> Result<Vec<Change>, String> {
+        let mut by_file: BTreeMap<&Path, Vec<&Edit>> = BTreeMap::new();
+        for edit in &self.edits {
+            by_file.entry(&edit.file).or_default().push(edit);
+        }
+        let changes = by_file.into_iter().map(|(file, edits)| change(root, file, &edits));
+        changes.collect::<Result<_, _>>().map_err(|why| self.error(&why))
+    }
+}
+
+impl Edit {
+    /// The line, counted from 1, at which the edit changes its file below `root`.
+    pub fn line(&self, root: &Path) -> Result<usize, String> {
+        let text = source(root, &self.file)?;
+        Ok(line_at(&text, self.splice(&text, &tokens(&text))?.0.start))
+    }
+
+    /// The bytes to remove from `text`, whose tokens are `source`, and the text to put there.
+    fn splice(&self, text: &str, source: &[Token<'_>]) -> Result<(Range<usize>, &str), String> {
+        let failed = |why: &str| {
+            let find: Vec<&str> = self.find.split_whitespace().collect();
+            format!("{why} of {}: `{}`", self.file.display(), find.join(" "))
+        };
+        let old = match &matches(source, &tokens(&self.find))[..] {
+            [] => return Err(failed("`find` matches no code")),
+            [only] => &source[only.clone()],
+            several => {
+                let lines = several.iter().map(|found| line_at(text, source[found.start].start).to_string());
+                return Err(failed(&format!("`find` matches lines {}", lines.collect::<Vec<_>>().join(", "))));
+            }
+        };
+        // The tokens that both sides have at their ends keep the layout of the source. Otherwise a
+        // quoted signature would count as changed, and the mutant could share no build with others.
+        let new = tokens(&self.replace);
+        let is_same = |(old, new): &(&Token<'_>, &Token<'_>)| old.text == new.text;
+        let head = old.iter().zip(&new).take_while(is_same).count();
+        let tail = old[head..].iter().rev().zip(new[head..].iter().rev()).take_while(is_same).count();
+        if head == old.len() && head == new.len() {
+            return Err(failed("`replace` changes no code"));
+        }
+        Ok((between(old, head, tail), &self.replace[between(&new, head, tail)]))
+    }
+}
+
+fn change(root: &Path, file: &Path, edits: &[&Edit]) -> Result<Change, String> {
+    let before = source(root, file)?;
+    let source = tokens(&before);
+    let mut splices = edits.iter().map(|edit| edit.splice(&before, &source)).collect::<Result<Vec<_>, _>>()?;
+    splices.sort_by_key(|(bytes, _)| bytes.start);
+    let (mut after, mut done) = (String::new(), 0);
+    for (bytes, new) in splices {
+        if bytes.start < done {
+            return Err(format!("two edits change line {} of {}", line_at(&before, bytes.start), file.display()));
+        }
+        after.extend([&before[done..bytes.start], new]);
+        done = bytes.end;
+    }
+    after += &before[done..];
+    Ok(Change { file: file.into(), before, after })
+}
+
+/// The bytes between the first `head` and the last `tail` of `tokens`.
+fn between(tokens: &[Token<'_>], head: usize, tail: usize) -> Range<usize> {
+    let (Some(first), Some(last)) = (tokens.first(), tokens.last()) else { return 0..0 };
+    let start = tokens[..head].last().map_or(first.start, Token::end);
+    start..tokens[tokens.len() - tail..].first().map_or(last.end(), |token| token.start)
+}
+
+fn source(root: &Path, file: &Path) -> Result<String, String> {
+    read(root, file)?.ok_or_else(|| format!("there is no {}", file.display()))
+}
+
+fn line_at(text: &str, byte: usize) -> usize {
+    1 + text.bytes().take(byte).filter(|byte| *byte == b'\n').count()
+}
+
+#[cfg(test)]
+mod tests;

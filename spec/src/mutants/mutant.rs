@@ -1,0 +1,148 @@
+//! Reads the mutants that a command line names: from the tables in `spec/mutants/`, or from patches
+//! that are given by their paths.
+
+use super::patch;
+use crate::cli::{catalogue::Catalogue, console::Console, nearest::unknown};
+use mutant_patch::{
+    Change,
+    table::{self, Entry},
+};
+use std::{
+    collections::BTreeSet,
+    fs,
+    path::{Path, PathBuf},
+};
+
+/// The directory of the mutants, below the workspace.
+pub const DIRECTORY: &str = "spec/mutants";
+
+/// A known bug, written as an entry of a table or as a patch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Mutant {
+    /// Its name in the table, or the name of the patch without `.patch`.
+    pub name: String,
+    /// What is wrong with it, in one line.
+    pub description: String,
+    /// Where such a bug was seen.
+    pub from: String,
+    /// The scope that refutes it. Empty for a patch without a header: any default scope may.
+    pub scope: String,
+    /// The property that it breaks. Empty for a patch without a header.
+    pub property: String,
+    /// Whether the check of this mutant ignores all properties except `property`. This is for a
+    /// mutant that would violate another property first.
+    pub alone: bool,
+    /// The path of the table or the patch.
+    pub file: PathBuf,
+    /// The files that it changes, as seen from the workspace.
+    pub changed: Vec<PathBuf>,
+}
+
+impl Mutant {
+    fn of_entry(entry: &Entry, root: &Path) -> Result<Mutant, String> {
+        let (Some(scope), Some(property)) = (entry.scope.clone(), entry.property.clone()) else {
+            return Err(entry.error("give it a `scope` and a `property`"));
+        };
+        let changed: BTreeSet<PathBuf> = entry.edits.iter().map(|edit| edit.file.clone()).collect();
+        Ok(Mutant {
+            name: entry.name.clone(),
+            description: entry.bug.clone(),
+            from: entry.from.clone(),
+            scope,
+            property,
+            alone: entry.alone,
+            file: root.join(&entry.table),
+            changed: Vec::from_iter(changed),
+        })
+    }
+
+    /// The files of the workspace at `root` that the mutant changes; at least one.
+    pub(super) fn changes(&self, root: &Path) -> Result<Vec<Change>, String> {
+        let file = self.file.strip_prefix(root).unwrap_or(&self.file);
+        if !table::is_table(file) {
+            let changes = mutant_patch::changes(&patch::text(&self.file, root)?, root);
+            return changes.map_err(|why| self.error(root, &format!("it does not apply: {why}")));
+        }
+        let entry = table::read_one(root, file)?.into_iter().find(|entry| entry.name == self.name);
+        entry.ok_or_else(|| self.error(root, "it was removed meanwhile"))?.changes(root)
+    }
+
+    /// A one-line error that names the mutant and its file before `why`.
+    fn error(&self, root: &Path, why: &str) -> String {
+        format!("{}: mutant `{}`: {why}", patch::shown(&self.file, root), self.name)
+    }
+}
+
+/// The mutants that `names` names, or all of the workspace if it is empty. A name that is the path
+/// of a file stands for that patch. Fails with one line if a mutant is unknown or malformed, or if
+/// `catalogue` lacks its scope or its property.
+pub(super) fn select(
+    catalogue: &dyn Catalogue,
+    names: &[String],
+    console: &Console<'_>,
+) -> Result<Vec<Mutant>, String> {
+    let Console { root, directory, .. } = *console;
+    if !root.join(DIRECTORY).exists() {
+        return Err(format!(
+            "mutants are made from the sources of this binary, and there is no {DIRECTORY} in {}: \
+             run `cargo run --bin check -- mutants` where the sources are",
+            root.display()
+        ));
+    }
+    let (paths, names): (Vec<String>, Vec<String>) =
+        names.iter().cloned().partition(|name| is_path(name) && directory.join(name).is_file());
+    let mut mutants = if paths.is_empty() || !names.is_empty() { choose(read_all(root)?, &names)? } else { vec![] };
+    for path in paths {
+        mutants.push(patch::read(&directory.join(path), root, false)?);
+    }
+    let scopes = catalogue.scopes();
+    let scopes: Vec<&str> = scopes.iter().map(|scope| scope.name.as_str()).collect();
+    for mutant in mutants.iter().filter(|mutant| table::is_table(&mutant.file) || !mutant.scope.is_empty()) {
+        let known = if scopes.contains(&mutant.scope.as_str()) {
+            catalogue.ensure_judged(&mutant.property, &mutant.scope, true)
+        } else {
+            Err(unknown("scope", &mutant.scope, &scopes, "`check --list`"))
+        };
+        known.map_err(|why| mutant.error(root, &why))?;
+    }
+    Ok(mutants)
+}
+
+fn is_path(name: &str) -> bool {
+    name.contains(['/', '.'])
+}
+
+/// Reads all mutants of the workspace at `root`, sorted by name: those of the tables, and the
+/// patches that were put beside the tables.
+fn read_all(root: &Path) -> Result<Vec<Mutant>, String> {
+    let entries = table::read_all(root, DIRECTORY)?;
+    let mut mutants = entries.iter().map(|entry| Mutant::of_entry(entry, root)).collect::<Result<Vec<_>, _>>()?;
+    let failed = |error| format!("cannot read {DIRECTORY}: {error}");
+    for file in fs::read_dir(root.join(DIRECTORY)).map_err(failed)? {
+        let file = file.map_err(failed)?.path();
+        if file.extension().is_some_and(|extension| extension == "patch") {
+            let mutant = patch::read(&file, root, true)?;
+            if let Some(entry) = entries.iter().find(|entry| entry.name == mutant.name) {
+                return Err(mutant.error(root, &format!("{} has this name too", entry.table.display())));
+            }
+            mutants.push(mutant);
+        }
+    }
+    if mutants.is_empty() {
+        return Err(format!("there is no mutant in {DIRECTORY}"));
+    }
+    mutants.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(mutants)
+}
+
+/// Those of `mutants` that have one of `names`, or all if it is empty. A name may be written as the
+/// path of a patch.
+pub(super) fn choose(mut mutants: Vec<Mutant>, names: &[String]) -> Result<Vec<Mutant>, String> {
+    let known: Vec<&str> = mutants.iter().map(|mutant| mutant.name.as_str()).collect();
+    if let Some(name) = names.iter().find(|name| !known.contains(&patch::plain(name))) {
+        let unknown = unknown("mutant", patch::plain(name), &known, super::matrix::PAGE);
+        return Err(if is_path(name) { format!("there is no file {name}, and {unknown}") } else { unknown });
+    }
+    mutants.retain(|mutant| names.is_empty() || names.iter().any(|name| patch::plain(name) == mutant.name));
+    Ok(mutants)
+}
