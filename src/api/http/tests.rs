@@ -52,17 +52,15 @@ async fn exchange(node: &FakeLoop, head: Builder, body: &str) -> (u16, Value) {
     (status, serde_json::from_slice(&bytes).expect("the body is JSON"))
 }
 
-/// Fakes the node loop for one read, on a thread. The thread answers the read, reporting all slots
-/// below `applied` as applied. When the handler then asks for the applied state, the thread
-/// supplies `executor`. The thread returns the read request that it received.
+/// Fakes the node loop for one read, on a thread. The thread publishes `executor`, and answers
+/// the read, reporting all slots below `applied` as applied. It returns the read request.
 fn play(node: &Arc<FakeLoop>, applied: u64, executor: Executor<Machine>) -> JoinHandle<Request> {
     let node = node.clone();
     thread::spawn(move || {
         let (number, operation) = node.asked.recv().expect("a request");
         let answer = Answer::Entry(executor.machine.get(&"".into()));
+        node.publish(executor);
         node.answer(number, ClientAnswer::Outcome(Outcome::Answer { applied, answer }));
-        let state_wanted = node.state_asked.recv().expect("the handler asks for the applied state");
-        state_wanted.send(executor).expect("the handler waits for it");
         operation
     })
 }
@@ -126,9 +124,8 @@ async fn a_deleted_key_that_is_forgotten_meanwhile_does_not_stop_a_restore() {
             let (number, read) = played.asked.recv().expect("a request");
             assert!(matches!(read, Request::Read(_)), "a quorum confirms the state first: {read:?}");
             let answer = Answer::Entry(executor.machine.get(&"".into()));
+            played.publish(executor.clone());
             played.answer(number, ClientAnswer::Outcome(Outcome::Answer { applied: 0, answer }));
-            let state_wanted = played.state_asked.recv().expect("the handler asks for the applied state");
-            state_wanted.send(executor.clone()).expect("the handler waits for it");
         };
         let answer = |written| {
             let (number, _) = played.asked.recv().expect("a write");

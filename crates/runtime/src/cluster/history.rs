@@ -20,7 +20,8 @@ pub(super) async fn run(node: &NodeHandle<Mvcc>, limits: Limits, store_bytes_max
             sleep(Samples::pause(&limits)).await;
         }
         let is_after_sweep = std::mem::take(&mut has_swept);
-        let Ok(store) = node.applied().await.map(|executor| executor.machine) else { continue };
+        let Ok(state) = node.applied_states().next().await else { continue };
+        let store = &state.machine;
         let (leads, full) = {
             let status = node.status();
             let status = status.borrow();
@@ -35,7 +36,7 @@ pub(super) async fn run(node: &NodeHandle<Mvcc>, limits: Limits, store_bytes_max
                 && (*revision >= store.compacted() || store.needs_sweep())
         });
         let needs_sweep = store.needs_sweep();
-        drop(store);
+        drop(state);
         // Only a snapshot frees the disk. A leader that is full brings one about by itself.
         if !needs_sweep && std::mem::take(&mut has_trimmed) && full && !leads {
             has_trimmed = fill(node, limits.snapshot_every).await.is_none();

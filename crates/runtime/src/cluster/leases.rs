@@ -6,7 +6,6 @@ use crate::node::{NodeHandle, Status};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, OptionFuture};
 use paxos_model::mvcc::{Command, LEVEL, Lease, LeaseId, LeaseTimers, Maintenance, Mvcc};
-use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::message::Act;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -74,27 +73,18 @@ pub async fn run(node: NodeHandle<Mvcc>, timers: Timers, limits: Limits, store_b
 }
 
 async fn tick(node: &NodeHandle<Mvcc>, timers: &Timers) {
-    // The applied state with its first unapplied slot. An idle node is not asked for it again.
-    let mut seen: Option<(Slot, Mvcc)> = None;
-    let mut applied_before = 0;
     let mut proposal: Option<BoxFuture<'_, ()>> = None;
     let mut ticker = Ticker::new(timers.clone(), Instant::now().into_std());
     loop {
         tokio::select! {
             () = sleep(TICK) => {}
             // More leases may be due than one command takes.
-            Some(()) = OptionFuture::from(proposal.as_mut()) => (proposal, seen) = (None, None),
+            Some(()) = OptionFuture::from(proposal.as_mut()) => proposal = None,
         }
         let status = node.status().borrow().clone();
-        if seen.as_ref().is_none_or(|(slot, _)| *slot != status.applied) {
-            seen = node.applied().await.ok().map(|executor| (executor.applied, executor.machine));
-        }
-        let Some((_, store)) = &seen else { continue };
-        ticker.tick(Instant::now().into_std(), &status, store);
-        // While the state is shared, each write must copy the parts of the trees that it changes.
-        if std::mem::replace(&mut applied_before, status.applied) != status.applied {
-            seen = None;
-        }
+        // A subscription between the ticks would slow every write down.
+        let Ok(state) = node.applied_states().next().await else { continue };
+        ticker.tick(Instant::now().into_std(), &status, &state.machine);
         if proposal.is_none() {
             proposal = ticker.due(&status).map(|act| expire(node, act).boxed());
         }

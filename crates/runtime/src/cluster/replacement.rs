@@ -8,7 +8,7 @@ use crate::cluster::maintenance::{submit, submit_apart};
 use crate::cluster::questions::{Asker, ask, get, why_refused};
 use crate::config::{Config, NodeConfig};
 use crate::machine::Hosted;
-use crate::node::{ClientAnswer, NodeHandle};
+use crate::node::{Consistency, NodeHandle};
 use crate::storage::identity::StoreId;
 use crate::telemetry::log_throttle;
 use crate::tls;
@@ -17,7 +17,7 @@ use crate::{Machine, Stored, StoredOf};
 use paxos_model::identity::{self, Step};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::message::{Act, Done, Outcome, Request};
+use paxos_model::replica::message::{Act, Done};
 use paxos_model::replica::{Replica, State};
 use serde_json::Value;
 use stateright::actor::{Actor, Id, Out};
@@ -86,10 +86,9 @@ async fn write_nothing<M: Hosted>(node: &NodeHandle<M>) {
 
 /// The slot below which a linearizable read that begins now sees everything.
 async fn read_index<M: Hosted>(node: &NodeHandle<M>) -> Option<Slot> {
-    match node.request(Request::Read(M::probe()), TIMEOUT_MS).ok()?.await {
-        Ok(ClientAnswer::Outcome(Outcome::Answer { applied, .. })) => Some(applied),
-        _ => None,
-    }
+    let barrier = node.queue_barrier(Consistency::Linearizable, TIMEOUT_MS).ok()?;
+    node.ring();
+    barrier.await.ok()
 }
 
 /// Asks `/readyz` whether the node at `address` has applied everything that was chosen before this

@@ -30,7 +30,7 @@ impl Hosted for Kv {
     const NAME: &'static str = "kv";
 
     fn probe() -> Query {
-        Query::Get("".into())
+        Query::Get(Arc::default())
     }
 
     fn changes<'a>(&'a self, before: &'a Kv) -> impl Iterator<Item = (StoreKey, Option<Versioned>)> + 'a {

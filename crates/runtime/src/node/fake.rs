@@ -1,9 +1,13 @@
 //! A stand-in for the node loop, for tests of the layers above it.
 
-use super::handle::{Delivered, StateRequest};
+use super::applied_state::StatePublisher;
+use super::handle::Delivered;
 use super::{ClientAnswer, Common, NodeHandle, NumberedRequest, Status};
 use crate::machine::PermissionsRecord;
 use crossbeam_channel::{Receiver, bounded};
+use paxos_model::kv::Kv;
+use paxos_model::replica::executor::Executor;
+use std::sync::{Mutex, PoisonError};
 use tokio::sync::watch;
 
 /// A handle whose queues end in a test: the test plays the loop.
@@ -12,7 +16,7 @@ pub struct FakeLoop {
     pub inbox: Receiver<Delivered>,
     pub asked: Receiver<NumberedRequest>,
     pub woken: Receiver<()>,
-    pub state_asked: Receiver<StateRequest>,
+    publisher: Mutex<StatePublisher<Kv>>,
 }
 
 impl Default for FakeLoop {
@@ -20,7 +24,7 @@ impl Default for FakeLoop {
         let (peers, inbox) = bounded(10);
         let (requests, asked) = bounded(10);
         let (wake, woken) = bounded(1);
-        let (state_requests, state_asked) = bounded(1);
+        let publisher = StatePublisher::new();
         let (stop, _) = bounded(1);
         let (hand_overs, _) = bounded(1);
         let (_, status) = watch::channel(Status::default());
@@ -34,7 +38,7 @@ impl Default for FakeLoop {
             local_reads: requests.clone(),
             requests,
             wake,
-            state_requests,
+            states: publisher.channel.clone(),
             hand_overs,
             stop,
             clients,
@@ -45,11 +49,16 @@ impl Default for FakeLoop {
             admission,
             vitals,
         };
-        FakeLoop { handle, inbox, asked, woken, state_asked }
+        FakeLoop { handle, inbox, asked, woken, publisher: Mutex::new(publisher) }
     }
 }
 
 impl FakeLoop {
+    /// Publishes `state` as the applied state.
+    pub fn publish(&self, state: Executor<Kv>) {
+        self.publisher.lock().unwrap_or_else(PoisonError::into_inner).publish(state);
+    }
+
     /// Answers request `number`.
     pub fn answer(&self, number: u64, answer: ClientAnswer) {
         self.handle.clients.answer(number, answer);

@@ -3,6 +3,7 @@
 //! Each way is a bounded queue, and no call here blocks. If a queue is full, a message is dropped
 //! and a request is refused.
 
+use super::applied_state::{AppliedStates, StateChannel};
 use super::pending_requests::{ClientAnswer, Overloaded, PendingRequests};
 use super::sizes;
 use super::timers::now;
@@ -91,8 +92,6 @@ pub(crate) struct Admission {
 pub(super) type Delivered<M = Machine> = (Id, MessageOf<M>, usize);
 /// A client's request, and the number under which the client waits for the answer.
 pub type NumberedRequest<M = Machine> = (u64, RequestOf<M>);
-/// Where the loop sends a clone of the applied state.
-pub(super) type StateRequest<M = Machine> = oneshot::Sender<Executor<M>>;
 
 /// A handle to a running node. Its clones belong to the same node.
 #[derive(Clone)]
@@ -106,7 +105,7 @@ pub struct NodeHandle<M: Hosted = Machine> {
     /// Wakes the loop for `requests` and `local_reads`. The queue holds a single signal, which is
     /// enough for any number of requests.
     pub(super) wake: Sender<()>,
-    pub(super) state_requests: Sender<StateRequest<M>>,
+    pub(super) states: StateChannel<M>,
     /// Holds a single wish to hand over: a further one that comes meanwhile is the same.
     pub(super) hand_overs: Sender<Option<Id>>,
     pub(super) stop: Sender<()>,
@@ -171,9 +170,13 @@ impl<M: Hosted> NodeHandle<M> {
     /// Returns a clone of this node's applied state. It reflects a prefix of the decided log, and
     /// may lag behind other nodes. The clone is cheap: it shares its data with the original.
     pub async fn applied(&self) -> Result<Executor<M>, Overloaded> {
-        let (copy, applied) = oneshot::channel();
-        self.state_requests.try_send(copy).map_err(|_| Overloaded)?;
-        applied.await.map_err(|_| Overloaded)
+        self.applied_states().next().await.map(Arc::unwrap_or_clone)
+    }
+
+    /// Subscribes to the applied state.
+    #[doc(hidden)]
+    pub fn applied_states(&self) -> AppliedStates<M> {
+        self.states.subscribe()
     }
 
     /// The number of inputs that wait for the loop, by their source.

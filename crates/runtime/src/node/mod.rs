@@ -18,6 +18,9 @@
 //! 6. `output_router.rs` sends released messages to other nodes, back to this replica, or to the
 //!    waiting client.
 //!
+//! A read of many keys does not run in the loop. It passes a barrier (`barrier.rs`), and then reads
+//! the state that the loop publishes (`applied_state.rs`).
+//!
 //! # When may a PUT be answered?
 //!
 //! As soon as its entry is decided and applied here, and all that this node saved up to then is
@@ -28,6 +31,8 @@
 //! Neither the driver nor the code that carries out its orders to the disk depends on threads or a
 //! clock. So tests run the same loop with a simulated time, network and disk.
 
+mod applied_state;
+mod barrier;
 mod batch;
 #[doc(hidden)]
 pub mod cluster_settings;
@@ -54,6 +59,10 @@ mod timers;
 #[doc(hidden)]
 pub mod vitals;
 
+#[doc(hidden)]
+pub use applied_state::AppliedStates;
+#[doc(hidden)]
+pub use barrier::{BarrierError, Consistency};
 pub use disk::{Order, Report};
 pub use driver::{ReplicaDriver, Settings};
 pub(crate) use handle::Admission;

@@ -5,9 +5,10 @@
 //! replica's state changes in batches. While the disk thread commits one batch, the actor thread
 //! fills the next. A third thread speaks for them while either is busy: see `keepalive.rs`.
 
+use super::applied_state::StatePublisher;
 use super::disk::{self, Order, Report};
 use super::driver::{ReplicaDriver, Settings};
-use super::handle::{Admission, Common, Delivered, NodeHandle, NumberedRequest, StateRequest, Status};
+use super::handle::{Admission, Common, Delivered, NodeHandle, NumberedRequest, Status};
 use super::keepalive;
 use super::leadership::Leadership;
 use super::member_events;
@@ -39,8 +40,6 @@ use tokio::sync::watch;
 /// The most rounds of inputs between two checks of the timers. A round takes at most one input from
 /// each queue.
 const DRAIN_MAX: usize = 1024;
-/// The most requests for the applied state that may wait.
-const STATE_REQUESTS_MAX: usize = 64;
 /// The loop checks deadlines at least this often. While too many messages wait for the disk, new
 /// requests do not wake the loop, but they must still be answered in time.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -97,7 +96,7 @@ pub(crate) fn start_boxed<M: Hosted>(
     let (request_sender, requests) = bounded(settings.inputs_max);
     let (local_read_sender, local_reads) = bounded(settings.inputs_max);
     let (wake, woken) = bounded(1);
-    let (state_request_sender, state_requests) = bounded(STATE_REQUESTS_MAX);
+    let publish_state = StatePublisher::new();
     let (hand_over_sender, hand_overs) = bounded(1);
     let (stop, stopping) = bounded(1);
     let (publish, status) = watch::channel(Status::default());
@@ -111,7 +110,7 @@ pub(crate) fn start_boxed<M: Hosted>(
         requests: request_sender,
         local_reads: local_read_sender,
         wake,
-        state_requests: state_request_sender,
+        states: publish_state.channel.clone(),
         hand_overs: hand_over_sender,
         stop,
         clients: clients.clone(),
@@ -142,10 +141,10 @@ pub(crate) fn start_boxed<M: Hosted>(
             requests,
             local_reads,
             woken,
-            state_requests,
             hand_overs,
             stopping,
             publish,
+            publish_state,
             publish_common,
             publish_permissions,
             publish_view,
@@ -243,10 +242,10 @@ struct ActorThread<M: Hosted> {
     /// Taken even when the driver admits no further request.
     local_reads: Receiver<NumberedRequest<M>>,
     woken: Receiver<()>,
-    state_requests: Receiver<StateRequest<M>>,
     hand_overs: Receiver<Option<Id>>,
     stopping: Receiver<()>,
     publish: watch::Sender<Status>,
+    publish_state: StatePublisher<M>,
     publish_common: watch::Sender<Common>,
     publish_permissions: watch::Sender<Option<PermissionsRecord>>,
     publish_view: watch::Sender<View>,
@@ -274,9 +273,6 @@ impl<M: Hosted> ActorThread<M> {
             }
             if self.stopping.try_recv().is_ok() {
                 return self.finish();
-            }
-            while let Ok(state_request) = self.state_requests.try_recv() {
-                self.send_state(state_request);
             }
             while let Ok(to) = self.hand_overs.try_recv() {
                 self.driver.hand_over(to, now());
@@ -349,12 +345,10 @@ impl<M: Hosted> ActorThread<M> {
         self.driver.take_report(report, now())
     }
 
-    fn send_state(&self, state_request: StateRequest<M>) {
-        let _ = state_request.send(self.driver.applied().clone());
-    }
-
     /// Gives the disk thread its next order, if it is idle and there is one.
     fn order_disk(&mut self) {
+        // The state comes first: whoever sees an answer or a status may ask for it at once.
+        self.publish_state.update(self.driver.applied());
         if self.driver.take_progress() {
             self.publish_progress();
         }
@@ -403,9 +397,7 @@ impl<M: Hosted> ActorThread<M> {
                 self.take_delivered(delivered);
             },
             recv(woken) -> _ => {}
-            recv(self.state_requests) -> state_request => if let Ok(state_request) = state_request {
-                self.send_state(state_request);
-            },
+            recv(self.publish_state.wanted) -> _ => {}
             recv(self.hand_overs) -> to => if let Ok(to) = to {
                 self.driver.hand_over(to, now());
             },
