@@ -8,13 +8,13 @@
 //! compiled again in each binary that awaits it.
 
 use crate::api::http;
-use crate::service::{About, Node, Service, first_token};
+use crate::service::{About, Link, Service};
 use futures_util::future::BoxFuture;
 use metrics_exporter_prometheus::PrometheusHandle;
 use paxos_model::mvcc::Mvcc;
 use paxos_runtime::addresses::NodeSockets;
 pub use paxos_runtime::addresses::sockets::Sockets;
-use paxos_runtime::cluster::{Member, leases};
+use paxos_runtime::cluster::Member;
 use paxos_runtime::config::{Config, NodeConfig, TlsMode};
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::node::{Ended, NodeHandle, Status};
@@ -151,7 +151,7 @@ impl Server {
         trace: Option<Trace<M>>,
     ) -> Result<Server, String>
     where
-        Node: From<NodeHandle<M>>,
+        Link: From<NodeHandle<M>>,
     {
         let about = About {
             node: identity.number,
@@ -168,25 +168,8 @@ impl Server {
         if about.members.is_empty() {
             running.spawn(warn_if_unknown(running.pins.clone(), about.node));
         }
-        let (node, (stop, stopped)) = (Node::from(running.node.clone()), watch::channel(false));
-        let service = Service::of_node(node.clone(), about, metrics, config.request_timeout_ms, stopped);
-        let mut service = service.of_running(&running);
-        service.takes_certificates =
-            config.tls.as_ref().is_some_and(|tls| tls.clients != TlsMode::Off && tls.client_ca.is_some());
-        service.is_exposed = !is_on_loopback;
-        service.progress_interval = config.watch_progress();
-        if let Node::Mvcc(node) = node {
-            running.spawn(leases::run(
-                node,
-                service.lease_timers.clone(),
-                config.limits(),
-                (config.store_max_mib as u64) << 20,
-            ));
-        }
-        running.spawn(first_token::run(service.clone()));
-        if !is_on_loopback {
-            running.spawn(service.clone().warn_if_open());
-        }
+        let (stop, stopped) = watch::channel(false);
+        let service = Service::start(&mut running, (config, !is_on_loopback), about, metrics, stopped);
         let is_encrypted = config.tls.as_ref().is_some_and(|tls| tls.clients == TlsMode::Required);
         let scheme = if is_encrypted { "https" } else { "http" };
         let http = tokio::spawn(http::serve(service, clients, config.connections_max));

@@ -1,81 +1,64 @@
 //! What the key-value store does for its clients, whichever API they use: reads, writes, watches,
 //! sessions, users, backups and administration.
 //!
-//! Each operation is a method of [`Service`]. It takes a [`Context`] with the caller and the
-//! deadline, and returns a typed result or an [`Error`]. Parsing requests and writing responses is
-//! left to [`crate::api`]; running the replica to `paxos-runtime`.
+//! [`Service`] has a part for each topic, and each operation is a method of one part. It takes a
+//! [`Context`] with the caller and the deadline, and returns a typed result or an [`Error`]. Parsing
+//! requests and writing responses is left to [`crate::api`]; running the replica to `paxos-runtime`.
+//!
+//! Each module imports only those above it:
+//!
+//! | module | its job |
+//! |---|---|
+//! | [`request`] | callers, arguments, results and errors |
+//! | [`node`] | submits to the node loop, passes read barriers, and gets applied states |
+//! | [`auth`] | authorizes callers, and writes the audit trail |
+//! | [`legacy`] | feature levels 0 and 1 |
+//! | [`level`] | the one entry into `legacy`, which every request passes |
+//! | [`store`] | keys, ranges, transactions, leases and sessions |
+//! | [`watch`] | watches, and reads that wait for a change |
+//! | [`backup`] | backups and restores |
+//! | [`admin`] | settings, members and users |
+//! | [`monitor`] | readiness, status, metrics and diagnosis |
+//! | [`assembly`] | builds the parts |
 //!
 //! # Invariants
 //!
-//! - Every method that takes a `Context` authorizes its caller, so no API can forget to.
+//! - Every operation of a part authorizes its caller, so no API can forget to.
 //! - What a caller is shown is authorized against the applied state that it is taken from.
 //! - An operation ends as done, as refused (it will never be done), or as unknown. The variant of
 //!   the `Error` says which.
+//! - The code is written for the newest feature level. Only `level` and `legacy` know of others.
 
-mod at_revision;
-mod audit;
-mod auth_cache;
-mod authorization;
+mod admin;
+mod assembly;
+mod auth;
 mod backup;
-pub mod backup_format;
-mod caller;
-mod calls;
-pub mod checked_build;
-mod checksum;
-mod cluster;
-mod context;
-mod deduplication;
-#[doc(hidden)]
-pub mod diagnosis;
-mod error;
-pub mod first_token;
-mod idempotency;
-pub mod join_command;
-mod key;
-mod leases;
-mod members;
+mod legacy;
+mod level;
+mod monitor;
 mod node;
-mod ranges;
-mod reads;
-mod restore;
-mod restore_released;
-mod session_name;
-mod sessions;
-mod state;
-mod status;
-mod streams;
-mod submit;
-mod summary;
-mod survey;
+mod request;
+mod store;
 #[cfg(test)]
 mod tests;
-mod transactions;
-mod users;
-mod users_released;
-mod watch_group;
-mod watches;
-mod writes;
-mod writes_released;
+mod watch;
 
-pub(crate) use at_revision::AtRevision;
-pub(crate) use backup::BackupFormat;
-pub(crate) use caller::{Caller, Credentials, Identity};
-pub(crate) use cluster::ClusterSettings;
-pub(crate) use context::{Consistency, Context, InSession};
-pub(crate) use error::{Error, Rejection, Unavailable, Unknown};
-pub(crate) use idempotency::IdempotencyKey;
-pub(crate) use key::Key;
-pub(crate) use members::{Changed, How, ListedMember, NewMember, Standing};
-pub(crate) use node::Node;
+pub(crate) use admin::{Changed, ClusterSettings, How, ListedMember, NewMember, SetUser, Standing, Token};
+pub use admin::{first_token, join_command};
+pub use assembly::Service;
+pub use backup::format as backup_format;
+pub(crate) use backup::{BackupFormat, Restored, required_to_restore};
+pub(crate) use monitor::NodeStatus;
+pub use monitor::{checked_build, diagnosis};
+pub use node::About;
+pub(crate) use node::Link;
 pub(crate) use paxos_model::mvcc::Required;
-pub(crate) use ranges::HISTORY_MIB;
-pub(crate) use reads::Found;
+pub(crate) use paxos_runtime::node::Consistency;
+pub(crate) use request::{
+    Answered, AtRevision, Caller, Condition, Context, Credentials, Error, IdempotencyKey, Identity, InSession, Key,
+    Progress, Rejection, Unavailable, Unknown, Write,
+};
 #[cfg(test)]
-pub(crate) use reads::KEYS_PER_PAGE;
-pub(crate) use restore::{Restored, required_to_restore};
-pub use state::{About, Service};
-pub(crate) use status::NodeStatus;
-pub(crate) use streams::Watcher;
-pub(crate) use users::{Progress, SetUser, Token};
-pub(crate) use watch_group::{Polled, WatchGroup};
-pub(crate) use writes::{Answered, Condition, Write};
+pub(crate) use store::KEYS_PER_PAGE;
+pub(crate) use store::{Found, HISTORY_MIB};
+pub(crate) use watch::{Polled, WatchGroup, Watcher};

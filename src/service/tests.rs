@@ -1,5 +1,6 @@
 //! The service authorizes by itself, without any API in front of it.
 
+use super::node::{Deployment, Node};
 use super::*;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -10,6 +11,7 @@ use paxos_model::replica::Options;
 use paxos_model::replica::configuration::{Configuration, Role};
 use paxos_model::replica::message::Act;
 use paxos_runtime::MessageOf;
+use paxos_runtime::cluster::leases::Timers;
 use paxos_runtime::machine::users::hash;
 use paxos_runtime::node::{self, NodeHandle, Peers, Settings};
 use paxos_runtime::storage::memory::MemoryStore;
@@ -26,17 +28,20 @@ impl Peers<Mvcc> for NoPeers {
     fn send(&self, _: Id, _: MessageOf<Mvcc>) {}
 }
 
-/// The service of a cluster of one node, at feature level 0.
-fn service() -> (Service, NodeHandle<Mvcc>, watch::Sender<bool>) {
+/// A cluster of one node, at feature level 0.
+fn start() -> NodeHandle<Mvcc> {
     let (configuration, options) = (Configuration::of_voters(1), Options::default());
     let settings = Settings { id: Id::from(0), configuration, options, inputs_max: 64 };
-    let (node, _) = node::start(settings, MemoryStore::of_machine("c", 0), Arc::new(NoPeers), None).expect("it starts");
+    node::start(settings, MemoryStore::of_machine("c", 0), Arc::new(NoPeers), None).expect("it starts").0
+}
+
+/// The service of that node, and the sender that would stop it.
+fn service_of(link: Link) -> (Service, watch::Sender<bool>) {
     let started = Instant::now().into_std();
     let about = About { node: 0, cluster: "c".into(), store: "s".into(), members: vec![], data: "/".into(), started };
     let (stop, stopped) = watch::channel(false);
-    let service =
-        Service::of_node(node.clone().into(), about, PrometheusBuilder::new().build_recorder().handle(), 1000, stopped);
-    (Service { auth: Some(Arc::default()), ..service }, node, stop)
+    let node = Node::new(link, about, Deployment { authorizes: true, ..Deployment::default() }, stopped);
+    (Service::of_node(node, Timers::default(), PrometheusBuilder::new().build_recorder().handle(), 1000), stop)
 }
 
 fn context(caller: &Caller) -> Context<'_> {
@@ -44,9 +49,9 @@ fn context(caller: &Caller) -> Context<'_> {
 }
 
 async fn raise(service: &Service, level: u32) {
-    let settings = paxos_model::replica::settings::Settings { level, ..(*service.file).clone() };
+    let settings = paxos_model::replica::settings::Settings { level, ..(*service.node.deployment.file).clone() };
     let deadline = Instant::now() + Duration::from_secs(60);
-    service.act_in_temporary_session(deadline, Act::RaiseLevel(settings.into())).await.expect("it is raised");
+    service.node.act_in_temporary_session(deadline, Act::RaiseLevel(settings.into())).await.expect("it is raised");
 }
 
 /// The error of each operation, or `None` if it succeeds. Readiness is left out: it needs no token.
@@ -65,39 +70,39 @@ async fn errors(service: &Service, context: &Context<'_>) -> Vec<(&'static str, 
     let new = NewMember { rpc: String::new(), http: None, role: None, replaces: None };
     let settings = BTreeMap::new();
     let operations: Vec<(&str, BoxFuture<'_, Option<Error>>)> = vec![
-        ("get", service.get(context, &key, local).map(Result::err).boxed()),
-        ("wait_for_change", service.wait_for_change(context, &key, 0, local).map(Result::err).boxed()),
-        ("list", service.list(context, (b"", b""), 1, local, |_| ()).map(Result::err).boxed()),
-        ("write", service.write(context, write).map(Result::err).boxed()),
-        ("call", service.call(context, Request::Revoke(1), None).map(Result::err).boxed()),
-        ("ask", service.ask(context, Read::Range(Range::of(KeyRange::all())), local).map(Result::err).boxed()),
-        ("enforce_permissions", service.enforce_permissions(context, false).map(Result::err).boxed()),
-        ("open_session", service.open_session(context).map(Result::err).boxed()),
-        ("end_session", service.end_session(context, &session).map(Result::err).boxed()),
-        ("backup", service.backup(context, BackupFormat::Keys).map(Result::err).boxed()),
-        ("backup of format 2", service.backup(context, BackupFormat::Whole).map(Result::err).boxed()),
-        ("begin_restore", service.begin_restore(context, 1).map(Result::err).boxed()),
-        ("restore_leases", service.restore_leases(context, vec![]).map(Result::err).boxed()),
-        ("restore_records", service.restore_records(context, vec![]).map(Result::err).boxed()),
-        ("end_restore", service.end_restore(context, vec![], false).map(Result::err).boxed()),
-        ("restore_entries", service.restore_entries(context, &entries).map(Result::err).boxed()),
-        ("restore_floor", service.restore_floor(context, 1).map(Result::err).boxed()),
-        ("status", service.status(context, true).map(Result::err).boxed()),
-        ("diagnosis", service.diagnose(context, |_| Default::default()).map(Result::err).boxed()),
-        ("metrics", service.metrics(context).map(Result::err).boxed()),
-        ("settings", service.settings(context).map(Result::err).boxed()),
-        ("change_settings", service.change_settings(context, &settings).map(Result::err).boxed()),
-        ("upgrade", service.upgrade(context).map(Result::err).boxed()),
-        ("move_leader", service.move_leader(context, None).map(Result::err).boxed()),
-        ("members", service.members(context, false).map(Result::err).boxed()),
-        ("add_member", service.add_member(context, new, how).map(Result::err).boxed()),
-        ("set_role", service.set_role(context, 0, Role::Learner, how).map(Result::err).boxed()),
-        ("set_addresses", service.set_addresses(context, 0, (None, None), how).map(Result::err).boxed()),
-        ("remove_member", service.remove_member(context, 0, how).map(Result::err).boxed()),
-        ("users", service.users(context).map(Result::err).boxed()),
-        ("set_user", service.set_user(context, "x", Some(vec![]), Token::Keep).map(Result::err).boxed()),
-        ("remove_user", service.remove_user(context, "admin").map(Result::err).boxed()),
-        ("remove_all_users", service.remove_all_users(context).map(Result::err).boxed()),
+        ("get", service.store.get(context, &key, local).map(Result::err).boxed()),
+        ("wait_for_change", service.watches.wait_for_change(context, &key, 0, local).map(Result::err).boxed()),
+        ("list", service.store.list(context, (b"", b""), 1, local, |_| ()).map(Result::err).boxed()),
+        ("write", service.store.write(context, write).map(Result::err).boxed()),
+        ("call", service.store.call(context, Request::Revoke(1), None).map(Result::err).boxed()),
+        ("ask", service.store.ask(context, Read::Range(Range::of(KeyRange::all())), local).map(Result::err).boxed()),
+        ("enforce_permissions", service.users.enforce_permissions(context, false).map(Result::err).boxed()),
+        ("open_session", service.store.open_session(context).map(Result::err).boxed()),
+        ("end_session", service.store.end_session(context, &session).map(Result::err).boxed()),
+        ("backup", service.backups.backup(context, BackupFormat::Keys).map(Result::err).boxed()),
+        ("backup of format 2", service.backups.backup(context, BackupFormat::Whole).map(Result::err).boxed()),
+        ("begin_restore", service.backups.begin_restore(context, 1).map(Result::err).boxed()),
+        ("restore_leases", service.backups.restore_leases(context, vec![]).map(Result::err).boxed()),
+        ("restore_records", service.backups.restore_records(context, vec![]).map(Result::err).boxed()),
+        ("end_restore", service.backups.end_restore(context, vec![], false).map(Result::err).boxed()),
+        ("restore_entries", service.backups.restore_entries(context, &entries).map(Result::err).boxed()),
+        ("restore_floor", service.backups.restore_floor(context, 1).map(Result::err).boxed()),
+        ("status", service.monitor.status(context, true).map(Result::err).boxed()),
+        ("diagnosis", service.monitor.diagnose(context, |_| Default::default()).map(Result::err).boxed()),
+        ("metrics", service.monitor.metrics(context).map(Result::err).boxed()),
+        ("settings", service.cluster.settings(context).map(Result::err).boxed()),
+        ("change_settings", service.cluster.change_settings(context, &settings).map(Result::err).boxed()),
+        ("upgrade", service.cluster.upgrade(context).map(Result::err).boxed()),
+        ("move_leader", service.cluster.move_leader(context, None).map(Result::err).boxed()),
+        ("members", service.cluster.members(context, false).map(Result::err).boxed()),
+        ("add_member", service.cluster.add_member(context, new, how).map(Result::err).boxed()),
+        ("set_role", service.cluster.set_role(context, 0, Role::Learner, how).map(Result::err).boxed()),
+        ("set_addresses", service.cluster.set_addresses(context, 0, (None, None), how).map(Result::err).boxed()),
+        ("remove_member", service.cluster.remove_member(context, 0, how).map(Result::err).boxed()),
+        ("users", service.users.users(context).map(Result::err).boxed()),
+        ("set_user", service.users.set_user(context, "x", Some(vec![]), Token::Keep).map(Result::err).boxed()),
+        ("remove_user", service.users.remove_user(context, "admin").map(Result::err).boxed()),
+        ("remove_all_users", service.users.remove_all_users(context).map(Result::err).boxed()),
     ];
     let mut errors = Vec::new();
     for (name, operation) in operations {
@@ -108,16 +113,17 @@ async fn errors(service: &Service, context: &Context<'_>) -> Vec<(&'static str, 
 
 #[tokio::test]
 async fn every_operation_refuses_a_caller_without_credentials_or_permission() {
-    let (service, node, _stop) = service();
+    let node = start();
+    let (service, _stop) = service_of(node.clone().into());
     let refusals = async {
         let (number, name, secret) = ("1".into(), "admin".into(), "s".into());
         let first = FirstToken { node: 0, number, name, hash: hash("secret").into(), secret, enforce: true };
-        while service.add_first_token(first.clone()).await.is_err() {}
+        while service.gate.add_first_token(first.clone()).await.is_err() {}
         let admin = Caller::new(Credentials::Token("secret".into()));
-        let guest = service.set_user(&context(&admin), "guest", Some(vec![]), Token::New).await.expect("a user");
+        let guest = service.users.set_user(&context(&admin), "guest", Some(vec![]), Token::New).await.expect("a user");
         for level in 1..=mvcc::LEVEL {
             raise(&service, level).await;
-            assert_eq!(service.require_revisions(&context(&admin)).await.is_ok(), level == mvcc::LEVEL);
+            assert_eq!(service.gate.require_revisions(&context(&admin)).await.is_ok(), level == mvcc::LEVEL);
             for (credentials, expected) in [
                 (Credentials::None, Rejection::NoCredentials),
                 (Credentials::Token("wrong".into()), Rejection::UnknownCaller),
@@ -130,7 +136,10 @@ async fn every_operation_refuses_a_caller_without_credentials_or_permission() {
                         "{level} {name}: {error:?}"
                     );
                 }
-                assert_eq!(service.ready(&context(&caller)).await.is_ok(), expected != Rejection::UnknownCaller);
+                assert_eq!(
+                    service.monitor.ready(&context(&caller)).await.is_ok(),
+                    expected != Rejection::UnknownCaller
+                );
             }
         }
     };
@@ -142,8 +151,11 @@ async fn every_operation_refuses_a_caller_without_credentials_or_permission() {
 
 #[tokio::test]
 async fn a_node_that_has_not_seen_the_raise_submits_again_in_the_new_form() {
-    let (service, node, _stop) = service();
-    let late = Service { status: watch::channel(node::Status::default()).1, ..service.clone() };
+    let node = start();
+    let (service, _stop) = service_of(node.clone().into());
+    let mut link = Link::from(node.clone());
+    link.status = watch::channel(node::Status::default()).1;
+    let (late, _stop_late) = service_of(link);
     let (caller, key) = (Caller::new(Credentials::None), Key::new("k").expect("a key"));
     let write = |text: Option<&'static str>, condition| {
         let idempotency_key = text.map(|text| IdempotencyKey { text, condition: Vec::new() });
@@ -153,25 +165,26 @@ async fn a_node_that_has_not_seen_the_raise_submits_again_in_the_new_form() {
     let writes = async {
         let plain = context(&caller);
         raise(&service, 1).await;
-        assert_eq!(ver(service.write(&plain, write(Some("before"), None)).await), 1);
+        assert_eq!(ver(service.store.write(&plain, write(Some("before"), None)).await), 1);
         raise(&service, 2).await;
-        assert_eq!(ver(late.write(&plain, write(Some("before"), None)).await), 1);
-        assert_eq!(ver(late.write(&plain, write(None, None)).await), 2);
+        assert_eq!(ver(late.store.write(&plain, write(Some("before"), None)).await), 1);
+        assert_eq!(ver(late.store.write(&plain, write(None, None)).await), 2);
         let condition = Condition { one_of: Some(mvcc::Versions::Listed(vec![2])), none_of: None };
-        assert_eq!(ver(late.write(&plain, write(None, Some(condition))).await), 3);
-        let name = service.open_session(&plain).await.expect("a session");
+        assert_eq!(ver(late.store.write(&plain, write(None, Some(condition))).await), 3);
+        let name = service.store.open_session(&plain).await.expect("a session");
         let in_session = Context { session: Some(InSession { name, sequence: 1 }), ..context(&caller) };
         for node in [&late, &service, &late] {
-            assert_eq!(ver(node.write(&in_session, write(None, None)).await), 4);
+            assert_eq!(ver(node.store.write(&in_session, write(None, None)).await), 4);
         }
         for node in [&late, &service, &late] {
-            assert_eq!(ver(node.write(&plain, write(Some("after"), None)).await), 5);
+            assert_eq!(ver(node.store.write(&plain, write(Some("after"), None)).await), 5);
         }
-        let found = late.get(&plain, &key, Consistency::Local).await.expect("it is read");
+        let found = late.store.get(&plain, &key, Consistency::Local).await.expect("it is read");
         assert_eq!((found.record.ver, found.revision), (5, Some(5)));
     };
     tokio::select! {
         () = writes => node.stop(),
+        () = late.run() => unreachable!("it never returns"),
         () = service.run() => unreachable!("it never returns"),
     }
 }

@@ -1,7 +1,9 @@
 //! Imports point one way: `api` → `service` → `paxos-runtime` → `paxos-model`. Cargo enforces
-//! that between crates; these tests do it within the crate `paxos`.
+//! that between crates; these tests do it within the crate `paxos`. They also keep feature levels 0
+//! and 1 in `src/service/legacy/`, behind one entry.
 
 use paxos_harness::programs::workspace;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -46,5 +48,134 @@ fn every_source_is_an_entry_point_or_in_a_layer() {
     for file in files(&source) {
         let mut known = LAYERS.iter().map(|(layer, ..)| *layer).chain(entry_points);
         assert!(known.any(|place| file.starts_with(source.join(place))), "{}", file.display());
+    }
+}
+
+/// The one file that may call `legacy`, and ask for the feature level.
+const ENTRY: &str = "service/level.rs";
+
+/// Code that tells feature levels apart, or that only levels 0 and 1 need. White space is left out.
+const LEVEL_CODE: [&str; 20] = [
+    "legacy",
+    "Legacy",
+    "released",
+    "has_revisions",
+    "LEVEL",
+    "Outdated",
+    "USERS_KEY",
+    "Query::Get",
+    "Query::Keys",
+    "Command::Write",
+    "Command::RaiseFloor",
+    "Reply::Written",
+    "Error::LevelTooLow",
+    ".level()",
+    // The settings are `None` at level 0.
+    ".settings.is_",
+    ".settings.as_",
+    ".settings.map",
+    ".settings.ok_or",
+    ".settings.unwrap",
+    ".settingselse",
+];
+
+/// Lines that have such code, and don't depend on the level: each with its file and its beginning.
+const NO_BRANCH: [(&str, &str); 3] = [
+    ("service/mod.rs", "mod legacy;"),
+    ("service/request/error.rs", "mvcc::Error::LevelTooLow => Rejection::LevelTooLow"),
+    ("service/admin/members.rs", "let settings = common.settings.as_ref().unwrap_or(&before)"),
+];
+
+/// The sources below `folder` of `src/`, by their paths from there, without comments and tests.
+fn sources(folder: &str) -> BTreeMap<String, String> {
+    let source = workspace().join("src");
+    let is_code = |file: &PathBuf| file.extension().is_some_and(|it| it == "rs") && !file.ends_with("tests.rs");
+    let read = |file: PathBuf| {
+        let text = fs::read_to_string(&file).expect("a source");
+        let lines = text.lines().take_while(|line| *line != "mod tests {");
+        let code: Vec<&str> = lines.filter(|line| !line.trim_start().starts_with("//")).collect();
+        (file.strip_prefix(&source).expect("it is in src").display().to_string(), code.join("\n"))
+    };
+    files(&source.join(folder)).into_iter().filter(is_code).map(read).collect()
+}
+
+/// The first piece of `code` that depends on the feature level.
+fn level_code_in(code: &str) -> Option<String> {
+    let code: String = code.split_whitespace().collect();
+    let comparisons = ["==", "!=", "<", "<=", ">", ">="].into_iter().flat_map(|operator| {
+        (0..10).flat_map(move |number| [format!("level{operator}{number}"), format!("{number}{operator}level")])
+    });
+    LEVEL_CODE.map(String::from).into_iter().chain(comparisons).find(|piece| code.contains(piece))
+}
+
+#[test]
+fn only_the_legacy_folder_and_its_entry_depend_on_the_feature_level() {
+    for branch in ["if status.level >= 2 {", "store\n.released()", "use super::legacy;", "log.settings.is_none()"] {
+        assert!(level_code_in(branch).is_some(), "{branch}");
+    }
+    let mut all = sources("service");
+    all.extend(sources("api"));
+    assert!(all.remove(ENTRY).is_some_and(|entry| entry.contains("legacy::")));
+    for (file, line) in NO_BRANCH {
+        let code = all.get_mut(file).expect("the file of an exception");
+        assert!(code.contains(line), "{file} does not need the exception {line:?}");
+        *code = code.replacen(line, "", 1);
+    }
+    for (file, code) in all.iter().filter(|(file, _)| !file.starts_with("service/legacy/")) {
+        assert_eq!(level_code_in(code), None, "src/{file}: move this behind src/{ENTRY}");
+    }
+}
+
+/// A module of the service, as the names on its path. The service itself has none.
+type Module<'a> = Vec<&'a str>;
+
+/// A cycle of imports among the modules of `sources`. A module imports its children. Modules that
+/// are deeper than `depth` count as their ancestor.
+fn import_cycle(sources: &BTreeMap<String, String>, depth: usize) -> Option<Vec<String>> {
+    fn module_of(file: &str) -> Module<'_> {
+        file.trim_end_matches(".rs").split('/').skip(1).filter(|name| *name != "mod").collect()
+    }
+    let modules: BTreeSet<Module> = sources.keys().map(|file| module_of(file)).collect();
+    let name = |module: &[&str]| module[..module.len().min(depth)].join("::");
+    let mut imports: BTreeSet<(String, String)> = BTreeSet::new();
+    for (file, code) in sources {
+        let module = module_of(file);
+        let parent = &module[..module.len().saturating_sub(1)];
+        imports.insert((name(parent), name(&module)));
+        for (prefix, base) in [("super::", parent), ("crate::service::", &[])] {
+            for rest in code.split(prefix).skip(1) {
+                let path = rest.split(|c: char| !(c.is_alphanumeric() || "_:".contains(c))).next().unwrap_or_default();
+                let mut target: Module = base.iter().copied().chain(path.split("::")).collect();
+                while !target.is_empty() && !modules.contains(&target) {
+                    target.pop();
+                }
+                imports.insert((name(&module), name(&target)));
+            }
+        }
+    }
+    imports.retain(|(from, to)| from != to);
+    // An import is on no cycle if its source is not imported, or if its target imports nothing.
+    loop {
+        let before = imports.clone();
+        imports.retain(|(from, to)| before.iter().any(|it| it.1 == *from) && before.iter().any(|it| it.0 == *to));
+        if imports == before {
+            return (!imports.is_empty()).then(|| imports.iter().map(|(from, to)| format!("{from} -> {to}")).collect());
+        }
+    }
+}
+
+#[test]
+fn the_modules_of_the_service_import_each_other_in_no_cycle() {
+    let service = sources("service");
+    // The folders, and then the files in them.
+    for depth in [1, 2] {
+        assert_eq!(import_cycle(&service, depth), None);
+    }
+    for (import, depth) in
+        [("super::context::Context", 2), ("crate::service::store::Store", 1), ("crate::service::Service", 1)]
+    {
+        let mut changed = service.clone();
+        *changed.get_mut("service/request/error.rs").expect("a source") += &format!("\nuse {import};");
+        assert!(import_cycle(&changed, depth).is_some(), "{import} closes a cycle");
     }
 }

@@ -37,20 +37,22 @@ pub const RESTORE_MAX: usize = 32;
 /// The longest time that a request may take, in milliseconds.
 pub const TIMEOUT_MS_MAX: u32 = 600_000;
 
-/// The state machine that the programs replicate. [`machine`] says how a node runs another one.
+/// [`Kv`], the key-value store of feature levels 0 and 1, and the default of this crate's type
+/// parameters. The binaries replicate [`Mvcc`](paxos_model::mvcc::Mvcc), which must be named.
+/// [`machine`] says how a node runs a machine of your own.
 pub type Machine = Kv;
-/// A command of the state machine.
+/// A command of [`Kv`].
 pub type Command = paxos_model::kv::Command;
-/// The state that a replica saves.
-pub type Stored = StoredOf<Machine>;
+/// The state that a replica of [`Kv`] saves.
+pub type Stored = StoredOf<Kv>;
 /// The state that a replica of machine `M` saves.
 pub type StoredOf<M> = Arc<paxos_model::replica::durable::Durable<M>>;
-/// A message between replicas, or between a replica and its clients.
-pub type Msg = MessageOf<Machine>;
-/// An operation that a client asks for.
-pub type Request = RequestOf<Machine>;
+/// A message between replicas of [`Kv`], or between such a replica and its clients.
+pub type Msg = MessageOf<Kv>;
+/// An operation that a client of [`Kv`] asks for.
+pub type Request = RequestOf<Kv>;
 /// An operation that a client of machine `M` asks for.
 pub type RequestOf<M> =
     paxos_model::replica::message::Request<<M as StateMachine>::Command, <M as StateMachine>::Query>;
-/// How a client's request ended.
-pub type Outcome = OutcomeOf<Machine>;
+/// How a request to [`Kv`] ended.
+pub type Outcome = OutcomeOf<Kv>;

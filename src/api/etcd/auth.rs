@@ -6,7 +6,7 @@ use super::messages::{AuthStatusResponse, AuthenticateRequest, AuthenticateRespo
 use super::status::{Code, Status, WRONG_PASSWORD};
 
 pub(super) async fn authenticate(call: &Call, request: AuthenticateRequest) -> Result<AuthenticateResponse, Status> {
-    let known = call.service().is_token_of(&call.context(), &request.name, &request.password).await?;
+    let known = call.service().users.is_token_of(&call.context(), &request.name, &request.password).await?;
     match known.value {
         Some(true) => Ok(AuthenticateResponse { header: call.header(known.revision), token: request.password }),
         Some(false) => Err(WRONG_PASSWORD),
@@ -15,7 +15,7 @@ pub(super) async fn authenticate(call: &Call, request: AuthenticateRequest) -> R
 }
 
 pub(super) async fn status(call: &Call, _: Empty) -> Result<AuthStatusResponse, Status> {
-    let summary = call.service().summary(&call.context()).await?;
+    let summary = call.service().monitor.summary(&call.context()).await?;
     let (enabled, auth_revision) = (summary.users.are_enforced(), summary.users.version().max(1));
     Ok(AuthStatusResponse { header: call.header(summary.revision), enabled, auth_revision })
 }

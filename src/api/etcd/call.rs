@@ -143,8 +143,8 @@ impl Call {
 
     pub(super) fn header(&self, revision: Revision) -> Option<Header> {
         let service = self.service();
-        let (cluster_id, member_id) = (service.cluster_id().unwrap_or(0), member_id(service.number()));
-        Some(Header { cluster_id, member_id, revision, raft_term: service.term() })
+        let (cluster_id, member_id) = (service.monitor.cluster_id().unwrap_or(0), member_id(service.monitor.number()));
+        Some(Header { cluster_id, member_id, revision, raft_term: service.leader.term() })
     }
 
     pub(super) fn inbox(&self, method: &Method, source: Source) -> Inbox {
@@ -154,7 +154,7 @@ impl Call {
 
     pub(super) fn note_if_denied(&self, path: &str, error: &Status) {
         if error.is_denial() {
-            self.service().note_denied(&self.caller, path, &error.message);
+            self.service().audit.note_denied(&self.caller, path, &error.message);
         }
     }
 
@@ -180,7 +180,7 @@ impl Call {
             if method.shape == Shape::Unary {
                 let time = begun.elapsed();
                 SECONDS.record(time);
-                self.service().count_request(result.as_ref().map_or_else(Status::outcome, |()| "done"), time);
+                self.service().monitor.count_request(result.as_ref().map_or_else(Status::outcome, |()| "done"), time);
             }
         }
         outbox.finish(result).await;
@@ -189,12 +189,12 @@ impl Call {
 
     async fn answer(&self, method: &Method, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
         let _permit = self.api.calls.try_acquire().map_err(|_| TOO_MANY_REQUESTS)?;
-        if self.needs_leader && !self.service().knows_leader() {
-            if self.service().has_known_leader() {
+        if self.needs_leader && !self.service().leader.knows_leader() {
+            if self.service().leader.has_known_leader() {
                 return Err(NO_LEADER);
             }
             // etcd serves nobody before its first election, so watches outlast a restart there.
-            Box::pin(timeout_at(self.context().deadline, self.service().led())).await.map_err(|_| STARTING)?;
+            Box::pin(timeout_at(self.context().deadline, self.service().leader.led())).await.map_err(|_| STARTING)?;
         }
         let answered = (method.handler)(self, inbox, outbox);
         if method.shape == Shape::Unary {
@@ -207,8 +207,8 @@ impl Call {
 
     /// The result of a call that may take any time, unless something ends it early.
     async fn until_ended(&self, answered: impl Future<Output = Result<(), Status>>) -> Result<(), Status> {
-        let mut stop = self.service().stop.clone();
-        let leaderless = self.needs_leader.then(|| self.service().leaderless_for(LEADERLESS_MAX));
+        let mut stop = self.service().stop().clone();
+        let leaderless = self.needs_leader.then(|| self.service().leader.leaderless_for(LEADERLESS_MAX));
         tokio::select! {
             result = answered => match result {
                 // Go clients give up a watch after this text, and resume it after any other.

@@ -11,7 +11,7 @@ use paxos_runtime::config::check_address;
 
 /// The members, without those that are leaving.
 pub(super) async fn members(call: &Call, consistency: Consistency) -> Result<Vec<ListedMember>, Status> {
-    let mut members = call.service().members_for_clients(&call.context(), consistency).await?;
+    let mut members = call.service().cluster.members_for_clients(&call.context(), consistency).await?;
     members.retain(|member| member.standing != Standing::Leaving);
     Ok(members)
 }
@@ -64,7 +64,7 @@ pub(super) async fn add(call: &Call, request: MemberAddRequest) -> Result<Member
         return Err(Code::FailedPrecondition.of("etcdserver: Peer URLs already exists"));
     }
     let new = NewMember { rpc, http: None, role: request.is_learner.then_some(Role::Learner), replaces: None };
-    let added = call.service().add_member(&call.context(), new, How::default()).await?;
+    let added = call.service().cluster.add_member(&call.context(), new, How::default()).await?;
     if let Some(command) = added.command {
         tracing::info!("a member was added through etcd's API. This starts it: {command}");
     }
@@ -75,13 +75,13 @@ pub(super) async fn add(call: &Call, request: MemberAddRequest) -> Result<Member
 
 pub(super) async fn remove(call: &Call, request: MemberRequest) -> Result<MemberListResponse, Status> {
     let node = find(call, request.id).await?.node;
-    call.service().remove_member(&call.context(), node, How::default()).await?;
+    call.service().cluster.remove_member(&call.context(), node, How::default()).await?;
     Ok(changed(call).await)
 }
 
 pub(super) async fn update(call: &Call, request: MemberRequest) -> Result<MemberListResponse, Status> {
     let (rpc, node) = (address(&request.peer_urls)?, find(call, request.id).await?.node);
-    call.service().set_addresses(&call.context(), node, (Some(rpc), None), How::default()).await?;
+    call.service().cluster.set_addresses(&call.context(), node, (Some(rpc), None), How::default()).await?;
     Ok(changed(call).await)
 }
 
@@ -94,6 +94,6 @@ pub(super) async fn promote(call: &Call, request: MemberRequest) -> Result<Membe
         let text = "etcdserver: can only promote a learner member which is in sync with leader";
         return Err(Code::FailedPrecondition.of(text));
     }
-    call.service().set_role(&call.context(), member.node, Role::Voter, How::default()).await?;
+    call.service().cluster.set_role(&call.context(), member.node, Role::Voter, How::default()).await?;
     Ok(changed(call).await)
 }

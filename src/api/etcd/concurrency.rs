@@ -55,7 +55,7 @@ fn last_found(mut response: mvcc::TxnResponse) -> Option<Record> {
 
 /// Waits until one of `keys` changes after `revision`, or a compaction hides whether one has.
 async fn until_changed(call: &Call, keys: KeyRange, revision: Revision) -> Result<(), Status> {
-    let mut group = call.service().watch_group();
+    let mut group = call.service().watches.group();
     group.add(&call.context(), keys, revision + 1, false).await?;
     match group.next().await.1 {
         Ok(_) | Err(Error::Store(mvcc::Error::Compacted(_))) => Ok(()),
@@ -89,7 +89,7 @@ where
         attempts -= 1;
         let result = attempt().await;
         let is_passing = result.as_ref().is_err_and(|error| error.code == Code::Unavailable);
-        if !is_passing || attempts == 0 || call.service().is_excluded() || *call.service().stop.borrow() {
+        if !is_passing || attempts == 0 || call.service().monitor.is_excluded() || *call.service().stop().borrow() {
             return result;
         }
         sleep(PAUSE).await;
@@ -123,7 +123,7 @@ async fn contend(call: Call, request: CampaignRequest, mut answer: oneshot::Send
 /// Puts the contender's key, and returns it. A key that exists keeps its place in the queue.
 async fn enter(call: &Call, request: &CampaignRequest) -> Result<Record, Status> {
     let lease = match request.lease {
-        0 => call.service().grant_lease(&call.context(), (0, OWN_TTL), None).await?.value.0,
+        0 => call.service().store.grant_lease(&call.context(), (0, OWN_TTL), None).await?.value.0,
         lease => lease,
     };
     let sign = if lease < 0 { "-" } else { "" };
@@ -147,6 +147,7 @@ async fn withdraw(call: &Call, name: &[u8], own: &Record) {
     let attempt = || async {
         Ok(call
             .service()
+            .store
             .transact(&call.context_without_deadline(), txn.clone(), Consistency::Linearizable, None)
             .await?)
     };
@@ -197,7 +198,7 @@ pub(super) async fn resign(call: &Call, request: ProclaimRequest) -> Result<Head
 /// The leader at `revision`, or with 0 now, and the present revision.
 async fn leader_at(call: &Call, name: &[u8], revision: Revision) -> Result<(Option<Record>, Revision), Status> {
     let first = Range { revision, ..one_of(name, SortOrder::Ascend) };
-    let mut found = call.service().range(&call.context(), first, Consistency::Linearizable).await?;
+    let mut found = call.service().store.range(&call.context(), first, Consistency::Linearizable).await?;
     Ok((found.value.records.pop(), found.revision))
 }
 
@@ -211,7 +212,7 @@ pub(super) async fn leader(call: &Call, request: LeaderRequest) -> Result<Leader
 pub(super) async fn observe(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
     let LeaderRequest { name } = inbox.only().await?;
     let (mut leader, mut revision) = leader_at(call, &name, 0).await?;
-    let mut group = call.service().watch_group();
+    let mut group = call.service().watches.group();
     group.add(&call.context(), contenders(&name), revision + 1, false).await?;
     outbox.open()?;
     let (mut events, mut shown) = (Vec::new().into_iter(), None);

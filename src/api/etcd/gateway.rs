@@ -59,7 +59,7 @@ fn method_of(api: &Api, request: &Request<Incoming>) -> Result<&'static Method, 
     if request.method() != http::Method::POST {
         return Err(Code::Unimplemented.of("Method Not Allowed"));
     }
-    let refused = refuse_foreign_page(request.headers(), || api.service.addresses());
+    let refused = refuse_foreign_page(request.headers(), || api.service.monitor.addresses());
     refused.map(|()| method).map_err(|error| Code::PermissionDenied.because(error.message))
 }
 
@@ -83,7 +83,7 @@ pub(in crate::api) async fn answer(
         Shape::Stream => (false, true),
         Shape::Endless => (true, true),
     };
-    let permit = match waits.then(|| api.service.keep_connection()).transpose() {
+    let permit = match waits.then(|| api.service.watches.keep_connection()).transpose() {
         Ok(permit) => permit,
         Err(error) => return failure(error.into(), is_stream),
     };

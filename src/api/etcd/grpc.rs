@@ -53,10 +53,10 @@ pub(in crate::api) async fn serve(api: Arc<Api>, stream: impl AsyncRead + AsyncW
     client.reconnects = client.certificate.as_ref().is_some_and(|certificate| certificate.holder().is_some());
     let refusal = refusal.map(|why| Code::Unavailable.because(why));
     // A client spreads its calls over all nodes that take its connection, and repeats no write.
-    if api.service.is_excluded() {
+    if api.service.monitor.is_excluded() {
         return;
     }
-    let mut stop = api.service.stop.clone();
+    let mut stop = api.service.stop().clone();
     let burst = Burst::default();
     let handshake = Builder::new()
         .max_concurrent_streams(STREAMS_MAX)
@@ -99,7 +99,7 @@ pub(in crate::api) async fn serve(api: Arc<Api>, stream: impl AsyncRead + AsyncW
             accepted = accept => match accepted {
                 Some(Ok((request, response))) => {
                     calls.push(answer(&api, &client, refusal.as_ref(), request, response));
-                    is_closing |= api.service.is_excluded();
+                    is_closing |= api.service.monitor.is_excluded();
                 }
                 Some(Err(error)) => return tracing::debug!(%error, "a client's connection broke off"),
                 None => return,

@@ -140,12 +140,13 @@ fn of_txn(mvcc::TxnResponse { succeeded, responses }: mvcc::TxnResponse) -> TxnR
 }
 
 pub(super) async fn range(call: &Call, request: RangeRequest) -> Result<RangeResponse, Status> {
-    let found = call.service().range(&call.context(), to_range(&request)?, consistency(request.serializable)).await?;
+    let found =
+        call.service().store.range(&call.context(), to_range(&request)?, consistency(request.serializable)).await?;
     Ok(RangeResponse { header: call.header(found.revision), ..of_range(found.value) })
 }
 
 pub(super) async fn transact(call: &Call, txn: Txn) -> Result<AtRevision<mvcc::TxnResponse>, Status> {
-    Ok(call.service().transact(&call.context(), txn, Consistency::Linearizable, None).await?)
+    Ok(call.service().store.transact(&call.context(), txn, Consistency::Linearizable, None).await?)
 }
 
 /// Does one write as a transaction.
@@ -160,7 +161,7 @@ pub(super) async fn put(call: &Call, request: PutRequest) -> Result<PutResponse,
         Ok((header, done)) => Ok(PutResponse { header, ..*done.response_put.unwrap_or_default() }),
         // If both are missing, etcd names the key in a transaction, and here the lease.
         Err(error) if error == KEY_NOT_FOUND && lease != 0 => {
-            let found = Box::pin(call.service().lease(&call.context(), lease, false, Consistency::Local)).await;
+            let found = Box::pin(call.service().store.lease(&call.context(), lease, false, Consistency::Local)).await;
             Err(if found.is_ok_and(|found| found.value.is_none()) { LEASE_NOT_FOUND } else { error })
         }
         Err(error) => Err(error),
@@ -182,11 +183,11 @@ pub(super) async fn txn(call: &Call, request: TxnRequest) -> Result<TxnResponse,
         let other = mvcc::Request::Txn(txn).validate().err().filter(|error| *error != mvcc::Error::KeyTooLong);
         return Err(other.map_or(KEY_NOT_FOUND, Status::from));
     }
-    let done = call.service().transact(&call.context(), txn, consistency, None).await?;
+    let done = call.service().store.transact(&call.context(), txn, consistency, None).await?;
     Ok(TxnResponse { header: call.header(done.revision), ..of_txn(done.value) })
 }
 
 pub(super) async fn compact(call: &Call, request: RevisionRequest) -> Result<HeaderResponse, Status> {
-    let done = call.service().compact(&call.context(), request.revision, None).await?;
+    let done = call.service().store.compact(&call.context(), request.revision, None).await?;
     Ok(HeaderResponse { header: call.header(done.revision) })
 }

@@ -14,13 +14,13 @@ use futures_util::FutureExt;
 use paxos_model::mvcc::limits::LEASE_BATCH_MAX;
 
 pub(super) async fn grant(call: &Call, request: LeaseGrantRequest) -> Result<LeaseResponse, Status> {
-    let granted = call.service().grant_lease(&call.context(), (request.id, request.ttl), None).await?;
+    let granted = call.service().store.grant_lease(&call.context(), (request.id, request.ttl), None).await?;
     let (id, ttl) = granted.value;
     Ok(LeaseResponse { header: call.header(granted.revision), id, ttl })
 }
 
 pub(super) async fn revoke(call: &Call, request: LeaseId) -> Result<HeaderResponse, Status> {
-    let done = call.service().revoke_lease(&call.context(), request.id, None).await?;
+    let done = call.service().store.revoke_lease(&call.context(), request.id, None).await?;
     Ok(HeaderResponse { header: call.header(done.revision) })
 }
 
@@ -38,7 +38,7 @@ pub(super) async fn keep_alive(call: &Call, inbox: &mut Inbox, outbox: &Outbox) 
                 None => break,
             }
         }
-        let renewed = call.service().renew_leases(&call.context(), ids.clone(), None).await?;
+        let renewed = call.service().store.renew_leases(&call.context(), ids.clone(), None).await?;
         for (id, ttl) in ids.into_iter().zip(renewed.value) {
             outbox.send(LeaseResponse { header: call.header(renewed.revision), id, ttl: ttl.unwrap_or(0) }).await?;
         }
@@ -50,7 +50,7 @@ pub(super) async fn time_to_live(
     call: &Call,
     LeaseTimeToLiveRequest { id, keys }: LeaseTimeToLiveRequest,
 ) -> Result<LeaseTimeToLiveResponse, Status> {
-    let found = call.service().lease(&call.context(), id, keys, Consistency::Linearizable).await?;
+    let found = call.service().store.lease(&call.context(), id, keys, Consistency::Linearizable).await?;
     let mut response =
         LeaseTimeToLiveResponse { header: call.header(found.revision), id, ttl: -1, ..Default::default() };
     if let Some(lease) = found.value {
@@ -63,7 +63,7 @@ pub(super) async fn time_to_live(
 }
 
 pub(super) async fn list(call: &Call, _: Empty) -> Result<LeaseLeasesResponse, Status> {
-    let found = call.service().leases(&call.context(), Consistency::Linearizable).await?;
+    let found = call.service().store.leases(&call.context(), Consistency::Linearizable).await?;
     let leases = found.value.into_iter().map(|id| LeaseId { id }).collect();
     Ok(LeaseLeasesResponse { header: call.header(found.revision), leases })
 }

@@ -22,8 +22,8 @@ const BLOCK_BYTES: usize = 512;
 const BLOB_BYTES: usize = 32 << 10;
 
 pub(super) async fn status(call: &Call, _: Empty) -> Result<StatusResponse, Status> {
-    let (service, own) = (call.service(), call.service().number());
-    let summary = service.summary(&call.context()).await?;
+    let (service, own) = (call.service(), call.service().monitor.number());
+    let summary = service.monitor.summary(&call.context()).await?;
     let members = members(call, Consistency::Local).await?;
     let (replica, size) = (summary.replica, summary.store_bytes.unwrap_or(0) as i64);
     let alarm = replica.full.then(|| format!("memberID:{} alarm:NOSPACE ", member_id(own)));
@@ -36,7 +36,7 @@ pub(super) async fn status(call: &Call, _: Empty) -> Result<StatusResponse, Stat
         leader: replica.leader.map_or(0, |leader| member_id(usize::from(leader) as u64)),
         raft_index: replica.decided,
         raft_applied_index: replica.applied,
-        raft_term: service.term(),
+        raft_term: service.leader.term(),
         errors: no_leader.into_iter().chain(alarm).collect(),
         is_learner: members.iter().any(|member| member.node == own && member.standing != Standing::Voter),
     })
@@ -49,11 +49,11 @@ pub(super) async fn health(_: &Call, _: Empty) -> Result<HealthResponse, Status>
 
 /// A node has an alarm for as long as it is full. So there is none to raise, and none to disarm.
 pub(super) async fn alarm(call: &Call, request: AlarmRequest) -> Result<AlarmResponse, Status> {
-    let summary = call.service().summary(&call.context()).await?;
+    let summary = call.service().monitor.summary(&call.context()).await?;
     if request.action == ACTIVATE && request.alarm != 0 {
         return Err(Code::Unimplemented.of("alarms begin and end by themselves: `kv status` shows a full node"));
     }
-    let alarm = AlarmMember { member_id: member_id(call.service().number()), alarm: NO_SPACE };
+    let alarm = AlarmMember { member_id: member_id(call.service().monitor.number()), alarm: NO_SPACE };
     let alarms = (summary.replica.full && request.action == 0).then_some(alarm).into_iter().collect();
     Ok(AlarmResponse { header: call.header(summary.revision), alarms })
 }
@@ -63,26 +63,26 @@ pub(super) async fn hash(call: &Call, _: Empty) -> Result<HashResponse, Status> 
 }
 
 pub(super) async fn hash_kv(call: &Call, request: RevisionRequest) -> Result<HashResponse, Status> {
-    let found = call.service().checksum(&call.context(), request.revision).await?;
+    let found = call.service().store.checksum(&call.context(), request.revision).await?;
     let (hash, compact_revision) = found.value;
     Ok(HashResponse { header: call.header(found.revision), hash, compact_revision })
 }
 
 pub(super) async fn move_leader(call: &Call, request: MoveLeaderRequest) -> Result<Empty, Status> {
     let (service, context) = (call.service(), call.context());
-    if service.summary(&context).await?.replica.role != "leader" {
+    if service.monitor.summary(&context).await?.replica.role != "leader" {
         return Err(Code::FailedPrecondition.of("etcdserver: not leader"));
     }
     let members = members(call, Consistency::Local).await?;
     let to = members.iter().find(|it| member_id(it.node) == request.target_id && it.standing == Standing::Voter);
     let to = to.ok_or(Code::FailedPrecondition.of("etcdserver: bad leader transferee"))?;
-    service.move_leader(&context, Some(to.node)).await?;
+    service.cluster.move_leader(&context, Some(to.node)).await?;
     Ok(Empty {})
 }
 
 /// The store reuses its free pages, and has nothing to defragment.
 pub(super) async fn defragment(call: &Call, _: Empty) -> Result<Empty, Status> {
-    call.service().check_administrator(&call.context()).await?;
+    call.service().users.check_administrator(&call.context()).await?;
     Ok(Empty {})
 }
 
@@ -93,7 +93,7 @@ pub(super) async fn snapshot(call: &Call, inbox: &mut Inbox, outbox: &Outbox) ->
     // The size is not known ahead. Clients that look at this number stop at 0.
     let send =
         |blob: &[u8], remaining_bytes| outbox.send(SnapshotResponse { remaining_bytes, blob: blob.to_vec().into() });
-    for part in call.service().backup(&call.context(), BackupFormat::Whole).await? {
+    for part in call.service().backups.backup(&call.context(), BackupFormat::Whole).await? {
         let part = part?;
         length += part.len();
         sum.update(&part);

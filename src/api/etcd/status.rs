@@ -138,7 +138,6 @@ impl From<Error> for Status {
                 _ => Code::Unavailable.because(why),
             },
             Error::Unknown(..) => OUTCOME_UNKNOWN,
-            Error::Outdated => Code::Unavailable.because(error),
             Error::ConditionFailed(_) | Error::Internal(_) => Code::Internal.because(error),
         }
     }

@@ -57,7 +57,7 @@ struct Stream<'a> {
 
 pub(super) async fn watch(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
     outbox.open()?;
-    let (group, every) = (call.service().watch_group(), call.service().progress_interval);
+    let (group, every) = (call.service().watches.group(), call.service().watches.progress_interval());
     let mut stream = Stream {
         call,
         outbox,
@@ -132,7 +132,7 @@ impl Stream<'_> {
             (None, Some(permit)) => {
                 self.group.add(&context, keys, request.start_revision, request.prev_kv).await.map(|it| (it, permit))
             }
-            (mistake, _) => match self.call.service().revision(&context).await {
+            (mistake, _) => match self.call.service().monitor.revision(&context).await {
                 Ok(revision) => {
                     return self.refuse(revision, mistake.unwrap_or(TOO_MANY_REQUESTS.message).into()).await;
                 }
@@ -173,7 +173,7 @@ impl Stream<'_> {
 
     async fn cancel(&mut self, id: i64) -> Result<(), Status> {
         let Some(known) = self.remove(id) else { return Ok(()) };
-        let revision = self.call.service().revision(&self.call.context()).await.unwrap_or(known);
+        let revision = self.call.service().monitor.revision(&self.call.context()).await.unwrap_or(known);
         self.outbox.send(WatchResponse { canceled: true, ..self.response(id, revision) }).await
     }
 

@@ -61,7 +61,7 @@ pub(super) async fn admit(
     };
     match (service.admit(&request.context(), consistency, check).await, &request.bad_credentials) {
         (Err(error), Some(why)) if error.code == ErrorCode::Unauthorized => Err(why.clone()),
-        (admitted, _) => admitted.map(drop),
+        (admitted, _) => admitted,
     }
 }
 

@@ -61,7 +61,7 @@ pub(super) async fn backup(service: &Service, request: &HttpRequest, _: &str) ->
         Some(2) => BackupFormat::Whole,
         Some(other) => return Err(bad(format!("format is {other}, and must be 1 or 2"))),
     };
-    let backup = service.backup(&request.context(), format).await.map_err(|error| match error {
+    let backup = service.backups.backup(&request.context(), format).await.map_err(|error| match error {
         Error::Rejected(Rejection::InvalidArgument, why) => {
             bad(format!("a backup of format 1 cannot hold this store, since {why}: ask for /backup?format=2"))
         }
@@ -84,23 +84,26 @@ pub(super) async fn restore(service: &Service, request: &HttpRequest, _: &str) -
         RestoreBody::Entries(entries) => {
             let entry = |Object(RestoredEntry { key, val, ver })| Entry { key, val, ver };
             let entries: Vec<Entry> = entries.into_iter().map(entry).collect();
-            return to_response(service.restore_entries(&context, &entries).await?);
+            return to_response(service.backups.restore_entries(&context, &entries).await?);
         }
         RestoreBody::Records(keys) => {
             let records = keys.into_iter().map(|Object(Key(record))| record).collect();
-            return to_response(service.restore_records(&context, records).await?);
+            return to_response(service.backups.restore_records(&context, records).await?);
         }
-        RestoreBody::Floor(floor) => json!({"floor": service.restore_floor(&context, floor).await?}),
+        RestoreBody::Floor(floor) => json!({"floor": service.backups.restore_floor(&context, floor).await?}),
         RestoreBody::Begin(Object(Begin { revision })) => {
-            json!({"revision": service.begin_restore(&context, revision).await?})
+            json!({"revision": service.backups.begin_restore(&context, revision).await?})
         }
         RestoreBody::Leases(leases) => {
-            service.restore_leases(&context, leases.iter().map(|Object(lease)| (*lease).into()).collect()).await?;
+            service
+                .backups
+                .restore_leases(&context, leases.iter().map(|Object(lease)| (*lease).into()).collect())
+                .await?;
             json!({"leases": leases.len()})
         }
         RestoreBody::End(Object(End { users, enforced })) => {
             let accounts = users.into_iter().map(|Object(user)| user.into()).collect();
-            json!({"kept": service.end_restore(&context, accounts, enforced).await?})
+            json!({"kept": service.backups.end_restore(&context, accounts, enforced).await?})
         }
     };
     Ok(json_of(200, &answer))

@@ -25,25 +25,25 @@ fn to_response(ClusterSettings { node, level, in_force, history_mib, file }: &Cl
 /// `GET /config`: the settings that hold for all nodes, and where this node's file differs.
 pub(super) async fn config(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&[])?;
-    Ok(to_response(&service.settings(&request.context()).await?))
+    Ok(to_response(&service.cluster.settings(&request.context()).await?))
 }
 
 /// `PUT /config`: changes settings for all nodes.
 pub(super) async fn set_config(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&[])?;
     let Once(wanted) = request.json(r#"{"window": 16}, with any of the settings"#)?;
-    Ok(to_response(&service.change_settings(&request.context_in_session()?, &wanted).await?))
+    Ok(to_response(&service.cluster.change_settings(&request.context_in_session()?, &wanted).await?))
 }
 
 /// `POST /upgrade`: raises the feature level.
 pub(super) async fn upgrade(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&[])?;
-    Ok(json_of(200, &json!({"level": service.upgrade(&request.context()).await?})))
+    Ok(json_of(200, &json!({"level": service.cluster.upgrade(&request.context()).await?})))
 }
 
 /// `POST /leader`: transfers the leadership from this node to another.
 pub(super) async fn move_leader(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&["node"])?;
-    let leader = service.move_leader(&request.context(), request.number("node")?).await?;
+    let leader = service.cluster.move_leader(&request.context(), request.number("node")?).await?;
     Ok(json_of(200, &json!({"leader": leader})))
 }

@@ -265,7 +265,6 @@ impl From<Error> for HttpError {
                 let oldest = if let mvcc::Error::Compacted(oldest) = error { Some(oldest) } else { None };
                 return HttpError { oldest, ..HttpError::new(code_of(&error), message) };
             }
-            Error::Outdated => ErrorCode::Busy,
             Error::ConditionFailed(ver) => {
                 let header = ver.map(|ver| (ETAG, entity_tag(ver)));
                 return HttpError {

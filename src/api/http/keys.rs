@@ -66,7 +66,8 @@ pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> H
         };
         written.expect("every key can be written as JSON");
     };
-    let revision = service.list(&request.context(), (&prefix, &start), limit, request.consistency()?, append).await?;
+    let revision =
+        service.store.list(&request.context(), (&prefix, &start), limit, request.consistency()?, append).await?;
     check_text(encoding, &not_text)?;
     body.push(b']');
     Ok(at(revision, response::json_body(body)))
@@ -81,9 +82,9 @@ pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) ->
     let condition = conditions::of(request)?.unwrap_or_default();
     let (context, above, consistency) = (request.context(), request.number("wait_ver_gt")?, request.consistency()?);
     let Found { record, revision, .. } = match above {
-        None => service.get(&context, &key, consistency).await?,
+        None => service.store.get(&context, &key, consistency).await?,
         // Boxed, so that the future of a plain read stays small.
-        Some(above) => Box::pin(service.wait_for_change(&context, &key, above, consistency)).await?,
+        Some(above) => Box::pin(service.watches.wait_for_change(&context, &key, above, consistency)).await?,
     };
     if condition.one_of.is_some_and(|versions| !versions.include(&record)) {
         Err(Error::condition_failed(&record).into())
@@ -92,7 +93,7 @@ pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) ->
     } else {
         check_text(encoding, [&record.key, &record.value])?;
         let response = Entry { record: &record, encoding, shows_lease: false }.response(200);
-        Ok(at(revision, response::with_cluster_id(response, service.cluster_id())))
+        Ok(at(revision, response::with_cluster_id(response, service.monitor.cluster_id())))
     }
 }
 
@@ -142,7 +143,7 @@ async fn write(
     let encoding = Encoding::of(request)?;
     let write = Write { key, val, ver, lease, idempotency_key, condition };
     let Answered { record, is_conflict, repeated, revision } =
-        service.write(&request.context_in_session()?, write).await?;
+        service.store.write(&request.context_in_session()?, write).await?;
     let entry = Entry { record: &record, encoding, shows_lease: lease != WithLease::None && !is_conflict };
     let mut response = entry.response(if is_conflict { 409 } else { 200 });
     if repeated {

@@ -34,7 +34,7 @@ pub(super) async fn grant(service: &Service, request: &HttpRequest, _: &str) -> 
     request.allow_parameters(&[])?;
     let Object(Body { ttl, id }) = request.json(r#"{"ttl": seconds, "id": whole number, or none}"#)?;
     let context = request.context_in_session()?;
-    let granted = service.grant_lease(&context, (id, signed(ttl)), idempotency_key(request)?).await?;
+    let granted = service.store.grant_lease(&context, (id, signed(ttl)), idempotency_key(request)?).await?;
     let (id, ttl) = granted.value;
     Ok(answer(&granted, &json!({"lease": id, "ttl": ttl})))
 }
@@ -51,14 +51,15 @@ fn only_id(request: &HttpRequest, rest: &str) -> Result<LeaseId, HttpError> {
 /// `PUT /leases/{id}`: begins the time to live again.
 pub(super) async fn renew(service: &Service, request: &HttpRequest, rest: &str) -> Handled {
     let id = only_id(request, rest)?;
-    let renewed = service.renew_leases(&request.context_in_session()?, vec![id], idempotency_key(request)?).await?;
+    let renewed =
+        service.store.renew_leases(&request.context_in_session()?, vec![id], idempotency_key(request)?).await?;
     Ok(answer(&renewed, &json!({"lease": id, "ttl": renewed.value[0].ok_or_else(not_found)?})))
 }
 
 /// `DELETE /leases/{id}`: ends a lease, and deletes its keys.
 pub(super) async fn revoke(service: &Service, request: &HttpRequest, rest: &str) -> Handled {
     let id = only_id(request, rest)?;
-    let done = service.revoke_lease(&request.context_in_session()?, id, idempotency_key(request)?).await?;
+    let done = service.store.revoke_lease(&request.context_in_session()?, id, idempotency_key(request)?).await?;
     Ok(answer(&done, &json!({"lease": id, "revision": done.revision})))
 }
 
@@ -66,7 +67,7 @@ pub(super) async fn revoke(service: &Service, request: &HttpRequest, rest: &str)
 pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) -> Handled {
     request.allow_parameters(&["keys", "consistency", "encoding"])?;
     let (id, wants_keys, encoding) = (parse_id(rest)?, request.flag("keys")?, Encoding::of(request)?);
-    let mut found = service.lease(&request.context(), id, wants_keys, request.consistency()?).await?;
+    let mut found = service.store.lease(&request.context(), id, wants_keys, request.consistency()?).await?;
     let lease = found.value.take().ok_or_else(not_found)?;
     answer_read(request, lease.keys.iter().map(|key| key.len()).sum(), move || {
         check_text(encoding, &lease.keys)?;
@@ -86,6 +87,6 @@ pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) ->
 /// `GET /leases`: the IDs of all leases.
 pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&["consistency"])?;
-    let found = service.leases(&request.context(), request.consistency()?).await?;
+    let found = service.store.leases(&request.context(), request.consistency()?).await?;
     Ok(answer(&found, &json!({"leases": found.value})))
 }

@@ -55,7 +55,7 @@ impl From<RoleName> for Role {
 /// waits until no change is under way, or until its time is up.
 pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&["settled"])?;
-    let membership = service.members(&request.context(), request.flag("settled")?).await?;
+    let membership = service.cluster.members(&request.context(), request.flag("settled")?).await?;
     let member = |ListedMember { node, standing, addresses, store }| {
         let (role, then) = match standing {
             Standing::Voter => ("voter", None),
@@ -76,7 +76,7 @@ pub(super) async fn add(service: &Service, request: &HttpRequest, _: &str) -> Ha
     let Object(Addition { rpc, http, role, replaces }) =
         request.json(r#"{"rpc": "HOST:PORT"}, and perhaps "http", "role" and "replaces""#)?;
     let new = NewMember { rpc, http, role: role.map(Role::from), replaces };
-    Ok(to_response(service.add_member(&request.context(), new, how).await?))
+    Ok(to_response(service.cluster.add_member(&request.context(), new, how).await?))
 }
 
 /// `PUT /members/N`: node N shall have this role, or these addresses.
@@ -87,8 +87,8 @@ pub(super) async fn change(service: &Service, request: &HttpRequest, node: &str)
     let bad_body = |why: &str| HttpError::new(ErrorCode::BadBody, why);
     let changed = match (role, (rpc, http)) {
         (None, (None, None)) => return Err(bad_body("the body names nothing to change")),
-        (Some(role), (None, None)) => service.set_role(&context, node, role.into(), how).await?,
-        (None, addresses) => service.set_addresses(&context, node, addresses, how).await?,
+        (Some(role), (None, None)) => service.cluster.set_role(&context, node, role.into(), how).await?,
+        (None, addresses) => service.cluster.set_addresses(&context, node, addresses, how).await?,
         (Some(_), _) => return Err(bad_body("the role and the addresses are changed one after the other")),
     };
     Ok(to_response(changed))
@@ -97,7 +97,7 @@ pub(super) async fn change(service: &Service, request: &HttpRequest, node: &str)
 /// `DELETE /members/N`: node N shall be no member.
 pub(super) async fn remove(service: &Service, request: &HttpRequest, node: &str) -> Handled {
     let (how, node) = (how(request)?, node_of(node)?);
-    Ok(to_response(service.remove_member(&request.context(), node, how).await?))
+    Ok(to_response(service.cluster.remove_member(&request.context(), node, how).await?))
 }
 
 fn to_response(Changed { voters, may_fail, not_voting_yet, node, command }: Changed) -> HttpResponse {

@@ -54,20 +54,17 @@ pub use routes::{ROUTES, Route};
 
 use super::{etcd, listener};
 use paxos_runtime::addresses::Listeners;
-use std::sync::Arc;
-use tokio::sync::Semaphore;
 
 /// Serves clients until the node is to stop. Then it accepts no more connections, and returns when
 /// the open requests are answered.
 pub async fn serve(mut service: Service, listeners: impl Into<Listeners>, connections_max: usize) {
     // Each watch keeps a connection, and other requests need some, too.
-    service.watchers_max = connections_max - connections_max / 4;
-    service.kept_connections = Arc::new(Semaphore::new(service.watchers_max));
+    service.watches.limit_connections(connections_max - connections_max / 4);
     let routes = routes::routes(service.clone());
     let etcd = etcd::Api::new(service.clone());
     let api = move |connection| connection::serve(routes.clone(), etcd.clone(), connection);
     tokio::select! {
-        () = listener::serve(listeners.into(), connections_max, service.tls.clone(), service.stop.clone(), api) => {}
+        () = listener::serve(listeners.into(), connections_max, service.tls(), service.stop().clone(), api) => {}
         () = service.run() => {}
     }
 }

@@ -16,7 +16,7 @@ pub(super) async fn healthz(_: &Service, request: &HttpRequest, _: &str) -> Hand
 /// `GET /readyz`: 200 if this node is in contact with a quorum, and is up to date.
 pub(super) async fn readyz(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&[])?;
-    service.ready(&request.context()).await?;
+    service.monitor.ready(&request.context()).await?;
     Ok(json_of(200, &json!({"ready": true})))
 }
 
@@ -28,7 +28,7 @@ pub(super) async fn livez(_: &Service, _: &HttpRequest, _: &str) -> Handled {
 /// `GET /health`: etcd's form of `/readyz`. With `serializable=true` it needs no quorum, and with
 /// `exclude=NOSPACE` no free space.
 pub(super) async fn health(service: &Service, request: &HttpRequest, _: &str) -> Handled {
-    if service.is_full() && request.parameter("exclude")? != Some("NOSPACE") {
+    if service.monitor.is_full() && request.parameter("exclude")? != Some("NOSPACE") {
         // As at `/readyz`, only users are told why.
         let is_user = service.admit(&request.context(), Consistency::Local, |_| Ok::<_, Error>(())).await.is_ok();
         return Ok(json_of(
@@ -37,7 +37,7 @@ pub(super) async fn health(service: &Service, request: &HttpRequest, _: &str) ->
         ));
     }
     let is_local = request.parameter("serializable")? == Some("true");
-    Ok(match if is_local { Ok(()) } else { service.ready(&request.context()).await } {
+    Ok(match if is_local { Ok(()) } else { service.monitor.ready(&request.context()).await } {
         Ok(()) => json_of(200, &json!({"health": "true", "reason": ""})),
         Err(error @ Error::Rejected(..)) => return Err(error.into()),
         Err(error) => json_of(503, &json!({"health": "false", "reason": error.to_string()})),
@@ -53,20 +53,20 @@ pub(super) async fn version(_: &Service, _: &HttpRequest, _: &str) -> Handled {
 /// `GET /metrics`: the metrics of this process, for Prometheus.
 pub(super) async fn metrics(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&[])?;
-    Ok(response::metrics_text(service.metrics(&request.context()).await?))
+    Ok(response::metrics_text(service.monitor.metrics(&request.context()).await?))
 }
 
 /// `GET /status`: the state of this node, as of its latest step.
 pub(super) async fn status(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&["vitals"])?;
-    Ok(json_of(200, &status_body(service.status(&request.context(), request.flag("vitals")?).await?)))
+    Ok(json_of(200, &status_body(service.monitor.status(&request.context(), request.flag("vitals")?).await?)))
 }
 
 /// `GET /diagnosis`: what is wrong with the cluster, as far as this node can find out.
 pub(super) async fn diagnosis(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&[])?;
-    let mut body = json!(service.diagnose(&request.context(), status_body).await?);
-    body["node"] = service.number().into();
+    let mut body = json!(service.monitor.diagnose(&request.context(), status_body).await?);
+    body["node"] = service.monitor.number().into();
     Ok(json_of(200, &body))
 }
 

@@ -129,7 +129,7 @@ pub(super) async fn range(service: &Service, request: &HttpRequest, _: &str) -> 
     let encoding = Encoding::of(request)?;
     let range = Get::of_parameters(request)?.parse(encoding);
     let range = range.map_err(|why| HttpError::new(ErrorCode::BadParameter, why))?;
-    let found = service.range(&request.context(), range, request.consistency()?).await?;
+    let found = service.store.range(&request.context(), range, request.consistency()?).await?;
     answer_read(request, found.value.records.iter().map(Record::size).sum(), move || {
         check_text(encoding, found.value.records.iter().flat_map(|record| [&record.key, &record.value]))?;
         Ok(answer(&found, &Found::new(encoding, &found.value)))
@@ -147,6 +147,7 @@ pub(super) async fn compact(service: &Service, request: &HttpRequest, _: &str) -
 
     request.allow_parameters(&[])?;
     let Object(Body { revision }) = request.json(r#"{"revision": whole number}"#)?;
-    let done = service.compact(&request.context_in_session()?, signed(revision), idempotency_key(request)?).await?;
+    let done =
+        service.store.compact(&request.context_in_session()?, signed(revision), idempotency_key(request)?).await?;
     Ok(answer(&done, &json!({"revision": done.revision})))
 }

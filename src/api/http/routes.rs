@@ -175,7 +175,7 @@ fn check_headers(service: &Service, request: &HttpRequest, route: &Route) -> Res
     if !request.has_special_headers || request.is_read() {
         return Ok(());
     }
-    refuse_foreign_page(&request.headers, || service.addresses())?;
+    refuse_foreign_page(&request.headers, || service.monitor.addresses())?;
     refuse_unsupported(request, route.path == KEY_PATH)
 }
 
@@ -228,7 +228,7 @@ pub(super) fn routes(service: Service) -> impl Filter<Extract = (HttpResponse,),
                 Ok((route, rest)) => {
                     let answer = answer(&service, &request, route, rest).await;
                     if let Some(why) = denial(&answer) {
-                        service.note_denied(
+                        service.audit.note_denied(
                             request.context().caller,
                             &format!("{} {}", request.method, route.path),
                             why,
@@ -244,7 +244,7 @@ pub(super) fn routes(service: Service) -> impl Filter<Extract = (HttpResponse,),
             let outcome = if is_denied { "denied" } else { outcome(response.status().as_u16()) };
             let time = request.received.elapsed();
             if is_traffic(kind, &request) {
-                service.count_request(outcome, time);
+                service.monitor.count_request(outcome, time);
             }
             metrics::counter!("paxos_http_requests_total", "kind" => kind, "outcome" => outcome).increment(1);
             metrics::histogram!("paxos_http_request_seconds", "kind" => kind).record(time);

@@ -9,7 +9,7 @@ use serde_json::json;
 /// `POST /session`.
 pub(super) async fn open(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&[])?;
-    let session = service.open_session(&request.context()).await?;
+    let session = service.store.open_session(&request.context()).await?;
     Ok(json_of(200, &json!({"session": session.to_string()})))
 }
 
@@ -17,6 +17,6 @@ pub(super) async fn open(service: &Service, request: &HttpRequest, _: &str) -> H
 pub(super) async fn end(service: &Service, request: &HttpRequest, id: &str) -> Handled {
     request.allow_parameters(&[])?;
     let session = id.parse().map_err(|why: String| HttpError::new(ErrorCode::BadParameter, why))?;
-    service.end_session(&request.context(), &session).await?;
+    service.store.end_session(&request.context(), &session).await?;
     Ok(json_of(200, &json!({"session": id, "open": false})))
 }

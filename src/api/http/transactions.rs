@@ -226,7 +226,8 @@ pub(super) async fn transact(service: &Service, request: &HttpRequest, _: &str) 
     if consistency == Consistency::Local && !is_read {
         return Err(HttpError::new(ErrorCode::BadParameter, "a transaction that may write cannot be local"));
     }
-    let done = service.transact(&request.context_in_session()?, txn, consistency, idempotency_key(request)?).await?;
+    let done =
+        service.store.transact(&request.context_in_session()?, txn, consistency, idempotency_key(request)?).await?;
     if !is_read {
         return to_response(encoding, &done);
     }

@@ -44,7 +44,7 @@ fn to_json(Account { name, permissions, tokens }: &Account) -> Value {
 /// `GET /users`: all users with their permissions, and never a token.
 pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&[])?;
-    let users = service.users(&request.context()).await?;
+    let users = service.users.users(&request.context()).await?;
     let listed = |account: &Account| {
         let mut listed = to_json(account);
         if account.tokens.len() > 1 {
@@ -60,7 +60,7 @@ pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> H
 pub(super) async fn enforce(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&[])?;
     let Object(Enforcement { enforce }) = request.json(r#"{"enforce": true} or {"enforce": false}"#)?;
-    service.enforce_permissions(&request.context(), enforce).await?;
+    service.users.enforce_permissions(&request.context(), enforce).await?;
     Ok(json_of(200, &json!({"needs_rights": enforce})))
 }
 
@@ -80,7 +80,7 @@ pub(super) async fn set(service: &Service, request: &HttpRequest, name: &str) ->
         TokenName::DropOld => Token::DropOld,
         TokenName::None => Token::None,
     };
-    let SetUser { account, token, progress } = service.set_user(&request.context(), &name, rights, token).await?;
+    let SetUser { account, token, progress } = service.users.set_user(&request.context(), &name, rights, token).await?;
     let mut answer = account.as_ref().map_or_else(|| json!({"user": name}), to_json);
     let Some(token) = token else { return Ok(json_of(200, &answer)) };
     match progress {
@@ -100,13 +100,13 @@ pub(super) async fn set(service: &Service, request: &HttpRequest, name: &str) ->
 pub(super) async fn remove(service: &Service, request: &HttpRequest, name: &str) -> Handled {
     request.allow_parameters(&[])?;
     let name = decode(name, ErrorCode::BadParameter, "the name")?;
-    service.remove_user(&request.context(), &name).await?;
+    service.users.remove_user(&request.context(), &name).await?;
     Ok(json_of(200, &json!({"user": name, "removed": true})))
 }
 
 /// `DELETE /users`.
 pub(super) async fn remove_all(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&[])?;
-    service.remove_all_users(&request.context()).await?;
+    service.users.remove_all_users(&request.context()).await?;
     Ok(json_of(200, &json!({"needs_rights": false})))
 }

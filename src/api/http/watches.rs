@@ -132,7 +132,8 @@ pub(super) async fn watch(service: &Service, request: &HttpRequest, _: &str) -> 
     let (encoding, wants_previous) = (Encoding::of(request)?, request.flag("previous")?);
     let named = [request.parameter("key")?, request.parameter("prefix")?, request.parameter("end")?];
     let keys = key_range(encoding, named).map_err(|why| HttpError::new(ErrorCode::BadParameter, why))?;
-    let mut begun = service.watch(&request.context(), keys, request.number("revision")?.map_or(0, signed)).await?;
+    let mut begun =
+        service.watches.watch(&request.context(), keys, request.number("revision")?.map_or(0, signed)).await?;
     begun.value.set_wants_previous(wants_previous);
     let first = line(encoding, wants_previous, Vec::new(), begun.value.next_revision()).peekable();
     let (revision, turn) = (begun.revision, Arc::new(Semaphore::new(1)));
@@ -140,5 +141,5 @@ pub(super) async fn watch(service: &Service, request: &HttpRequest, _: &str) -> 
     let chunks = stream::unfold(lines, |mut lines| async { Some((lines.next_chunk().await?, lines)) });
     let mut response = response::with_revision(response::endless(chunks), revision);
     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-    Ok(response::with_cluster_id(response, service.cluster_id()))
+    Ok(response::with_cluster_id(response, service.monitor.cluster_id()))
 }

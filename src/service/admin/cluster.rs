@@ -1,0 +1,219 @@
+//! The cluster's settings, its feature level and its leader.
+
+use crate::service::auth::{Audit, Authorizer};
+use crate::service::level::{Gate, history_mib_of, require_settings};
+use crate::service::node::Node;
+use crate::service::request::{Context, Error, Rejection, Unavailable, Unknown};
+use crate::service::store::{HISTORY_MIB, Store};
+use paxos_model::mvcc::{Mvcc, Required};
+use paxos_model::replica::message::{Act, Done};
+use paxos_model::replica::settings::Settings;
+use paxos_runtime::cluster::level::{self, Next};
+use paxos_runtime::node::{Common, Consistency, Status, cluster_settings};
+use stateright::actor::Id;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+
+/// The leader is asked again to hand over after this time, since the message may be lost.
+const ASK_AGAIN: Duration = Duration::from_millis(200);
+
+/// The settings that hold for all nodes, as one node sees them.
+pub(crate) struct ClusterSettings {
+    pub(crate) node: u64,
+    pub(crate) level: u32,
+    /// Those in the log; at feature level 0, those of the file.
+    pub(crate) in_force: Arc<Settings>,
+    /// The setting that the store keeps itself, if it has a history.
+    pub(crate) history_mib: Option<u64>,
+    /// Those in the node's configuration file.
+    pub(crate) file: Arc<Settings>,
+}
+
+/// The operations on the cluster's settings, feature level, leader and members.
+pub(crate) struct Cluster {
+    pub(super) node: Arc<Node>,
+    pub(super) auth: Arc<Authorizer>,
+    pub(super) gate: Arc<Gate>,
+    pub(super) audit: Arc<Audit>,
+    store: Arc<Store>,
+}
+
+impl Cluster {
+    pub(crate) fn new(
+        node: Arc<Node>,
+        auth: Arc<Authorizer>,
+        gate: Arc<Gate>,
+        audit: Arc<Audit>,
+        store: Arc<Store>,
+    ) -> Cluster {
+        Cluster { node, auth, gate, audit, store }
+    }
+
+    pub(crate) async fn settings(&self, context: &Context<'_>) -> Result<ClusterSettings, Error> {
+        self.gate.authorize(context, &Required::Health, Consistency::Local).await?;
+        let state = self.auth.authorized_state(context, &Required::Health, Consistency::Linearizable).await?;
+        Ok(self.with_file(state.settings.clone(), &state.machine))
+    }
+
+    fn with_file(&self, in_log: Option<Arc<Settings>>, store: &Mvcc) -> ClusterSettings {
+        let (in_force, file) = (self.gate.settings(in_log), self.node.deployment.file.clone());
+        ClusterSettings {
+            node: self.node.about.node,
+            level: in_force.level,
+            in_force,
+            history_mib: history_mib_of(store),
+            file,
+        }
+    }
+
+    /// Changes settings for all nodes, at the same slot. `wanted` has their names and values.
+    pub(crate) async fn change_settings(
+        &self,
+        context: &Context<'_>,
+        wanted: &BTreeMap<String, u64>,
+    ) -> Result<ClusterSettings, Error> {
+        self.gate.authorize(context, &Required::Admin, Consistency::Linearizable).await?;
+        let state = self.auth.authorized_state(context, &Required::Admin, Consistency::Linearizable).await?;
+        let audit = || {
+            let each: Vec<String> = wanted.iter().map(|(name, value)| format!("{name}={value}")).collect();
+            self.audit.begin(context.caller, "change settings", each.join(" "))
+        };
+        if let Some(mib) = wanted.get(HISTORY_MIB) {
+            // It is another kind of entry in the log, and a request is done whole or not at all.
+            if wanted.len() > 1 {
+                return Err(Error::invalid(format!("{HISTORY_MIB} must be set in a request of its own")));
+            }
+            audit().end(self.store.set_history(context, *mib).await)?;
+            return Ok(ClusterSettings {
+                history_mib: Some(*mib),
+                ..self.with_file(state.settings.clone(), &state.machine)
+            });
+        }
+        let present = require_settings(state.settings.clone(), "settings can be changed")?;
+        let snapshot_every_max = self.node.deployment.versions.snapshot_every_max(self.node.members.all().into_keys());
+        let changes = cluster_settings::parse(wanted, &present, snapshot_every_max).map_err(|why| {
+            // Such an error ends with a list of the other settings.
+            let known = cluster_settings::fields(&present);
+            let lists = wanted.is_empty() || wanted.keys().any(|name| !known.contains_key(name));
+            Error::invalid(if lists && history_mib_of(&state.machine).is_some() {
+                format!("{why}; the store has {HISTORY_MIB}")
+            } else {
+                why
+            })
+        })?;
+        let audited = audit();
+        let done = self.node.act(context.deadline, context.operation(), Act::ChangeSettings(changes)).await;
+        audited.end(done.and_then(|done| match done {
+            Done::Set { allowed: true, settings } => Ok(self.with_file(settings, &state.machine)),
+            Done::Set { allowed: false, .. } => {
+                Err(Error::invalid("another change came first, and now this one is not allowed"))
+            }
+            other => Err(Error::unexpected(&other)),
+        }))
+    }
+
+    /// Raises the feature level, one at a time, as far as every member supports. Returns the level.
+    pub(crate) async fn upgrade(&self, context: &Context<'_>) -> Result<u32, Error> {
+        self.auth.authorize_by_quorum(context, &Required::Admin).await?;
+        let mut log = self.node.common().borrow().clone();
+        let mut has_raised = false;
+        loop {
+            let level = self.gate.settings(log.settings.clone()).level;
+            let settings = match level::next(
+                &log,
+                &self.node.deployment.versions,
+                &self.node.deployment.file,
+                self.node.about.node,
+            ) {
+                Next::Reached => return Ok(level),
+                Next::Behind(_) if has_raised => return Ok(level),
+                Next::Behind(behind) => {
+                    let nodes = behind.iter().map(|node| format!("node {node}")).collect::<Vec<_>>().join(" and ");
+                    return Err(Unavailable::NotUpgraded.because(format!(
+                        "{nodes} must first run a version that supports feature level {}, and be connected; nothing was changed",
+                        level + 1
+                    )));
+                }
+                Next::Ready(settings) => settings,
+            };
+            // If a node has become a member meanwhile, the raise is refused and that node is asked, too.
+            let audited = self.audit.begin(context.caller, "raise level", format!("to {}", level + 1));
+            let settings = match self.raise_level(context, settings).await {
+                Ok(unchanged) if unchanged.level == level => {
+                    audited.refused();
+                    unchanged
+                }
+                raised => audited.end(raised)?,
+            };
+            has_raised |= settings.level > level;
+            let is_complete = settings.complete_at() <= self.node.status().borrow().applied;
+            log = Common { settings: Some(settings), is_complete };
+        }
+    }
+
+    /// Returns the settings after the attempt.
+    async fn raise_level(&self, context: &Context<'_>, settings: Arc<Settings>) -> Result<Arc<Settings>, Error> {
+        match self.node.act_in_temporary_session(context.deadline, Act::RaiseLevel(settings)).await {
+            // Whoever asked at the same time may have raised it first.
+            Ok(Done::Set { settings: Some(settings), .. }) => Ok(settings),
+            Ok(other) => Err(Error::unexpected(&other)),
+            Err(Error::Unknown(Unknown::NoAnswer, _)) => Err(Error::write_unknown(
+                "not every node has said in time that it supports the next level: one may hang. `kv upgrade status` shows which",
+            )),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Transfers the leadership from this node to node `to`, or to any other. Returns the new
+    /// leader once it leads.
+    pub(crate) async fn move_leader(&self, context: &Context<'_>, to: Option<u64>) -> Result<u64, Error> {
+        self.auth.authorize_by_quorum(context, &Required::Admin).await?;
+        let members = self.node.members.all();
+        if let Some(to) = to.filter(|to| !members.contains_key(to)) {
+            return Err(Rejection::NoSuchNode.because(format!("there is no node {to}")));
+        }
+        let leader_of = |status: &Status| status.leader.map(|leader| usize::from(leader) as u64);
+        let mut status = self.node.status().clone();
+        let leader = leader_of(&status.borrow());
+        if let Some(to) = to.filter(|to| leader == Some(*to)) {
+            // It may just be handing over. A quorum confirms that it still leads.
+            self.node.barrier(context.deadline, Consistency::Linearizable).await?;
+            if leader_of(&status.borrow_and_update()) == Some(to) {
+                return Ok(to);
+            }
+        }
+        require_settings(self.node.common().borrow().settings.clone(), "a leader can hand over")?;
+        if leader != Some(self.node.about.node) {
+            let who = leader.map_or("nobody leads".into(), |leader| format!("node {leader} leads: ask that one"));
+            return Err(Unavailable::NoLeader.because(format!("this node does not lead; {who}")));
+        }
+        if members.len() == 1 {
+            return Err(Unavailable::NoLeader.because("there is no other node that could lead"));
+        }
+        let successor = |status: &Status| leader_of(status).filter(|leader| *leader != self.node.about.node);
+        let audited = self.audit.begin(
+            context.caller,
+            "move leader",
+            to.map_or("to any node".into(), |to| format!("to node {to}")),
+        );
+        loop {
+            self.node.hand_over(to.map(|to| Id::from(to as usize)));
+            let again = context.deadline.min(Instant::now() + ASK_AGAIN);
+            let changed = timeout_at(again, status.wait_for(|status| successor(status).is_some())).await;
+            match (changed.ok().and_then(|status| successor(&*status.ok()?)), to) {
+                (Some(now), Some(to)) if now != to => {
+                    return Err(Unavailable::NoLeader.because(format!("node {now} leads now, and not node {to}")));
+                }
+                (Some(now), _) => return audited.end(Ok(now)),
+                (None, _) if again == context.deadline => {
+                    // A node that hangs may still take over once it goes on.
+                    let who = to.map_or("no other node took".into(), |to| format!("node {to} did not take"));
+                    return Err(Error::write_unknown(&format!("{who} over in time: it may be down, or must catch up")));
+                }
+                (None, _) => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! Creates a cluster's first admin token, or replaces a lost one.
+//!
+//! This requires write access to a node's data directory, where `node token` leaves the token's
+//! hash in a file. The node commits the hash to the log and deletes the file. The user for whom the
+//! token was made becomes an administrator, and that user's previous token is revoked.
+//!
+//! Access control is enforced from then on. Nodes of the first release would not enforce it. To
+//! exclude them, the node first raises the cluster's feature level, the protocol version that all
+//! members must support. A *prepared* token leaves access control as it is, and needs level 2.
+
+use super::users::UserAdmin;
+use paxos_model::mvcc::FirstToken;
+use paxos_runtime::machine::users::{check_name, hash, new_token, random_text};
+use paxos_runtime::telemetry::log_throttle;
+use paxos_runtime::transport::pins::fence_in;
+use paxos_runtime::util::private_files::NewFile;
+use paxos_runtime::util::strict_json::Object;
+use serde::{Deserialize, Serialize};
+use std::fmt::Debug;
+use std::fs;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+/// The name of the file in a node's data directory.
+pub const FILE: &str = paxos_runtime::storage::NEW_TOKEN_FILE;
+/// The pause between two reads of the file, and between two attempts.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// The content of the file.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NewToken {
+    user: String,
+    hash: String,
+    /// Tells this token from earlier ones, so that each is brought into the log once.
+    number: String,
+    /// Whether the enforcement of permissions stays as it is. The releases refuse this field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    prepare: bool,
+}
+
+/// Creates and returns a token for `user`. It becomes valid once the node with this data directory
+/// has committed it to the log.
+pub fn make(data: &Path, user: &str) -> Result<String, String> {
+    leave(data, user, false)
+}
+
+/// Like [`make`], but permissions do not come to be enforced. So the administrator can make the
+/// other users, and hand out their tokens, first.
+pub fn prepare(data: &Path, user: &str) -> Result<String, String> {
+    leave(data, user, true)
+}
+
+fn leave(data: &Path, user: &str, prepare: bool) -> Result<String, String> {
+    check_name(user)?;
+    if let Some(why) = fence_in(data)? {
+        return Err(format!("{}: no token is made at this node, because it is fenced: {why}", data.display()));
+    }
+    let token = new_token();
+    let number = format!("{:032x}", rand::random::<u128>());
+    let content = NewToken { user: user.to_owned(), hash: hash(&token), number, prepare };
+    let write = || -> io::Result<()> {
+        let mut file = NewFile::in_data_directory(&data.join(FILE))?;
+        file.write_all(&serde_json::to_vec(&content)?)?;
+        file.finish(true)
+    };
+    write().map_err(|error| format!("{}: {error}", data.join(FILE).display()))?;
+    Ok(token)
+}
+
+fn read(file: &Path) -> io::Result<NewToken> {
+    let Object(content) = serde_json::from_slice(&fs::read(file)?)?;
+    Ok(content)
+}
+
+/// Watches the data directory for a token hash that `node token` has left, and commits it to the
+/// log. Runs until the task is aborted.
+pub(crate) async fn run(users: Arc<UserAdmin>) {
+    let file = users.node.about.data.join(FILE);
+    loop {
+        // The disk may hang.
+        let of_disk = file.clone();
+        if let Some(new) = spawn_blocking(move || found(&of_disk)).await.unwrap_or_default() {
+            match commit(&users, &new).await {
+                Ok(true) => delete(file.clone(), new).await,
+                Ok(false) => {}
+                Err(why) => log_throttle::warn("the new token does not count yet", "new token", why),
+            }
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+/// Returns whether the log has the `new` token now. An error says why it has not.
+async fn commit(users: &UserAdmin, new: &NewToken) -> Result<bool, String> {
+    if !users.gate.prepare_for_users().await.map_err(|error| error.to_string())? {
+        return Ok(false);
+    }
+    let added = users.gate.add_first_token(new.of_node(users.node.about.node)).await;
+    added.map_err(|error| format!("the log did not take it, and the node tries again: {error}"))?;
+    users.audit.begin(None, "change users", format!("make {} an administrator by `node token`", new.user)).done();
+    Ok(true)
+}
+
+/// Deletes the `file` of a token that the log has.
+async fn delete(file: PathBuf, new: NewToken) {
+    // `node token` may have left another token meanwhile.
+    let remove = move || if read(&file)?.number == new.number { fs::remove_file(file) } else { Ok(()) };
+    match spawn_blocking(remove).await {
+        Ok(Ok(())) if new.prepare => tracing::info!(user = new.user, "the new token is in effect"),
+        Ok(Ok(())) => tracing::info!(user = new.user, "the new token is in effect; clients must authenticate"),
+        Ok(Err(error)) => log_throttle::warn("cannot delete the file of a new token", "new token", error),
+        Err(_) => {}
+    }
+}
+
+impl NewToken {
+    fn of_node(&self, node: u64) -> FirstToken {
+        let [number, name, hash] = [&self.number, &self.user, &self.hash].map(|text| text.as_str().into());
+        FirstToken { node, number, name, hash, secret: random_text().into(), enforce: !self.prepare }
+    }
+}
+
+/// What the file has, if there is one.
+fn found(file: &Path) -> Option<NewToken> {
+    match read(file) {
+        Ok(new) => Some(new),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        Err(error) => {
+            log_throttle::warn("the file of a new token cannot be read", "new token", error);
+            None
+        }
+    }
+}

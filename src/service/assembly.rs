@@ -1,0 +1,130 @@
+//! Builds the parts of the service, and runs their background tasks.
+
+use super::admin::{Cluster, UserAdmin, first_token};
+use super::auth::{Audit, Authorizer};
+use super::backup::Backups;
+use super::level::Gate;
+use super::monitor::{LeaderTracker, Monitor};
+use super::node::{About, Deployment, Link, Node};
+use super::request::{Context, Error, Identity};
+use super::store::Store;
+use super::watch::Watches;
+use metrics_exporter_prometheus::PrometheusHandle;
+use paxos_model::kv::Kv;
+use paxos_runtime::cluster::leases::Timers;
+use paxos_runtime::config::Config;
+use paxos_runtime::machine::Hosted;
+use paxos_runtime::node::{Consistency, NodeHandle};
+use paxos_runtime::running::Running;
+use paxos_runtime::tls::Tls;
+use std::sync::Arc;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+/// The key-value store of one node, as its APIs use it.
+#[derive(Clone)]
+pub struct Service {
+    pub(crate) store: Arc<Store>,
+    pub(crate) watches: Watches,
+    pub(crate) backups: Arc<Backups>,
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) users: Arc<UserAdmin>,
+    pub(crate) monitor: Arc<Monitor>,
+    pub(crate) leader: Arc<LeaderTracker>,
+    pub(crate) audit: Arc<Audit>,
+    /// The time that a request may take if its caller sets no deadline.
+    pub(crate) default_timeout_ms: u32,
+    pub(super) gate: Arc<Gate>,
+    pub(super) node: Arc<Node>,
+}
+
+impl Service {
+    /// Creates the service of `node`. `timeout_ms` is the timeout of requests that do not set their
+    /// own. Once `stop` is true, requests that wait for a change are answered with an error.
+    /// It serves up to feature level 1.
+    pub fn new(
+        node: NodeHandle<Kv>,
+        about: About,
+        metrics: PrometheusHandle,
+        timeout_ms: u32,
+        stop: watch::Receiver<bool>,
+    ) -> Service {
+        let node = Node::new(node.into(), about, Deployment::default(), stop);
+        Service::of_node(node, Timers::default(), metrics, timeout_ms)
+    }
+
+    /// Creates the service of a whole node, and adds the store's background tasks to `running`.
+    /// `is_exposed` says whether other hosts can reach one of the node's ports.
+    pub(crate) fn start<M: Hosted>(
+        running: &mut Running<M>,
+        (config, is_exposed): (&Config, bool),
+        about: About,
+        metrics: PrometheusHandle,
+        stop: watch::Receiver<bool>,
+    ) -> Service
+    where
+        Link: From<NodeHandle<M>>,
+    {
+        let (link, lease_timers) = (Link::from(running.node.clone()), Timers::default());
+        running.spawn(link.machine.maintenance(lease_timers.clone(), config));
+        let node = Node::new(link, about, Deployment::of(running, config, is_exposed), stop);
+        let service = Service::of_node(node, lease_timers, metrics, config.request_timeout_ms);
+        running.spawn(first_token::run(service.users.clone()));
+        if is_exposed {
+            running.spawn(service.users.clone().warn_if_open());
+        }
+        service
+    }
+
+    pub(super) fn of_node(node: Node, lease_timers: Timers, metrics: PrometheusHandle, timeout_ms: u32) -> Service {
+        let node = Arc::new(node);
+        let auth = Arc::new(Authorizer::new(node.clone()));
+        let audit = Arc::new(Audit::new(node.clone(), auth.clone()));
+        let gate = Arc::new(Gate::new(node.clone(), auth.clone()));
+        let store = Arc::new(Store::new(node.clone(), auth.clone(), gate.clone(), lease_timers));
+        let watches = Watches::new(node.clone(), auth.clone(), gate.clone(), store.clone());
+        Service {
+            backups: Arc::new(Backups::new(node.clone(), auth.clone(), gate.clone(), audit.clone(), store.clone())),
+            cluster: Arc::new(Cluster::new(node.clone(), auth.clone(), gate.clone(), audit.clone(), store.clone())),
+            users: Arc::new(UserAdmin::new(node.clone(), auth.clone(), gate.clone(), audit.clone())),
+            monitor: Arc::new(Monitor::new(node.clone(), auth, gate.clone(), watches.clone(), metrics)),
+            leader: Arc::new(LeaderTracker::new(node.status().clone())),
+            default_timeout_ms: timeout_ms,
+            store,
+            watches,
+            audit,
+            gate,
+            node,
+        }
+    }
+
+    /// Does the background work without which operations are slow or never end. Never returns.
+    pub(crate) async fn run(&self) {
+        // The tasks end with this future.
+        let mut tasks = JoinSet::new();
+        self.watches.spawn_into(&mut tasks);
+        tasks.spawn(self.leader.clone().run());
+        self.node.wake_loop().await;
+    }
+
+    /// Admits a caller who passes `check`, which may be called twice. Every operation authorizes its
+    /// caller, so an API needs this only to refuse one before it reports a mistake in the request.
+    pub(crate) async fn admit<E: From<Error>>(
+        &self,
+        context: &Context<'_>,
+        consistency: Consistency,
+        check: impl Fn(&Identity) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.gate.admit(context, consistency, check).await
+    }
+
+    /// True once the node is to stop.
+    pub(crate) fn stop(&self) -> &watch::Receiver<bool> {
+        &self.node.stop
+    }
+
+    /// The node's certificates, if it uses TLS.
+    pub(crate) fn tls(&self) -> Option<Arc<Tls>> {
+        self.node.deployment.tls.clone()
+    }
+}

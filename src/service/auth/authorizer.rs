@@ -1,0 +1,184 @@
+//! Authenticates and authorizes callers.
+//!
+//! The rules are those of [`paxos_model::mvcc`]. An operation is *admitted* when it begins, by the
+//! newest users that this node knows. The node may apply more of the log while the operation waits.
+//! So whatever shows state is authorized again against the very state that answers it. Changes of
+//! members, settings and sessions are authorized by a linearizable read before they are proposed:
+//! [`Authorizer::authorize_by_quorum`].
+//!
+//! The state machine authorizes each write when it applies it, and admission only keeps strangers
+//! out of the log. This node may lag, so it passes a read barrier before it refuses anybody. Local
+//! reads and the status of a node must work without a quorum, so they do not depend on that barrier.
+
+use super::users_cache::UsersCache;
+use crate::service::node::{Node, State};
+use crate::service::request::{Context, Error, Identity};
+use paxos_model::mvcc::{Required, Returned, Users};
+use paxos_runtime::machine::PermissionsRecord;
+use paxos_runtime::node::Consistency;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+
+/// How long a request that needs no quorum waits for one before it is refused, since its user may
+/// be newer than this node's state.
+const CATCH_UP_TIME: Duration = Duration::from_millis(250);
+
+/// Decides what a caller may do, by the users of an applied state.
+pub(crate) struct Authorizer {
+    node: Arc<Node>,
+    /// `None` if this service authorizes nobody.
+    cache: Option<UsersCache>,
+}
+
+impl Authorizer {
+    pub(crate) fn new(node: Arc<Node>) -> Authorizer {
+        Authorizer { cache: node.deployment.authorizes.then(UsersCache::default), node }
+    }
+
+    /// Whether callers are authorized at all.
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.cache.is_some()
+    }
+
+    /// The users of `record`, or newer ones that this node has seen.
+    pub(crate) fn newest_users(&self, record: &PermissionsRecord) -> Arc<Users> {
+        self.cache.as_ref().map_or_else(Arc::default, |cache| cache.newest(record))
+    }
+
+    /// Identifies the caller among the newest users, and refuses it unless it passes `check`.
+    pub(crate) fn check_caller<E: From<Error>>(
+        &self,
+        context: &Context<'_>,
+        record: &PermissionsRecord,
+        check: impl Fn(&Identity) -> Result<(), E>,
+    ) -> Result<(), E> {
+        context.caller.identify(&self.newest_users(record))?.as_deref().map_or(Ok(()), check)
+    }
+
+    /// Like [`Authorizer::check_caller`], but this node catches up before it refuses the caller.
+    pub(crate) async fn check_caller_or_catch_up<E: From<Error>>(
+        &self,
+        context: &Context<'_>,
+        record: &PermissionsRecord,
+        consistency: Consistency,
+        check: impl Fn(&Identity) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let is_local = consistency == Consistency::Local;
+        match self.check_caller(context, record, &check) {
+            Err(_) if !is_local || context.caller.has_credentials() => {}
+            checked => return checked,
+        }
+        self.refuse_stranger_if_removed(context, record)?;
+        let deadline = if is_local { context.deadline.min(Instant::now() + CATCH_UP_TIME) } else { context.deadline };
+        // Boxed, so that the futures of plain reads and writes stay small.
+        match Box::pin(self.node.barrier(deadline, Consistency::Linearizable)).await {
+            Err(error) if !is_local => Err(error.into()),
+            _ => self.check_caller(context, &self.published_permissions(context).await?, check),
+        }
+    }
+
+    /// Call this before a read for a caller who is not admitted yet. A removed node answers a read
+    /// with the addresses of the members, which a caller without credentials must not learn.
+    pub(crate) fn refuse_stranger_if_removed(
+        &self,
+        context: &Context<'_>,
+        record: &PermissionsRecord,
+    ) -> Result<(), Error> {
+        if self.node.is_removed() && !context.caller.has_credentials() {
+            context.caller.identify(&self.newest_users(record))?;
+        }
+        Ok(())
+    }
+
+    /// The permissions of the state that this node has applied. A node that starts first applies
+    /// the log that it has stored.
+    pub(crate) async fn published_permissions(&self, context: &Context<'_>) -> Result<PermissionsRecord, Error> {
+        if let Some(record) = self.node.permissions().borrow().clone() {
+            return Ok(record);
+        }
+        let mut permissions = self.node.permissions().clone();
+        let published = timeout_at(context.deadline, permissions.wait_for(Option::is_some)).await;
+        let record = published.ok().and_then(|record| record.ok()?.clone());
+        record.ok_or_else(|| Error::read_failed("the node does not say which users there are"))
+    }
+
+    /// Refuses a caller who lacks the `required` permission, or uses the session of another user. A
+    /// quorum confirms the users now, and they are returned. So a node that was suspended, with all
+    /// of its clocks, lets in nobody who was removed meanwhile.
+    pub(crate) async fn authorize_by_quorum(
+        &self,
+        context: &Context<'_>,
+        required: &Required,
+    ) -> Result<Arc<Users>, Error> {
+        let Some(cache) = &self.cache else { return Ok(Arc::default()) };
+        let state = self.node.confirmed_state(context.deadline, Consistency::Linearizable).await?;
+        let users = cache.newest(&state.machine.permissions());
+        if let Some(identity) = context.caller.identify(&users)? {
+            identity.check(required)?;
+            context.check_session(&identity)?;
+        }
+        Ok(users)
+    }
+
+    /// The users that this node has applied. They may be stale.
+    pub(crate) fn local_users(&self) -> Option<Arc<Users>> {
+        let record = self.node.permissions().borrow().clone()?;
+        Some(self.users_of(&record))
+    }
+
+    /// The users in the state that has this `record`.
+    pub(crate) fn users_of(&self, record: &PermissionsRecord) -> Arc<Users> {
+        self.cache.as_ref().map_or_else(Arc::default, |cache| cache.exactly(record))
+    }
+
+    /// Refuses a caller who lacks the `required` permission in the state that has this `record`.
+    pub(crate) fn authorize_against(
+        &self,
+        context: &Context<'_>,
+        required: &Required,
+        record: &PermissionsRecord,
+    ) -> Result<(), Error> {
+        let Some(cache) = &self.cache else { return Ok(()) };
+        context.caller.identify(&cache.exactly(record))?.map_or(Ok(()), |identity| identity.check(required))
+    }
+
+    /// What `look` finds in what the node has published, if the caller has the `required`
+    /// permission at that moment. It does not wait for the node loop, which may hang.
+    pub(crate) async fn authorized_look<T>(
+        &self,
+        context: &Context<'_>,
+        required: &Required,
+        look: impl Fn() -> T,
+    ) -> Result<T, Error> {
+        if !self.is_enabled() {
+            return Ok(look());
+        }
+        loop {
+            let record = self.published_permissions(context).await?;
+            let found = look();
+            if self.published_permissions(context).await?.0 == record.0 {
+                self.authorize_against(context, required, &record)?;
+                return Ok(found);
+            }
+        }
+    }
+
+    /// Authorizes the reply that a session has kept from an earlier attempt of the operation.
+    pub(crate) async fn authorize_kept_reply(&self, context: &Context<'_>, reply: &Returned) -> Result<(), Error> {
+        let state = self.node.confirmed_state(context.deadline, Consistency::Linearizable).await;
+        Ok(state.map_err(Error::or_unknown)?.machine.may_show(&context.caller.for_store(), reply)?)
+    }
+
+    /// An applied state in which the caller has the `required` permission.
+    pub(crate) async fn authorized_state(
+        &self,
+        context: &Context<'_>,
+        required: &Required,
+        consistency: Consistency,
+    ) -> Result<State, Error> {
+        let state = self.node.confirmed_state(context.deadline, consistency).await?;
+        self.authorize_against(context, required, &state.machine.permissions())?;
+        Ok(state)
+    }
+}

@@ -1,0 +1,123 @@
+//! Takes a backup of the cluster's state as it is at one moment.
+
+use super::format::{Parts, check_format_1};
+use crate::service::auth::{Audit, Authorizer};
+use crate::service::level::{Gate, fits_format_1, require_revisions_in};
+use crate::service::node::Node;
+use crate::service::request::{Context, Error, Unavailable};
+use crate::service::store::{HISTORY_MIB, Store};
+use paxos_model::mvcc::{self, KeyRange, Mvcc, Required};
+use paxos_model::replica::executor::Executor;
+use paxos_runtime::node::{Consistency, cluster_settings};
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::sync::Arc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::task::spawn_blocking;
+use tokio::time::timeout_at;
+
+/// The most backups that one node streams at a time. Each backup holds a copy of the state that
+/// shares memory with the live state. So entries that are overwritten meanwhile cannot be freed
+/// until the client has read the backup.
+const BACKUPS_MAX: usize = 2;
+
+/// What a backup holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum BackupFormat {
+    /// Format 1: the keys with their values and versions.
+    Keys,
+    /// Format 2: also revisions, leases, settings and users.
+    Whole,
+}
+
+/// The parts of a backup file that are still to be read.
+pub(crate) struct Backup {
+    parts: Parts,
+    stop: watch::Receiver<bool>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Iterator for Backup {
+    type Item = Result<Vec<u8>, Error>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        if *self.stop.borrow() {
+            return Some(Err(Unavailable::Stopping.because("the node stops")));
+        }
+        self.parts.next().map(Ok)
+    }
+}
+
+/// The operations that take and restore backups.
+pub(crate) struct Backups {
+    node: Arc<Node>,
+    pub(super) auth: Arc<Authorizer>,
+    pub(super) gate: Arc<Gate>,
+    pub(super) audit: Arc<Audit>,
+    pub(super) store: Arc<Store>,
+    /// One permit for each backup that may still begin.
+    permits: Arc<Semaphore>,
+}
+
+impl Backups {
+    pub(crate) fn new(
+        node: Arc<Node>,
+        auth: Arc<Authorizer>,
+        gate: Arc<Gate>,
+        audit: Arc<Audit>,
+        store: Arc<Store>,
+    ) -> Backups {
+        Backups { node, auth, gate, audit, store, permits: Arc::new(Semaphore::new(BACKUPS_MAX)) }
+    }
+
+    /// A backup with every write that was decided before the call. The deadline applies only to
+    /// this call; the caller may take any time to read the backup.
+    ///
+    /// If format 1 cannot hold a key, that is an invalid argument.
+    pub(crate) async fn backup(&self, context: &Context<'_>, format: BackupFormat) -> Result<Backup, Error> {
+        let required = Required::Read(KeyRange::all());
+        self.gate.authorize(context, &required, Consistency::Linearizable).await?;
+        let busy =
+            |_| Unavailable::Busy.because(format!("{BACKUPS_MAX} backups are being read, as many as there may be"));
+        let permit = self.permits.clone().try_acquire_owned().map_err(busy)?;
+        let state = self.auth.authorized_state(context, &required, Consistency::Linearizable).await?;
+        let (cluster, caller, stop) =
+            (self.node.about.cluster.clone(), context.caller.for_store(), self.node.stop.clone());
+        let slot = state.applied;
+        // Before its first byte, format 1 looks at every key, and format 2 at every lease.
+        let begun = spawn_blocking(move || {
+            Ok(Backup { parts: parts(format, &cluster, &state, &caller)?, stop, _permit: permit })
+        });
+        match timeout_at(context.deadline, begun).await {
+            Ok(Ok(backup)) => {
+                self.audit.begin(context.caller, "take backup", format!("the state at slot {slot}")).end(backup)
+            }
+            Ok(Err(error)) if error.is_panic() => Err(Error::Internal("the backup has panicked".into())),
+            Ok(Err(_)) => Err(Unavailable::Stopping.because("the node stops; ask another")),
+            Err(_) => Err(Error::read_failed("the backup did not begin in time")),
+        }
+    }
+}
+
+fn parts(format: BackupFormat, cluster: &str, state: &Executor<Mvcc>, caller: &mvcc::Caller) -> Result<Parts, Error> {
+    let store = state.machine.clone();
+    match format {
+        BackupFormat::Keys => {
+            if !fits_format_1(&store) {
+                check_format_1(&store).map_err(Error::invalid)?;
+            }
+            Ok(Parts::of_format_1(cluster, state.applied, store))
+        }
+        BackupFormat::Whole => {
+            require_revisions_in(&store)?;
+            Ok(Parts::of_format_2(cluster, state.applied, store, settings(state), caller))
+        }
+    }
+}
+
+/// The settings that `PUT /config` can change.
+fn settings(state: &Executor<Mvcc>) -> BTreeMap<String, u64> {
+    let in_log = state.settings.iter().flat_map(|settings| cluster_settings::fields(settings));
+    let history = (HISTORY_MIB.to_owned(), state.machine.history_bytes_max() >> 20);
+    in_log.filter_map(|(name, value)| Some((name, value.as_u64()?))).chain([history]).collect()
+}

@@ -1,0 +1,348 @@
+//! The formats of a backup: one JSON object a line. This is format 1, which has only the keys;
+//! [`format2`] builds on it.
+//!
+//! The first line is a header (see `Head`). One line for each key follows; a deleted key has the
+//! empty value. The last line has the number of entries and a checksum, which show whether the file
+//! was truncated or altered.
+//!
+//! ```text
+//! {"format":1,"cluster":"paxos","slot":17,"floor":0}
+//! {"key":"a","val":"1","ver":3}
+//! {"entries":1,"checksum":"f9830a5f"}
+//! ```
+//!
+//! The checksum is the CRC-32 of all lines before the last. Editors and shells add and remove blank
+//! lines, and white space at the ends of lines, so the reader ignores both.
+
+use crc32fast::Hasher;
+use paxos_model::kv::{Entry, FLOOR_MAX, Kv, VERSION_MAX};
+use paxos_model::mvcc::{KeyRange, Mvcc, Record};
+use paxos_model::replica::ballot::Slot;
+use paxos_runtime::{KEY_MAX, VALUE_MAX};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::io::{BufRead, Read};
+
+pub mod format2;
+
+/// The format that [`Parts::new`] writes and [`Entries`] reads.
+pub const FORMAT: u64 = 1;
+/// The longest line, in bytes. In the longest key and value every byte may be escaped as six.
+const LINE_MAX: usize = 6 * (KEY_MAX + VALUE_MAX) + 256;
+/// A backup is made in parts of about this many bytes.
+const PART_BYTES: usize = 64 << 10;
+
+/// The first line of a backup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Head {
+    /// The format of the backup, which is [`FORMAT`] or [`format2::FORMAT`].
+    pub format: u64,
+    /// The name of the cluster.
+    pub cluster: String,
+    /// The backup holds everything that was decided below this slot, and nothing else.
+    pub slot: Slot,
+    /// The version that an absent key shows.
+    pub floor: u64,
+}
+
+/// The last line of a backup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct End {
+    entries: u64,
+    checksum: String,
+}
+
+fn checksum(hasher: Hasher) -> String {
+    format!("{:08x}", hasher.finalize())
+}
+
+/// The entry of a key in format 1, or why it has none.
+fn entry_of(record: &Record) -> Result<Entry, &'static str> {
+    let (key, val) = record.key.as_text().zip(record.value.as_text()).ok_or("is not text, or its value is not")?;
+    if key.len() > KEY_MAX || val.len() > VALUE_MAX {
+        return Err("is too long, or its value is");
+    }
+    if record.exists() && val.is_empty() {
+        return Err("has the empty value");
+    }
+    Ok(Entry { key: key.into(), val: val.into(), ver: record.ver })
+}
+
+/// Fails with a key of `store` that format 1 cannot hold, if there is one. This visits every key.
+pub(super) fn check_format_1(store: &Mvcc) -> Result<(), String> {
+    for record in store.records(&KeyRange::all()) {
+        entry_of(&record).map_err(|why| format!("the key {:.80} {why}", format!("{:?}", record.key)))?;
+    }
+    Ok(())
+}
+
+/// Yields the lines of a backup in chunks of about `PART_BYTES`. Only the state machine and one
+/// chunk are in memory at a time.
+pub struct Parts {
+    store: Mvcc,
+    format: u64,
+    /// The lines before the keys, until they are written.
+    beginning: Vec<u8>,
+    /// The keys that are still to be written. `None` once the last line is.
+    rest: Option<KeyRange>,
+    entries: u64,
+    hasher: Hasher,
+}
+
+impl Parts {
+    /// A backup of `machine`, to which all slots below `slot` are applied.
+    pub fn new(cluster: &str, slot: Slot, machine: Kv) -> Parts {
+        Parts::begin(FORMAT, cluster, slot, machine.into())
+    }
+
+    /// The same for an [`Mvcc`], which must have passed [`check_format_1`].
+    pub(super) fn of_format_1(cluster: &str, slot: Slot, store: Mvcc) -> Parts {
+        Parts::begin(FORMAT, cluster, slot, store)
+    }
+
+    fn begin(format: u64, cluster: &str, slot: Slot, store: Mvcc) -> Parts {
+        let mut beginning = Vec::new();
+        push_line(&mut beginning, &Head { format, cluster: cluster.into(), slot, floor: store.floor() });
+        // This range lacks the empty key, which holds the users below feature level 2.
+        Parts { store, format, beginning, rest: Some(KeyRange::all()), entries: 0, hasher: Hasher::new() }
+    }
+}
+
+fn push_line<T: Serialize>(part: &mut Vec<u8>, line: &T) {
+    serde_json::to_writer(&mut *part, line).expect("every line has a form in JSON");
+    part.push(b'\n');
+}
+
+impl Iterator for Parts {
+    type Item = Vec<u8>;
+
+    fn next(&mut self) -> Option<Vec<u8>> {
+        let keys = self.rest.take()?;
+        let mut part = std::mem::take(&mut self.beginning);
+        part.reserve(PART_BYTES);
+        for record in self.store.records_with_deleted(&keys) {
+            if part.len() >= PART_BYTES {
+                self.rest = Some(KeyRange { key: record.key, end: keys.end.clone() });
+                break;
+            }
+            if self.format == format2::FORMAT {
+                push_line(&mut part, &format2::Key(record));
+            } else if let Ok(entry) = entry_of(&record) {
+                push_line(&mut part, &entry);
+            } else {
+                // It is a deleted key, or the backup would not have begun.
+                continue;
+            }
+            self.entries += 1;
+        }
+        self.hasher.update(&part);
+        if self.rest.is_none() {
+            let checksum = checksum(self.hasher.clone());
+            push_line(&mut part, &End { entries: self.entries, checksum });
+        }
+        Some(part)
+    }
+}
+
+/// Reads the entries of a backup. If the iterator ends without an error, the backup was whole and
+/// unaltered.
+pub struct Entries<R> {
+    /// The first line of the backup.
+    pub head: Head,
+    lines: Lines<R>,
+}
+
+/// Reads the lines between the first and the last one, and compares them with the last.
+struct Lines<R> {
+    input: R,
+    hasher: Hasher,
+    /// The number of keys so far.
+    entries: u64,
+    ended: bool,
+}
+
+/// Reads the next line that is not blank, without white space around it. Also returns whether it
+/// ends with a line break: the last line need not, and one that is too long does not.
+fn read_line(input: &mut impl BufRead) -> Result<Option<(Vec<u8>, bool)>, String> {
+    let mut line = Vec::new();
+    while line.trim_ascii().is_empty() {
+        line.clear();
+        let read = input.take(LINE_MAX as u64).read_until(b'\n', &mut line);
+        if read.map_err(|error| format!("cannot be read: {error}"))? == 0 {
+            return Ok(None);
+        }
+    }
+    Ok(Some((line.trim_ascii().to_vec(), line.ends_with(b"\n"))))
+}
+
+impl<R: BufRead> Lines<R> {
+    /// Reads the first line of a backup, whose format may be at most `newest`.
+    fn new(mut input: R, newest: u64) -> Result<(Head, Self), String> {
+        let Some((first, true)) = read_line(&mut input)? else {
+            return Err("is no backup: it has no first line".into());
+        };
+        let head: Head = serde_json::from_slice(&first).map_err(|error| format!("is no backup: {error}"))?;
+        if !(FORMAT..=newest).contains(&head.format) {
+            return Err(format!("has the format {}, and this binary reads none above {newest}", head.format));
+        }
+        if head.floor > FLOOR_MAX {
+            return Err(format!("is damaged: it has the floor {}, and no store has one above {FLOOR_MAX}", head.floor));
+        }
+        let mut hasher = Hasher::new();
+        hasher.update(&first);
+        hasher.update(b"\n");
+        Ok((head, Lines { input, hasher, entries: 0, ended: false }))
+    }
+
+    /// The next line. `None` follows the last line, and an error.
+    fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, String> {
+        self.next_by(|bytes| serde_json::from_slice(bytes))
+    }
+
+    fn next_by<T>(&mut self, parse: impl Fn(&[u8]) -> serde_json::Result<T>) -> Result<Option<T>, String> {
+        if std::mem::replace(&mut self.ended, true) {
+            return Ok(None);
+        }
+        let after = self.entries;
+        let truncated = || format!("is truncated after {after} entries");
+        let (bytes, has_line_break) = read_line(&mut self.input)?.ok_or_else(truncated)?;
+        match parse(&bytes).map_err(|error| (error, serde_json::from_slice::<End>(&bytes))) {
+            Err((_, Ok(end))) => self.check(&end).map(|()| None),
+            _ if !has_line_break => Err(truncated()),
+            Ok(line) => {
+                self.hasher.update(&bytes);
+                self.hasher.update(b"\n");
+                self.ended = false;
+                Ok(Some(line))
+            }
+            Err((error, Err(_))) => Err(format!("is damaged after {after} entries: {error}")),
+        }
+    }
+
+    fn check(&mut self, end: &End) -> Result<(), String> {
+        let counted = End { entries: self.entries, checksum: checksum(self.hasher.clone()) };
+        if *end != counted {
+            return Err(format!(
+                "is damaged: it should have {} entries with the checksum {}, and has {} with {}",
+                end.entries, end.checksum, counted.entries, counted.checksum
+            ));
+        }
+        read_line(&mut self.input)?.map_or(Ok(()), |_| Err("is damaged: something follows its end".into()))
+    }
+
+    /// Counts the key that was just read, if a store can hold it.
+    fn count(&mut self, is_valid: bool) -> Result<(), String> {
+        if !is_valid {
+            self.ended = true;
+            return Err(format!("is damaged: no store can hold the entry after the first {}", self.entries));
+        }
+        self.entries += 1;
+        Ok(())
+    }
+
+    /// The next line of format 1.
+    fn next_entry(&mut self) -> Result<Option<Entry>, String> {
+        let Some(entry) = self.next::<Entry>()? else { return Ok(None) };
+        let fits = (1..=KEY_MAX).contains(&entry.key.len()) && entry.val.len() <= VALUE_MAX;
+        self.count(fits && (1..=VERSION_MAX).contains(&entry.ver)).map(|()| Some(entry))
+    }
+}
+
+impl<R: BufRead> Entries<R> {
+    /// Reads the first line of a backup.
+    pub fn new(input: R) -> Result<Self, String> {
+        Lines::new(input, FORMAT).map(|(head, lines)| Entries { head, lines })
+    }
+}
+
+impl<R: BufRead> Iterator for Entries<R> {
+    type Item = Result<Entry, String>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.lines.next_entry().transpose()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use paxos_model::kv::{Command, Put};
+    use paxos_model::machine::StateMachine;
+
+    /// A state machine with a floor and many keys, of which one is large and one deleted.
+    fn machine() -> Kv {
+        let mut machine = Kv::default();
+        machine.apply(&Command::RaiseFloor { to: 5 });
+        let put = |key: String, val: String| Put { key: key.into(), val: val.into(), ver: None };
+        let mut puts: Vec<Put> = (0..3000).map(|key| put(format!("key {key}"), format!("\u{1}\"{key}\n"))).collect();
+        puts.push(put("k".repeat(KEY_MAX), "\u{1}".repeat(VALUE_MAX)));
+        puts.push(put("key 17".into(), String::new()));
+        machine.apply(&Command::Write { puts, atomic: false });
+        machine
+    }
+
+    fn read(bytes: &[u8]) -> Result<(Head, Vec<Entry>), String> {
+        let entries = Entries::new(bytes)?;
+        let head = entries.head.clone();
+        Ok((head, entries.collect::<Result<_, _>>()?))
+    }
+
+    #[test]
+    fn a_backup_is_read_as_it_was_written() {
+        let machine = machine();
+        let parts: Vec<Vec<u8>> = Parts::new("c", 9, machine.clone()).collect();
+        assert!(parts.len() > 2 && parts.iter().all(|part| part.len() <= PART_BYTES + LINE_MAX));
+        let (head, entries) = read(&parts.concat()).unwrap();
+        assert_eq!(head, Head { format: FORMAT, cluster: "c".into(), slot: 9, floor: 5 });
+        let mut again = Kv::default();
+        let puts = entries.into_iter().map(|Entry { key, val, ver }| Put { key, val, ver: Some(ver) }).collect();
+        again.apply(&Command::Write { puts, atomic: false });
+        again.apply(&Command::RaiseFloor { to: head.floor });
+        assert_eq!(again, machine);
+    }
+
+    #[test]
+    fn a_backup_looks_like_the_example_in_the_documentation() {
+        let mut machine = Kv::default();
+        let text = |machine: &Kv| String::from_utf8(Parts::new("paxos", 17, machine.clone()).flatten().collect());
+        let head = "{\"format\":1,\"cluster\":\"paxos\",\"slot\":17,\"floor\":0}\n";
+        assert!(text(&machine).unwrap().starts_with(&format!("{head}{{\"entries\":0,\"checksum\":\"")));
+        let put = Put { key: "a".into(), val: "1".into(), ver: Some(3) };
+        machine.apply(&Command::Write { puts: vec![put], atomic: false });
+        let example = "{\"key\":\"a\",\"val\":\"1\",\"ver\":3}\n{\"entries\":1,\"checksum\":\"f9830a5f\"}\n";
+        assert_eq!(text(&machine).unwrap(), format!("{head}{example}"));
+    }
+
+    #[test]
+    fn a_backup_that_is_truncated_or_altered_anywhere_is_refused() {
+        let mut machine = Kv::default();
+        let put = |key: &str, ver| Put { key: key.into(), val: "v".into(), ver: Some(ver) };
+        machine.apply(&Command::Write { puts: vec![put("a", 3), put("b", 9)], atomic: false });
+        let bytes: Vec<u8> = Parts::new("c", 9, machine).flatten().collect();
+        assert_eq!(read(&bytes).unwrap().1.len(), 2);
+        // The last byte is a line break, without which the backup is whole.
+        for length in 0..bytes.len() - 1 {
+            assert!(read(&bytes[..length]).is_err(), "of {length} bytes");
+        }
+        for at in 0..bytes.len() {
+            for bit in 0..8 {
+                let mut altered = bytes.clone();
+                altered[at] ^= 1 << bit;
+                assert!(read(&altered).is_err(), "bit {bit} of byte {at}");
+            }
+        }
+        for more in [&b"x"[..], b"\n\n{}\n", &bytes] {
+            assert!(read(&[&bytes[..], more].concat()).unwrap_err().contains("follows"));
+        }
+        let text = String::from_utf8(bytes).unwrap();
+        for saved in [text.trim_end().into(), format!("{text}\n \r\n\t"), format!("\n{}", text.replace('\n', " \n\n"))]
+        {
+            assert_eq!(read(saved.as_bytes()), read(text.as_bytes()), "{saved:?}");
+        }
+        assert!(read(text.replace("\"format\":1", "\"format\":2").as_bytes()).unwrap_err().contains("format"));
+        let floor = format!("\"floor\":{}", FLOOR_MAX + 1);
+        assert!(read(text.replace("\"floor\":0", &floor).as_bytes()).unwrap_err().contains("floor"));
+    }
+}

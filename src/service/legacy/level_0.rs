@@ -1,0 +1,44 @@
+//! Level 0, at which the log has no settings, and each node goes by its configuration file.
+
+use super::state::{Attempt, Legacy};
+use crate::service::node::{Deployment, OWN_TIMEOUT};
+use crate::service::request::Unavailable;
+use paxos_model::replica::Options;
+use paxos_model::replica::configuration::Configuration;
+use paxos_model::replica::message::Act;
+use paxos_model::replica::settings::Settings;
+use paxos_runtime::cluster::level::{behind, first_settings};
+use std::sync::Arc;
+use tokio::time::Instant;
+
+impl Legacy {
+    /// The settings in this node's configuration file.
+    pub(crate) fn settings_of_file(&self) -> Arc<Settings> {
+        Arc::new(Settings { level: 0, ..Settings::clone(&self.node.deployment.file) })
+    }
+
+    /// Settings in which the members that this node was started with are the voters.
+    pub(crate) fn members_of_file(&self) -> Arc<Settings> {
+        let voters = Configuration::of_voters(self.node.about.members.len());
+        Arc::new(Settings { level: 0, ..Settings::of_file(&voters, &Options::default()) })
+    }
+
+    /// Returns true if the cluster is above level 0. Otherwise it tries to raise the level, since a
+    /// cluster at level 0 may have nodes that would not enforce permissions.
+    pub(crate) async fn leave_level_0(&self) -> Attempt<bool> {
+        let (about, Deployment { versions, file, .. }) = (&self.node.about, &self.node.deployment);
+        // A node that joins a cluster has no members in its file. It learns the level from others.
+        if self.node.status().borrow().level > 0 || about.members.is_empty() {
+            return Ok(true);
+        }
+        let behind = behind(versions, about.members.len() as u64, about.node);
+        if !behind.is_empty() {
+            let why = format!("nodes {behind:?} must run this version first, and be connected");
+            return Err(Unavailable::NotUpgraded.because(why).into());
+        }
+        // The next call shows whether it has worked.
+        let raise = Act::RaiseLevel(first_settings(file, versions));
+        let _ = self.node.act_in_temporary_session(Instant::now() + OWN_TIMEOUT, raise).await;
+        Ok(false)
+    }
+}

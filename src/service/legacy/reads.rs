@@ -1,0 +1,81 @@
+//! Reads one key below level 2. The query names no caller, so the node authorizes the answer.
+
+use super::state::{Attempt, Failure, Legacy, reply_with};
+use crate::service::request::{Answered, Context, Error};
+use paxos_model::kv::{Entry, Written};
+use paxos_model::mvcc::{Answer, KeyRange, Query, Read, Record, Required, Response, Returned};
+use paxos_model::replica::ballot::Slot;
+use paxos_runtime::node::Consistency;
+use std::sync::Arc;
+use tokio::time::Instant;
+
+/// The record with the fields of `entry`, which are all that `/kvstore/` shows.
+pub(super) fn record_from(Entry { key, val, ver }: Entry) -> Record {
+    Record { key: key.into(), value: val.into(), ver, ..Record::default() }
+}
+
+/// The result of a write that the state machine reports as `written`.
+pub(super) fn answer_of(written: Written) -> Answered {
+    let is_conflict = matches!(written, Written::Conflict(_));
+    let (Written::Applied(entry) | Written::Conflict(entry)) = written;
+    Answered { record: record_from(entry), is_conflict, repeated: false, revision: None }
+}
+
+impl Legacy {
+    /// Answers `read`. Also returns the first slot that was not applied then.
+    pub(crate) async fn query(
+        &self,
+        context: &Context<'_>,
+        read: &Read,
+        consistency: Consistency,
+    ) -> Attempt<(Arc<Returned>, Slot)> {
+        if let Read::Get(key) = read
+            && let Some(text) = key.as_text()
+        {
+            let required = Required::Read(KeyRange::one(key.clone()));
+            let (record, applied) = self.authorized_record(context, &required, &text.into(), consistency).await?;
+            return Ok((Arc::new(reply_with(Response::Record(record))), applied));
+        }
+        Box::pin(self.unsupported(context)).await
+    }
+
+    /// Reads a key from a state in which the caller has the `required` permission.
+    pub(super) async fn authorized_record(
+        &self,
+        context: &Context<'_>,
+        required: &Required,
+        key: &Arc<str>,
+        consistency: Consistency,
+    ) -> Attempt<(Record, Slot)> {
+        let mut permissions = self.node.permissions().clone();
+        permissions.mark_unchanged();
+        let (entry, applied) = self.read(context.deadline, key, consistency).await?;
+        let unchanged = Some(permissions.borrow()).filter(|record| !record.has_changed()).and_then(|it| it.clone());
+        let (found, permissions) = match unchanged {
+            Some(permissions) => ((record_from(entry), applied), permissions),
+            // The answer may be from before the change of the users or from after it. One state has
+            // the record together with its users.
+            None => {
+                let state = self.node.applied_state(context.deadline, applied).await?;
+                let entry = state.machine.released().ok_or(Failure::Raised)?.get(key);
+                ((record_from(entry), state.applied), state.machine.permissions())
+            }
+        };
+        self.auth.authorize_against(context, required, &permissions)?;
+        Ok(found)
+    }
+
+    /// Reads one entry, without authorization.
+    pub(super) async fn read(
+        &self,
+        deadline: Instant,
+        key: &Arc<str>,
+        consistency: Consistency,
+    ) -> Attempt<(Entry, Slot)> {
+        match self.node.query(deadline, Query::Get(key.clone()), consistency).await? {
+            (Answer::Entry(entry), applied) => Ok((entry, applied)),
+            (Answer::Outdated, _) => Err(Failure::Raised),
+            (other, _) => Err(Error::unexpected(&other).into()),
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! Does the requests of level 2 that have a legacy form, and converts the replies.
+
+use super::reads::answer_of;
+use super::state::{Attempt, Legacy, reply_with};
+use crate::service::request::{Answered, Context, Error, IdempotencyKey};
+use paxos_model::mvcc::{KeyRange, Reply, Request, Required, Response, Restore, Returned, Revision, Write};
+use std::sync::Arc;
+
+impl Legacy {
+    /// Does `request` for an admitted caller. The result of the reply is no error.
+    pub(crate) async fn submit(
+        &self,
+        context: &Context<'_>,
+        request: &Request,
+        key: Option<&IdempotencyKey<'_>>,
+    ) -> Attempt<Arc<Returned>> {
+        // The boxes keep the future of a plain write small.
+        Ok(Arc::new(match request {
+            Request::Write(write) => reply_to_write(self.write(context, write, key).await?),
+            Request::Restore(Restore::Entries(entries)) => {
+                reply_with(Box::pin(self.restore_entries(context, &request.required(), entries)).await?)
+            }
+            Request::Restore(Restore::Floor(floor)) => reply_with(Box::pin(self.restore_floor(context, *floor)).await?),
+            _ => Box::pin(self.unsupported(context)).await?,
+        }))
+    }
+
+    /// The reply that the caller's `write` with this `key` got before the raise to level 2, if a
+    /// deduplication table still has it. This node must have applied the raise.
+    pub(crate) async fn reply_before_raise(
+        &self,
+        context: &Context<'_>,
+        key: &IdempotencyKey<'_>,
+        write: &Write,
+    ) -> Result<Option<Arc<Returned>>, Error> {
+        let earlier = self.answer_before_raise(context, key, write).await?;
+        Ok(earlier.map(|answered| Arc::new(Returned { revision: REVISION_AT_RAISE, ..reply_to_write(answered) })))
+    }
+}
+
+/// The revision that the raise to level 2 gives to all earlier writes.
+const REVISION_AT_RAISE: Revision = 1;
+
+fn reply_to_write(Answered { record, is_conflict, repeated, .. }: Answered) -> Returned {
+    let response = if is_conflict { Response::Conflict(record) } else { Response::Written(record) };
+    Returned { repeated, ..reply_with(response) }
+}
+
+/// Converts a reply that a session has kept from before the raise to level 2. It is not authorized.
+pub(crate) fn kept_before_raise(reply: Reply) -> Result<Arc<Returned>, Error> {
+    match reply {
+        Reply::Written(mut written) if written.len() == 1 => {
+            let answered = answer_of(written.remove(0));
+            let required = vec![Required::Read(KeyRange::one(answered.record.key.clone()))];
+            Ok(Arc::new(Returned { revision: REVISION_AT_RAISE, required, ..reply_to_write(answered) }))
+        }
+        _ => Err(Error::write_unknown("the operation was answered before the feature level was raised")),
+    }
+}

@@ -1,0 +1,108 @@
+//! Restores entries and the floor below level 2, where the state machine has no command for that.
+
+use super::reads::record_from;
+use super::state::{Attempt, Failure, Legacy, unless_raised};
+use crate::service::request::{Context, Error, Rejection};
+use paxos_model::kv::{Command, Entry, Kv, Put, Reply, Written};
+use paxos_model::machine::StateMachine;
+use paxos_model::mvcc::{self, Required, Response};
+use paxos_model::replica::message::{Act, Done};
+use paxos_runtime::RESTORE_MAX;
+use paxos_runtime::node::Consistency;
+
+impl Legacy {
+    /// Refuses a restore of more entries at once than one legacy command may have.
+    pub(crate) async fn check_restore_count(&self, context: &Context<'_>, count: usize) -> Attempt<()> {
+        if count <= RESTORE_MAX {
+            return Ok(());
+        }
+        match self.unsupported(context).await {
+            Err(Failure::Error(Error::Rejected(Rejection::LevelTooLow, _))) => {
+                Err(Error::too_many_entries(RESTORE_MAX).into())
+            }
+            other => other,
+        }
+    }
+
+    /// Raises the floor to `floor`, unless it is higher.
+    pub(super) async fn restore_floor(&self, context: &Context<'_>, floor: u64) -> Attempt<Response> {
+        match self.node.apply(context, mvcc::Command::RaiseFloor { to: floor }).await? {
+            mvcc::Reply::Collected(floor) => Ok(Response::Floor(floor)),
+            mvcc::Reply::Outdated => Err(Failure::Raised),
+            other => Err(Error::unexpected(&other).into()),
+        }
+    }
+
+    /// Writes those `entries` that the cluster lacks, or none of them.
+    ///
+    /// This takes two steps: find the missing entries in the applied state, then write them with
+    /// one atomic command. If the command fails because a key's version changed in between, both
+    /// steps are repeated instead of reporting a conflict. The change may be harmless: for example,
+    /// the cluster may only have garbage-collected the tombstone of a key that is deleted in the
+    /// backup, too.
+    pub(super) async fn restore_entries(
+        &self,
+        context: &Context<'_>,
+        required: &[Required],
+        entries: &[Entry],
+    ) -> Attempt<Response> {
+        self.check_restore_count(context, entries.len()).await?;
+        let put = |Entry { key, val, ver }: &Entry| Put { key: key.clone(), val: val.clone(), ver: Some(*ver) };
+        let puts: Vec<Put> = entries.iter().map(put).collect();
+        let mut session = context.operation();
+        loop {
+            // This node may be late: only a confirmed state proves a permission or a conflict.
+            let executor = self.node.confirmed_state(context.deadline, Consistency::Linearizable).await?;
+            let record = executor.machine.permissions();
+            required.iter().try_for_each(|required| self.auth.authorize_against(context, required, &record))?;
+            let lacking = match lacking(executor.machine.released().ok_or(Failure::Raised)?.clone(), &puts) {
+                Ok(lacking) => lacking,
+                // The first attempt of the same operation was done, and others wrote a key since.
+                Err(_) if session.is_some_and(|(id, _)| executor.answer(&id, false).is_some()) => Vec::new(),
+                Err(present) => return Ok(Response::Conflict(record_from(present))),
+            };
+            // Send the command even if no entry is missing. The request may be a retry in a
+            // client's session, and the session then answers with the result of the first attempt.
+            let act = Act::Apply(mvcc::Command::Write { puts: lacking, atomic: true });
+            let written = match unless_raised(self.node.act(context.deadline, session, act).await?)? {
+                Done::Applied(mvcc::Reply::Written(written)) => written,
+                other => return Err(Error::unexpected(&other).into()),
+            };
+            if written.iter().all(|written| matches!(written, Written::Applied(_))) {
+                // A client may have used the number of an operation with more writes.
+                return Ok(Response::Restored {
+                    written: written.len() as u64,
+                    present: puts.len().saturating_sub(written.len()) as u64,
+                });
+            }
+            // The write had a conflict. A client's session caches that result and would return it
+            // to a retry, so retry outside the session. That is safe because these writes name
+            // their versions, and so are idempotent.
+            session = None;
+        }
+    }
+}
+
+/// Returns those of `puts` that `machine` does not have yet. If a put conflicts with an existing
+/// entry, returns that entry as the error.
+fn lacking(mut machine: Kv, puts: &[Put]) -> Result<Vec<Put>, Entry> {
+    let mut lacking = Vec::new();
+    for put in puts {
+        let Reply::Written(written) = machine.apply(&Command::Write { puts: vec![put.clone()], atomic: false }) else {
+            continue;
+        };
+        match written.into_iter().next() {
+            Some(Written::Conflict(found)) => {
+                // If the key is deleted both in the backup and in the cluster, different versions
+                // do not count as a conflict. The cluster may have collected the key's tombstone,
+                // and then it reports the version floor instead of the key's own version.
+                let both_deleted = found.val.is_empty() && put.val.is_empty();
+                if !both_deleted && (&found.val, Some(found.ver)) != (&put.val, put.ver) {
+                    return Err(found);
+                }
+            }
+            Some(Written::Applied(_)) | None => lacking.push(put.clone()),
+        }
+    }
+    Ok(lacking)
+}

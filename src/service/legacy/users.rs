@@ -1,0 +1,142 @@
+//! Changes the users below level 2, where they are the value of a key.
+//!
+//! A change is a write that is conditional on the version of the users by which it was allowed.
+//! Its answer waits until the auth caches of the other nodes have expired, but not beyond the
+//! deadline. A change that revokes something is not begun without the time for that.
+
+use super::auth_cache::ALL_EXPIRE;
+use super::state::{Attempt, Legacy, unless_raised};
+use crate::service::request::{Context, Error, Progress, Rejection, UsersChanged};
+use paxos_model::kv::{Entry, Put, Written};
+use paxos_model::mvcc::{self, Account, Command, FirstToken, Permission, Reply, Required, TokenChange, UserChange};
+use paxos_model::replica::message::{Act, Done};
+use paxos_runtime::VALUE_MAX;
+use paxos_runtime::machine::users::{USERS_KEY, User, Users, record_of};
+use paxos_runtime::node::Consistency;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, sleep_until};
+
+/// A change stops waiting so long before its deadline, so that the answer arrives in time.
+const ANSWER_TIME: Duration = Duration::from_millis(50);
+
+fn parse(entry: &Entry) -> Result<Users, Error> {
+    Users::parse(&entry.val).map_err(|why| Error::Internal(format!("this node cannot read the users: {why}")))
+}
+
+/// Makes `change` to `users`, and returns the user that it has set.
+fn make(change: &UserChange, users: &mut Users, takes_certificates: bool) -> Result<Option<Account>, Error> {
+    let account = match change {
+        UserChange::Set { name, permissions: Some(permissions), token } => {
+            let token = match (token, users.users.get(&**name)) {
+                (TokenChange::KeepOr(_), Some(before)) => before.token.clone(),
+                (TokenChange::KeepOr(new) | TokenChange::Replace(new), _) => Some(new.to_string()),
+                (TokenChange::None, _) => None,
+                _ => return Err(mvcc::Error::LevelTooLow.into()),
+            };
+            let tokens = token.as_deref().map(Into::into).into_iter().collect();
+            users.set(name, User { rights: permissions.clone(), token }).map_err(Error::invalid)?;
+            Some(Account { name: name.clone(), permissions: permissions.clone(), tokens })
+        }
+        UserChange::Remove(name) if users.remove(name) => None,
+        UserChange::Remove(_) => return Err(mvcc::Error::NoSuchUser.into()),
+        UserChange::RemoveAll => {
+            users.remove_all();
+            return Ok(None);
+        }
+        _ => return Err(mvcc::Error::LevelTooLow.into()),
+    };
+    users.must_have_admin(takes_certificates).map_err(Error::invalid)?;
+    Ok(account)
+}
+
+impl Legacy {
+    /// How long other nodes may trust the old users after a change.
+    fn time_to_spread(&self) -> Duration {
+        let is_complete = self.node.common().borrow().is_complete;
+        if is_complete && self.node.members.all().len() <= 1 { Duration::ZERO } else { ALL_EXPIRE }
+    }
+
+    /// Changes the users, and returns once no node trusts the old ones, or at the deadline.
+    pub(crate) async fn change_users(&self, context: &Context<'_>, change: &UserChange) -> Attempt<UsersChanged> {
+        let answer_by = context.deadline - ANSWER_TIME;
+        loop {
+            let (entry, _) = self.read(context.deadline, &USERS_KEY.into(), Consistency::Linearizable).await?;
+            self.auth.authorize_against(context, &Required::Admin, &record_of(entry.clone()))?;
+            let mut users = parse(&entry)?;
+            // Otherwise anybody who reaches a node could become the first administrator.
+            if !users.are_enforced() {
+                return Err(mvcc::Error::NoUsers.into());
+            }
+            let before = users.clone();
+            let account = make(change, &mut users, self.node.deployment.takes_certificates)?;
+            if users.value().len() > VALUE_MAX {
+                return Err(
+                    Error::invalid(format!("all users with their permissions may take {VALUE_MAX} bytes")).into()
+                );
+            }
+            let (revokes, time_to_spread) = (users.revoke_any_of(&before), self.time_to_spread());
+            if revokes && !time_to_spread.is_zero() && Instant::now() + time_to_spread > answer_by {
+                return Err(Rejection::TooLittleTime.because(
+                    "revoking a token or a permission takes more than a second, and the request has less time left: \
+                     give it a timeout_ms of 2000 or more. Nothing was changed",
+                ).into());
+            }
+            match self.node.act_in_temporary_session(context.deadline, write(&users, &entry)).await {
+                Ok(done) if is_written(&done) => {
+                    let spread = Instant::now() + self.time_to_spread();
+                    sleep_until(spread.min(answer_by)).await;
+                    let is_pending = revokes && spread > Instant::now();
+                    return Ok(UsersChanged {
+                        account,
+                        progress: if is_pending { Progress::Pending } else { Progress::Done },
+                    });
+                }
+                // Somebody else has changed them meanwhile.
+                Ok(Done::Applied(Reply::Written(_))) if Instant::now() < context.deadline => {}
+                Ok(Done::Applied(Reply::Written(_))) => {
+                    return Err(Error::read_failed("others changed the users all the time").into());
+                }
+                Ok(other) => return Err(Error::unexpected(&unless_raised(other)?).into()),
+                Err(error @ Error::Unknown(..)) => {
+                    return Ok(UsersChanged { account, progress: Progress::Unknown(error) });
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+
+    /// Makes the user of `token` an administrator, and returns once no node trusts the old users.
+    ///
+    /// The cluster stores the number of each node's latest token together with the users. A retry
+    /// finds its number there, and does not make the change again.
+    pub(crate) async fn add_first_token(&self, deadline: Instant, token: &FirstToken) -> Attempt<()> {
+        let (entry, _) = self.read(deadline, &USERS_KEY.into(), Consistency::Linearizable).await?;
+        if !token.enforce {
+            return Err(mvcc::Error::LevelTooLow.into());
+        }
+        let mut users = parse(&entry)?;
+        if users.first_tokens.insert(token.node, token.number.to_string()).as_deref() == Some(&*token.number) {
+            return Ok(());
+        }
+        let mut rights = users.users.get(&*token.name).map_or_else(Vec::new, |user| user.rights.clone());
+        if !rights.contains(&Permission::Admin) {
+            rights.push(Permission::Admin);
+        }
+        users.set(&token.name, User { rights, token: Some(token.hash.to_string()) }).map_err(Error::invalid)?;
+        if !is_written(&unless_raised(self.node.act_in_temporary_session(deadline, write(&users, &entry)).await?)?) {
+            return Err(Error::read_failed("somebody else has changed the users").into());
+        }
+        sleep(ALL_EXPIRE).await;
+        Ok(())
+    }
+}
+
+/// The act that writes `users` if the log still has `entry`.
+fn write(users: &Users, entry: &Entry) -> Act<Command> {
+    let put = Put { key: USERS_KEY.into(), val: users.value().into(), ver: Some(entry.ver + 1) };
+    Act::Apply(Command::Write { puts: vec![put], atomic: false })
+}
+
+fn is_written(done: &Done<Reply>) -> bool {
+    matches!(done, Done::Applied(Reply::Written(written)) if matches!(written[..], [Written::Applied(_)]))
+}

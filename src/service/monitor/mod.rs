@@ -1,0 +1,13 @@
+//! What a node reports: readiness, status, metrics, and a diagnosis of its cluster.
+
+pub mod checked_build;
+#[doc(hidden)]
+pub mod diagnosis;
+mod leader;
+mod sampler;
+mod status;
+mod summary;
+mod survey;
+
+pub(crate) use leader::LeaderTracker;
+pub(crate) use status::{Monitor, NodeStatus};

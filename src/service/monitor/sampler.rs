@@ -1,0 +1,66 @@
+//! Collects the health samples of this node: disk, peers, certificate and traffic.
+
+use super::diagnosis::status::{Expiry, Traffic, Vitals};
+use crate::service::auth::Authorizer;
+use crate::service::node::Node;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, timeout};
+
+/// How long a request waits for the probe of an idle disk.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Counts the traffic, and reads what the node measures.
+pub(super) struct Sampler {
+    node: Arc<Node>,
+    auth: Arc<Authorizer>,
+    requests: AtomicU64,
+    failed: AtomicU64,
+    microseconds: AtomicU64,
+}
+
+impl Sampler {
+    pub(super) fn new(node: Arc<Node>, auth: Arc<Authorizer>) -> Sampler {
+        let [requests, failed, microseconds] = Default::default();
+        Sampler { node, auth, requests, failed, microseconds }
+    }
+
+    pub(super) fn count_request(&self, outcome: &str, time: Duration) {
+        self.requests.fetch_add(1, Relaxed);
+        self.microseconds.fetch_add(time.as_micros() as u64, Relaxed);
+        if matches!(outcome, "refused" | "unknown" | "error") {
+            self.failed.fetch_add(1, Relaxed);
+        }
+    }
+
+    /// Gives an idle node something to measure: syncs, and at the leader a round of heartbeats.
+    pub(super) async fn exercise(&self) {
+        if self.node.status().borrow().role == "leader" {
+            self.node.start_barrier(Instant::now() + PROBE_TIMEOUT);
+        }
+        let (vitals, about) = (self.node.vitals().clone(), self.node.about.clone());
+        // The samples report a probe that is late.
+        let _ = timeout(PROBE_TIMEOUT, spawn_blocking(move || vitals.probe_if_idle(&about.data))).await;
+    }
+
+    pub(super) fn vitals(&self) -> Vitals {
+        let tls = self.node.deployment.tls.as_ref();
+        Vitals {
+            reading: self.node.vitals().read(),
+            connected: self.node.deployment.versions.levels().into_keys().collect(),
+            certificate: tls.and_then(|tls| tls.first_expiry()).map(|(days, file)| Expiry { days, file: file.into() }),
+            exposed: self.node.deployment.is_exposed,
+            tls: tls.is_some_and(|tls| tls.is_required()),
+            users: self.auth.local_users().is_some_and(|users| users.are_enforced()),
+            traffic: Traffic {
+                uptime_ms: self.node.about.started.elapsed().as_millis() as u64,
+                requests: self.requests.load(Relaxed),
+                failed: self.failed.load(Relaxed),
+                microseconds: self.microseconds.load(Relaxed),
+            },
+        }
+    }
+}

@@ -1,0 +1,300 @@
+//! What a node says about itself: its readiness, its status and its metrics.
+
+use super::diagnosis::Diagnosis;
+use super::diagnosis::status::Vitals;
+use super::sampler::Sampler;
+use crate::service::auth::Authorizer;
+use crate::service::level::Gate;
+use crate::service::node::{About, Node};
+use crate::service::request::{Context, Error, Unavailable};
+use crate::service::watch::Watches;
+use futures_util::future::OptionFuture;
+use metrics_exporter_prometheus::PrometheusHandle;
+use paxos_model::mvcc::{Required, Revision};
+use paxos_model::replica::configuration::Configuration;
+use paxos_runtime::cluster::Member;
+use paxos_runtime::node::{Consistency, Status, gauges};
+use paxos_runtime::telemetry::metrics;
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Mutex, Semaphore};
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, timeout};
+
+/// How long a request waits for the disk to tell how much it holds.
+const DISK_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long it waits meanwhile for the applied state. With the node's grace, that is a second, too.
+const LOOP_TIMEOUT: Duration = Duration::from_millis(750);
+
+/// The numbers of a store that has revisions.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Revisions {
+    pub(crate) present: Revision,
+    /// The revisions below this one cannot be read; 0 if all can.
+    pub(crate) compacted: Revision,
+    history_bytes: u64,
+    leases: usize,
+}
+
+/// The state of a node, as of its latest step.
+pub(crate) struct NodeStatus {
+    pub(crate) about: Arc<About>,
+    pub(crate) replica: Status,
+    pub(crate) members: BTreeMap<u64, Member>,
+    pub(crate) cluster_id: Option<u64>,
+    pub(crate) highest_level: u32,
+    pub(crate) voters: Vec<u64>,
+    /// `None` unless they were asked for.
+    pub(crate) vitals: Option<Vitals>,
+    /// The peers whose stores it refuses, and why.
+    pub(crate) refuses: Vec<(u64, String)>,
+    /// The peers that refuse its store.
+    pub(crate) refused_by: Vec<u64>,
+    pub(crate) removed: bool,
+    /// Why it neither votes nor serves.
+    pub(crate) fenced: Option<Arc<str>>,
+    /// The size of its data directory; `None` if the disk does not tell in time.
+    pub(crate) store_bytes: Option<u64>,
+    /// `None` if the store has no revisions, or if the node loop is late.
+    pub(crate) revisions: Option<Revisions>,
+    /// Whether the node loop has not published its state in time.
+    is_loop_late: bool,
+}
+
+/// A diagnosis, and when it was made.
+type Dated = (Instant, Arc<Diagnosis>);
+
+/// The operations that report on this node and its cluster.
+pub(crate) struct Monitor {
+    pub(super) node: Arc<Node>,
+    pub(super) auth: Arc<Authorizer>,
+    pub(super) gate: Arc<Gate>,
+    watches: Watches,
+    metrics: PrometheusHandle,
+    sampler: Sampler,
+    /// Locked while the members are asked.
+    pub(super) latest_diagnosis: Arc<Mutex<Option<Dated>>>,
+}
+
+impl Monitor {
+    pub(crate) fn new(
+        node: Arc<Node>,
+        auth: Arc<Authorizer>,
+        gate: Arc<Gate>,
+        watches: Watches,
+        metrics: PrometheusHandle,
+    ) -> Monitor {
+        let sampler = Sampler::new(node.clone(), auth.clone());
+        Monitor { node, auth, gate, watches, metrics, sampler, latest_diagnosis: Arc::default() }
+    }
+
+    /// Succeeds if this node is in contact with a quorum and has applied everything that was
+    /// decided before the call. A linearizable read tests both.
+    ///
+    /// Even if the read succeeds, this node is not ready while a peer refuses it because this
+    /// node's store is not the one that the peer knew before. That peer ignores this node's votes,
+    /// so the cluster may tolerate fewer failures than it appears to.
+    ///
+    /// A probe needs no token. But once there are users, only they learn why the node is not ready.
+    pub(crate) async fn ready(&self, context: &Context<'_>) -> Result<(), Error> {
+        if context.caller.has_token() {
+            self.gate.authorize(context, &Required::User, Consistency::Local).await?;
+            let readiness = self.readiness(context).await;
+            self.gate.authorize(context, &Required::User, Consistency::Local).await?;
+            return readiness;
+        }
+        let Err(error) = self.readiness(context).await else { return Ok(()) };
+        let may_know = self.auth.local_users().is_some_and(|users| {
+            !users.are_enforced() || context.caller.has_credentials() && context.caller.identify(&users).is_ok()
+        });
+        Err(if may_know { error } else { Unavailable::NotReady.because("not ready") })
+    }
+
+    async fn readiness(&self, context: &Context<'_>) -> Result<(), Error> {
+        let confirmed = self.node.barrier(context.deadline, Consistency::Linearizable).await;
+        let peers: Vec<String> = self.refused_by().iter().map(|peer| format!("node {peer}")).collect();
+        let refused = (!peers.is_empty()).then(|| {
+            format!(
+                "the store of this node is refused by {}, because it is not the one that this node had. /status there says what to do",
+                peers.join(" and ")
+            )
+        });
+        let (kind, why) = match (confirmed, refused) {
+            (Ok(_), None) => return Ok(()),
+            (Ok(_), Some(refused)) => (Unavailable::StoreRefused, refused),
+            (Err(error), None) => (Unavailable::NotReady, error.to_string()),
+            (Err(error), Some(refused)) => (Unavailable::NotReady, format!("{refused}; {error}")),
+        };
+        Err(kind.because(format!("not ready: {why}")))
+    }
+
+    pub(crate) async fn status(&self, context: &Context<'_>, with_vitals: bool) -> Result<NodeStatus, Error> {
+        // The disk may be slow, so the caller is authorized both before and after it.
+        self.gate.authorize(context, &Required::Health, Consistency::Local).await?;
+        self.auth.authorized_look(context, &Required::Health, self.own_status(with_vitals).await).await
+    }
+
+    /// Waits for the disk and the node loop. The function that it returns reads the rest at once.
+    pub(super) async fn own_status(&self, with_vitals: bool) -> impl Fn() -> NodeStatus {
+        let probe = OptionFuture::from(with_vitals.then(|| self.sampler.exercise()));
+        let (store_bytes, revisions, probed) =
+            tokio::join!(bytes_on_disk(&self.node.about.data), self.revisions(), probe);
+        let (is_loop_late, revisions) = (revisions.is_err(), revisions.ok().flatten());
+        move || {
+            // A statement of its own ends the borrow. A second one would wait behind the node loop,
+            // which waits for the first.
+            let replica = self.node.status().borrow().clone();
+            let settings = self.node.common().borrow().settings.clone();
+            let settings = self.gate.membership(settings);
+            let members = self.node.members.of(Some(&settings));
+            let votes = |node: &u64| settings.latest().is_voter((*node as usize).into());
+            NodeStatus {
+                about: self.node.about.clone(),
+                replica,
+                voters: members.keys().copied().filter(votes).collect(),
+                members,
+                highest_level: self.node.highest_level(),
+                cluster_id: self.cluster_id(),
+                vitals: probed.map(|()| self.sampler.vitals()),
+                refuses: self.node.deployment.refused_stores.of_peers(self.node.about.node),
+                refused_by: self.refused_by(),
+                removed: self.node.is_removed(),
+                fenced: self.node.fenced(),
+                store_bytes,
+                revisions,
+                is_loop_late,
+            }
+        }
+    }
+
+    /// The numbers of the store, or `None` if it has no revisions.
+    async fn revisions(&self) -> Result<Option<Revisions>, Error> {
+        let state = self.gate.state_with_revisions(Instant::now() + LOOP_TIMEOUT).await?;
+        Ok(state.as_ref().map(|state| &state.machine).map(|store| Revisions {
+            present: store.revision(),
+            compacted: store.compacted().max(0),
+            history_bytes: store.history_bytes(),
+            leases: store.leases().len(),
+        }))
+    }
+
+    /// Sets the gauges of the store. With `None`, those of its revisions keep their values.
+    fn set_store_gauges(&self, revisions: Option<Revisions>) {
+        let set = |name, value| ::metrics::gauge!(name, "node" => self.node.about.node.to_string()).set(value);
+        set("paxos_watches", self.watches.count() as f64);
+        if let Some(revisions) = revisions {
+            set("paxos_revision", revisions.present as f64);
+            set("paxos_compacted_revision", revisions.compacted as f64);
+            set("paxos_history_bytes", revisions.history_bytes as f64);
+            set("paxos_leases", revisions.leases as f64);
+        }
+    }
+
+    fn set_quorum_gauges(&self, replica: &Status, voters: &[u64]) {
+        let (own, peers) = (self.node.about.node, self.node.vitals().read().peers);
+        let is_heard = |voter: &&u64| **voter == own || peers.iter().any(|peer| peer.node == **voter && !peer.silent);
+        let tolerated = match replica.leader {
+            _ if self.is_excluded() => -1.0,
+            None => -1.0,
+            Some(_) if replica.role == "leader" => {
+                let silent = voters.iter().filter(|voter| !is_heard(voter)).count();
+                Configuration::of_voters(voters.len()).may_fail().saturating_sub(silent) as f64
+            }
+            // A follower hears only the leader.
+            Some(_) => f64::NAN,
+        };
+        ::metrics::gauge!("paxos_failures_tolerated", "node" => own.to_string()).set(tolerated);
+        ::metrics::gauge!("paxos_voters", "node" => own.to_string()).set(voters.len() as f64);
+    }
+
+    /// The metrics of this process, as the installed recorder renders them.
+    pub(crate) async fn metrics(&self, context: &Context<'_>) -> Result<String, Error> {
+        let NodeStatus {
+            about, replica, members, voters, refuses, fenced, store_bytes, revisions, is_loop_late, ..
+        } = self.status(context, false).await?;
+        gauges::tell_node(about.node, &replica, self.node.queued(), store_bytes);
+        self.set_store_gauges((!is_loop_late).then(|| revisions.unwrap_or_default()));
+        self.set_quorum_gauges(&replica, &voters);
+        metrics::tell_fenced(about.node, fenced.is_some());
+        // The gauge of a removed peer must not keep its last value.
+        let peers = members.keys().copied().chain(self.node.deployment.refused_stores.ever_refused());
+        for peer in peers.filter(|peer| *peer != about.node) {
+            let is_refused = members.contains_key(&peer) && refuses.iter().any(|(node, _)| *node == peer);
+            metrics::tell_refused(about.node, peer, is_refused);
+        }
+        metrics::tell_process();
+        Ok(self.metrics.render())
+    }
+
+    /// See [`Gate::cluster_id`].
+    pub(crate) fn cluster_id(&self) -> Option<u64> {
+        self.gate.cluster_id()
+    }
+
+    /// Whether this node serves nobody until an operator acts: it was removed, or is fenced.
+    pub(crate) fn is_excluded(&self) -> bool {
+        self.node.is_removed() || self.node.fenced().is_some()
+    }
+
+    /// Counts a request for data that took `time`. `outcome` is the label of the metrics.
+    pub(crate) fn count_request(&self, outcome: &str, time: Duration) {
+        self.sampler.count_request(outcome, time);
+    }
+
+    /// The peers that refuse this node because its data directory is not the one that they expect.
+    /// A peer that was never started in this cluster is left out.
+    fn refused_by(&self) -> Vec<u64> {
+        self.node.deployment.refused_stores.by_peers().into_iter().filter(|peer| self.gate.was_started(*peer)).collect()
+    }
+}
+
+/// The disk space that the files of a directory take, in bytes. A sparse file takes less than its
+/// length. `None` if the disk does not tell in time.
+pub(super) async fn bytes_on_disk(directory: &Path) -> Option<u64> {
+    static PERMIT: Semaphore = Semaphore::const_new(1);
+    let directory = directory.to_owned();
+    ask_disk(&PERMIT, DISK_TIMEOUT, move || {
+        let files = std::fs::read_dir(directory).ok()?;
+        Some(files.filter_map(|file| file.ok()?.metadata().ok()).map(|file| file.blocks() * 512).sum())
+    })
+    .await
+}
+
+/// Runs `question` on a blocking thread, since the disk may hang. Returns `None` if it does not
+/// finish within `time`. The semaphore `permit` lets one call run at a time, so a hung disk blocks at
+/// most one thread.
+async fn ask_disk<T: Send + 'static>(
+    permit: &'static Semaphore,
+    time: Duration,
+    question: impl FnOnce() -> Option<T> + Send + 'static,
+) -> Option<T> {
+    let answered = async {
+        let permit = permit.acquire().await.ok()?;
+        let with_permit = move || {
+            let _permit = permit;
+            question()
+        };
+        spawn_blocking(with_permit).await.ok()?
+    };
+    timeout(time, answered).await.ok()?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::mpsc::channel;
+
+    #[tokio::test]
+    async fn a_disk_that_hangs_holds_up_one_thread_and_no_request() {
+        static PERMIT: Semaphore = Semaphore::const_new(1);
+        let (soon, late) = (Duration::from_millis(20), Duration::from_secs(20));
+        let (goes_on, hangs) = channel::<()>();
+        assert_eq!(ask_disk(&PERMIT, soon, move || hangs.recv().ok()).await, None);
+        assert_eq!(ask_disk(&PERMIT, soon, || Some(1)).await, None, "the first question is still open");
+        goes_on.send(()).expect("the first question waits");
+        assert_eq!(ask_disk(&PERMIT, late, || Some(2)).await, Some(2));
+    }
+}

@@ -1,0 +1,52 @@
+//! What a client's library asks about a node and its cluster: any user may know it.
+
+use super::status::{Monitor, bytes_on_disk};
+use crate::service::node::State;
+use crate::service::request::{Context, Error};
+use paxos_model::mvcc::{Required, Revision, Users};
+use paxos_runtime::cluster::Member;
+use paxos_runtime::node::{Consistency, Status};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+pub(crate) struct Summary {
+    pub(crate) replica: Status,
+    pub(crate) revision: Revision,
+    /// The size of the data directory; `None` if the disk does not tell in time.
+    pub(crate) store_bytes: Option<u64>,
+    pub(crate) users: Arc<Users>,
+}
+
+impl Monitor {
+    /// This node's number.
+    pub(crate) fn number(&self) -> u64 {
+        self.node.about.node
+    }
+
+    /// The addresses of each member, as far as this node knows them.
+    pub(crate) fn addresses(&self) -> BTreeMap<u64, Member> {
+        self.node.members.all()
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.node.status().borrow().full
+    }
+
+    async fn state_for_users(&self, context: &Context<'_>, consistency: Consistency) -> Result<State, Error> {
+        self.gate.authorize(context, &Required::User, consistency).await?;
+        self.auth.authorized_state(context, &Required::User, consistency).await
+    }
+
+    /// The revision that this node has applied.
+    pub(crate) async fn revision(&self, context: &Context<'_>) -> Result<Revision, Error> {
+        Ok(self.state_for_users(context, Consistency::Local).await?.machine.revision())
+    }
+
+    pub(crate) async fn summary(&self, context: &Context<'_>) -> Result<Summary, Error> {
+        self.gate.authorize(context, &Required::User, Consistency::Local).await?;
+        let store_bytes = bytes_on_disk(&self.node.about.data).await;
+        let store = &self.state_for_users(context, Consistency::Local).await?.machine;
+        let (replica, users) = (self.node.status().borrow().clone(), self.auth.users_of(&store.permissions()));
+        Ok(Summary { replica, revision: store.revision(), store_bytes, users })
+    }
+}

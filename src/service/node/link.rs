@@ -1,0 +1,158 @@
+//! The service's handle to the node loop, in the types of [`Mvcc`].
+//!
+//! The handle hides the type of the loop's state machine, because the public [`Service`] has no type
+//! parameter and also serves a node that runs another machine.
+//!
+//! [`Service`]: crate::service::Service
+
+use futures_util::future::{BoxFuture, Either};
+use futures_util::stream::{BoxStream, unfold};
+use futures_util::{FutureExt, StreamExt};
+use paxos_model::machine::Value;
+use paxos_model::mvcc::Mvcc;
+use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::executor::Executor;
+use paxos_model::replica::message::Act;
+use paxos_runtime::RequestOf;
+use paxos_runtime::cluster::leases::{self, Timers};
+use paxos_runtime::cluster::removal::is_credible;
+use paxos_runtime::cluster::{Member, Members};
+use paxos_runtime::config::Config;
+use paxos_runtime::machine::{Hosted, PermissionsRecord};
+use paxos_runtime::node::vitals::Vitals;
+use paxos_runtime::node::{BarrierError, ClientAnswer, Common, Consistency, NodeHandle, Overloaded, Status};
+use paxos_runtime::transport::PeerVersions;
+use stateright::actor::Id;
+use std::sync::Arc;
+use tokio::sync::oneshot::error::RecvError;
+use tokio::sync::{oneshot, watch};
+
+/// An applied state. It shares its memory with the node's, so it is cheap to get.
+pub(crate) type State = Arc<Executor<Mvcc>>;
+
+/// The answer to a queued request: the loop's own, or one that is converted on its way.
+pub(crate) type Queued =
+    Either<oneshot::Receiver<ClientAnswer<Mvcc>>, BoxFuture<'static, Result<ClientAnswer<Mvcc>, RecvError>>>;
+
+/// A queued read barrier.
+type Barrier = BoxFuture<'static, Result<Slot, BarrierError>>;
+
+/// The methods of [`NodeHandle`] that name types of the state machine.
+pub(crate) trait MachineHandle: Send + Sync {
+    fn queue(&self, request: RequestOf<Mvcc>, timeout_ms: u32) -> Result<Queued, Overloaded>;
+    /// The present state, and then the latest one after each change. It ends with the loop.
+    fn states(&self) -> BoxStream<'static, State>;
+    /// The task that expires leases and frees history.
+    fn maintenance(&self, timers: Timers, config: &Config) -> BoxFuture<'static, ()>;
+}
+
+/// The other methods of [`NodeHandle`].
+pub(super) trait LoopHandle: Send + Sync {
+    fn ring(&self);
+    fn queue_barrier(&self, consistency: Consistency, timeout_ms: u32) -> Result<Barrier, Overloaded>;
+    fn queued(&self) -> [(&'static str, usize); 2];
+    fn members(&self, file: &[Member]) -> Members;
+    fn is_removed(&self) -> bool;
+    fn believes_removal(&self, versions: &PeerVersions) -> bool;
+    fn fenced(&self) -> Option<Arc<str>>;
+    fn hand_over(&self, to: Option<Id>);
+}
+
+/// A handle to the node loop, with what the loop publishes.
+pub(crate) struct Link {
+    pub(super) handle: Box<dyn LoopHandle>,
+    pub(crate) machine: Box<dyn MachineHandle>,
+    pub(crate) status: watch::Receiver<Status>,
+    pub(super) common: watch::Receiver<Common>,
+    pub(super) permissions: watch::Receiver<Option<PermissionsRecord>>,
+    pub(super) vitals: Arc<Vitals>,
+    pub(super) highest_level: u32,
+}
+
+impl Link {
+    /// `machine` must belong to the same node as `handle`.
+    pub(crate) fn new<M: Hosted>(handle: NodeHandle<M>, machine: impl MachineHandle + 'static) -> Link {
+        Link {
+            machine: Box::new(machine),
+            status: handle.status(),
+            common: handle.common(),
+            permissions: handle.permissions(),
+            vitals: handle.vitals(),
+            highest_level: M::highest_level(),
+            handle: Box::new(handle),
+        }
+    }
+}
+
+impl From<NodeHandle<Mvcc>> for Link {
+    fn from(handle: NodeHandle<Mvcc>) -> Link {
+        Link::new(handle.clone(), handle)
+    }
+}
+
+/// A new subscription to the applied states of `handle`, as a stream.
+pub(crate) fn states_of<M: Hosted>(handle: &NodeHandle<M>) -> BoxStream<'static, Arc<Executor<M>>> {
+    unfold(handle.applied_states(), |mut states| async move { Some((states.next().await.ok()?, states)) }).boxed()
+}
+
+impl MachineHandle for NodeHandle<Mvcc> {
+    fn queue(&self, request: RequestOf<Mvcc>, timeout_ms: u32) -> Result<Queued, Overloaded> {
+        NodeHandle::queue(self, request, timeout_ms).map(Either::Left)
+    }
+
+    fn states(&self) -> BoxStream<'static, State> {
+        states_of(self)
+    }
+
+    fn maintenance(&self, timers: Timers, config: &Config) -> BoxFuture<'static, ()> {
+        leases::run(self.clone(), timers, config.limits(), (config.store_max_mib as u64) << 20).boxed()
+    }
+}
+
+impl<M: Hosted> LoopHandle for NodeHandle<M> {
+    fn ring(&self) {
+        NodeHandle::ring(self);
+    }
+
+    fn queue_barrier(&self, consistency: Consistency, timeout_ms: u32) -> Result<Barrier, Overloaded> {
+        Ok(NodeHandle::queue_barrier(self, consistency, timeout_ms)?.boxed())
+    }
+
+    fn queued(&self) -> [(&'static str, usize); 2] {
+        NodeHandle::queued(self)
+    }
+
+    fn members(&self, file: &[Member]) -> Members {
+        Members::new(file, self)
+    }
+
+    fn is_removed(&self) -> bool {
+        NodeHandle::is_removed(self)
+    }
+
+    fn believes_removal(&self, versions: &PeerVersions) -> bool {
+        is_credible(self, versions)
+    }
+
+    fn fenced(&self) -> Option<Arc<str>> {
+        NodeHandle::fenced(self)
+    }
+
+    fn hand_over(&self, to: Option<Id>) {
+        NodeHandle::hand_over(self, to);
+    }
+}
+
+/// The same act for another machine, unless it has a command.
+pub(crate) fn of_replica<A: Value, B: Value>(act: Act<A>) -> Option<Act<B>> {
+    Some(match act {
+        Act::Apply(_) => return None,
+        Act::OpenSession => Act::OpenSession,
+        Act::ExpireSession(session) => Act::ExpireSession(session),
+        Act::ExpireUnused(since) => Act::ExpireUnused(since),
+        Act::RaiseLevel(settings) => Act::RaiseLevel(settings),
+        Act::ChangeSettings(changes) => Act::ChangeSettings(changes),
+        Act::ChangeMembers { based_on, members } => Act::ChangeMembers { based_on, members },
+        Act::Register { based_on, node, registration } => Act::Register { based_on, node, registration },
+    })
+}

@@ -1,0 +1,12 @@
+//! The node below the service: it takes requests, passes read barriers, and publishes its state.
+//!
+//! Nothing here authorizes a caller. The operations that use it do.
+
+mod link;
+mod local;
+mod submit;
+
+pub(crate) use link::{Link, MachineHandle, Queued, State, of_replica, states_of};
+pub use local::About;
+pub(crate) use local::{Deployment, Node};
+pub(crate) use submit::OWN_TIMEOUT;

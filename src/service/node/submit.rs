@@ -1,0 +1,198 @@
+//! Submits operations to the node loop, and tells "not done" from "unknown" when one has no result.
+//!
+//! Nothing here looks at the caller. The operations that use these functions authorize it.
+
+use super::link::State;
+use super::local::Node;
+use crate::service::request::{Context, Error, Unavailable};
+use futures_util::StreamExt;
+use futures_util::stream::BoxStream;
+use paxos_model::mvcc::{Answer, Command, Mvcc, Query, Reply};
+use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::message::{Act, Done, OperationId, Outcome, Request, Uncertainty};
+use paxos_runtime::node::{BarrierError, ClientAnswer, Consistency};
+use paxos_runtime::{OutcomeOf, RequestOf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::yield_now;
+use tokio::time::{Instant, timeout_at};
+
+/// How long an operation keeps waiting for the node after its deadline. The replica normally
+/// answers by the deadline, but is late if the node waits for its disk or is short of CPU time.
+const GRACE: Duration = Duration::from_millis(250);
+/// The time for one attempt of an operation that the node does for itself.
+pub(crate) const OWN_TIMEOUT: Duration = Duration::from_secs(5);
+
+const INTERRUPTED: &str = "the node was interrupted";
+const LATE: &str = "the node does not answer in time";
+
+/// Milliseconds until `deadline`; at least 1.
+fn remaining_ms(deadline: Instant) -> u32 {
+    let remaining = deadline.saturating_duration_since(Instant::now()).as_millis();
+    u32::try_from(remaining).unwrap_or(u32::MAX).max(1)
+}
+
+fn store_full() -> Error {
+    Unavailable::StoreFull
+        .because("the store of this node has no space for values, only for deletes; the request was not carried out")
+}
+
+impl Node {
+    /// The message of a removed node, with the addresses of the other members.
+    fn why_removed(&self) -> String {
+        let all = self.members.all().into_iter().filter(|(node, _)| *node != self.about.node);
+        let others: Vec<String> = all.map(|(_, member)| member.store).filter(|address| !address.is_empty()).collect();
+        let why = "this node was removed from the cluster: ask another one";
+        if others.is_empty() { why.into() } else { format!("{why}, such as {}", others.join(", ")) }
+    }
+
+    /// Refuses every operation at a node that was removed or is fenced.
+    fn check_serving(&self) -> Result<(), Error> {
+        if self.is_removed() {
+            return Err(Unavailable::Removed.because(self.why_removed()));
+        }
+        if let Some(why) = self.fenced() {
+            return Err(Unavailable::NotReady.because(format!("this node is fenced: {why}")));
+        }
+        Ok(())
+    }
+
+    /// Submits an operation to the node loop and waits for its one outcome.
+    async fn submit(&self, deadline: Instant, operation: RequestOf<Mvcc>) -> Result<OutcomeOf<Mvcc>, Error> {
+        self.check_serving()?;
+        let no_outcome = match &operation {
+            Request::Write { .. } => Error::write_unknown,
+            Request::Read(_) | Request::LocalRead(_) => Error::read_failed,
+        };
+        let in_session = matches!(operation, Request::Write { session: Some(_), .. });
+        let answer = self.link.machine.queue(operation, remaining_ms(deadline)).map_err(|_| Error::overloaded())?;
+        self.queued.notify_one();
+        match timeout_at(deadline + GRACE, answer).await.map(|answer| answer.unwrap_or(ClientAnswer::Interrupted)) {
+            Ok(ClientAnswer::Outcome(Outcome::Refused(refusal))) => Err(refusal.into()),
+            // The write was in the session of this node, of which the caller knows nothing.
+            Ok(ClientAnswer::Outcome(Outcome::Unknown(Uncertainty::SessionExpired))) if !in_session => {
+                Err(Error::write_unknown("the node has lost sight of the write"))
+            }
+            Ok(ClientAnswer::Outcome(Outcome::Unknown(uncertainty))) => Err(uncertainty.into()),
+            Ok(ClientAnswer::Outcome(outcome @ (Outcome::Done(_) | Outcome::Answer { .. }))) => Ok(outcome),
+            Ok(ClientAnswer::Full) => Err(store_full()),
+            Ok(ClientAnswer::Interrupted) => Err(no_outcome(INTERRUPTED)),
+            Err(_) => Err(no_outcome(LATE)),
+        }
+    }
+
+    /// Applies a command through the log, in the caller's session if it has one. Returns once the
+    /// command is decided and this node has applied it.
+    pub(crate) async fn apply(&self, context: &Context<'_>, command: Command) -> Result<Reply, Error> {
+        match self.act(context.deadline, context.operation(), Act::Apply(command)).await? {
+            Done::Applied(reply) => Ok(reply),
+            other => Err(Error::unexpected(&other)),
+        }
+    }
+
+    /// Submits `act` to the log, and returns its result once it is applied. `session` holds the
+    /// operation's ID in a client session, and the sequence number below which the client has all
+    /// results.
+    pub(crate) async fn act(
+        &self,
+        deadline: Instant,
+        session: Option<(OperationId, u64)>,
+        act: Act<Command>,
+    ) -> Result<Done<Reply>, Error> {
+        match self.submit(deadline, Request::Write { session, act }).await? {
+            Outcome::Done(done) => Ok(done),
+            other => Err(Error::unexpected(&other)),
+        }
+    }
+
+    /// Performs an act in a temporary session. The leader delays some kinds of act until its peers
+    /// respond, which in the node's own session would hold up all other requests.
+    pub(crate) async fn act_in_temporary_session(
+        self: &Arc<Self>,
+        deadline: Instant,
+        act: Act<Command>,
+    ) -> Result<Done<Reply>, Error> {
+        let session = match self.act(deadline, None, Act::OpenSession).await? {
+            Done::Opened(session) => session,
+            other => return Err(Error::unexpected(&other)),
+        };
+        let done = self.act(deadline, Some((OperationId { session, sequence: 1 }, 1)), act).await;
+        // The answer does not wait for this. If it fails, the session expires as an unused one.
+        let (node, deadline) = (self.clone(), Instant::now() + OWN_TIMEOUT);
+        tokio::spawn(async move { node.act(deadline, None, Act::ExpireSession(session)).await });
+        done
+    }
+
+    /// Answers a query. Also returns the first slot that was not yet applied at that time.
+    pub(crate) async fn query(
+        &self,
+        deadline: Instant,
+        query: Query,
+        consistency: Consistency,
+    ) -> Result<(Answer, Slot), Error> {
+        let read = match consistency {
+            Consistency::Linearizable => Request::Read(query),
+            Consistency::Local => Request::LocalRead(query),
+        };
+        match self.submit(deadline, read).await? {
+            Outcome::Answer { answer, applied } => Ok((answer, applied)),
+            other => Err(Error::unexpected(&other)),
+        }
+    }
+
+    /// A read barrier: waits until this node has applied all that a read with this `consistency`
+    /// must see. Returns the first slot that was not yet applied then.
+    pub(crate) async fn barrier(&self, deadline: Instant, consistency: Consistency) -> Result<Slot, Error> {
+        self.check_serving()?;
+        let barrier = self.link.handle.queue_barrier(consistency, remaining_ms(deadline));
+        let barrier = barrier.map_err(|_| Error::overloaded())?;
+        self.queued.notify_one();
+        match timeout_at(deadline + GRACE, barrier).await {
+            Ok(Ok(applied)) => Ok(applied),
+            Ok(Err(BarrierError::Refused(refusal))) => Err(refusal.into()),
+            Ok(Err(BarrierError::Full)) => Err(store_full()),
+            Ok(Err(BarrierError::Interrupted)) => Err(Error::read_failed(INTERRUPTED)),
+            Err(_) => Err(Error::read_failed(LATE)),
+        }
+    }
+
+    /// Starts a linearizable barrier for which nobody waits. A leader sends heartbeats for it.
+    pub(crate) fn start_barrier(&self, deadline: Instant) {
+        // If the queue is full, other reads do the same.
+        drop(self.link.handle.queue_barrier(Consistency::Linearizable, remaining_ms(deadline)));
+        self.link.handle.ring();
+    }
+
+    /// The present applied state, and then the latest one after each change. It ends with the loop.
+    /// Writes are slower while the stream exists.
+    pub(crate) fn states(&self) -> BoxStream<'static, State> {
+        self.link.machine.states()
+    }
+
+    /// The applied state. Fails unless every slot below `slot` is applied in it.
+    pub(crate) async fn applied_state(&self, deadline: Instant, slot: Slot) -> Result<State, Error> {
+        let state = timeout_at(deadline + GRACE, self.states().next()).await.map_err(|_| Error::read_failed(LATE))?;
+        let state = state.ok_or_else(Error::overloaded)?;
+        if state.applied < slot { Err(Error::restarted()) } else { Ok(state) }
+    }
+
+    /// An applied state that is as new as `consistency` demands. Whoever shows anything of it must
+    /// authorize the caller against it.
+    pub(crate) async fn confirmed_state(&self, deadline: Instant, consistency: Consistency) -> Result<State, Error> {
+        let confirmed = self.barrier(deadline, consistency).await?;
+        self.applied_state(deadline, confirmed).await
+    }
+
+    /// Wakes the node loop for queued requests. Never returns.
+    ///
+    /// Waking the loop costs more than handling a request, so it is woken once for all requests
+    /// that arrived together.
+    pub(crate) async fn wake_loop(&self) {
+        loop {
+            self.queued.notified().await;
+            // The other tasks that are ready run first, and queue their requests, too.
+            yield_now().await;
+            self.link.handle.ring();
+        }
+    }
+}

@@ -1,0 +1,33 @@
+//! The keys that callers may name.
+
+use super::error::{Error, Rejection};
+use paxos_model::mvcc::{Bytes, KeyRange};
+use paxos_runtime::KEY_MAX;
+use std::fmt::Debug;
+
+/// A key of 1 to [`KEY_MAX`] bytes. No caller can name the empty key, which holds the users below
+/// feature level 2.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Key(Bytes);
+
+impl Key {
+    pub(crate) fn new(key: impl Into<Bytes>) -> Result<Key, Error> {
+        let key = key.into();
+        match key.len() {
+            0 => Err(Rejection::InvalidKey.because("the key is empty")),
+            1..=KEY_MAX => Ok(Key(key)),
+            length => {
+                Err(Rejection::InvalidKey.because(format!("the key is {length} bytes long, and may have {KEY_MAX}")))
+            }
+        }
+    }
+
+    pub(crate) fn bytes(&self) -> &Bytes {
+        &self.0
+    }
+
+    /// The range of this key alone.
+    pub(crate) fn range(&self) -> KeyRange {
+        KeyRange::one(self.0.clone())
+    }
+}

@@ -1,0 +1,21 @@
+//! What an operation is given and what it returns: callers, arguments, results and errors.
+
+mod at_revision;
+mod caller;
+mod context;
+mod error;
+mod idempotency_key;
+mod key;
+mod session_name;
+mod user_change;
+mod write;
+
+pub(crate) use at_revision::AtRevision;
+pub(crate) use caller::{Caller, Credentials, Identity, mark_of};
+pub(crate) use context::{Context, InSession};
+pub(crate) use error::{Error, Rejection, Unavailable, Unknown};
+pub(crate) use idempotency_key::{IdempotencyKey, hash_of};
+pub(crate) use key::Key;
+pub(crate) use session_name::SessionName;
+pub(crate) use user_change::{Progress, UsersChanged};
+pub(crate) use write::{Answered, Condition, Write, condition_holds, has_condition, refuse_skipping};

@@ -1,0 +1,86 @@
+//! Grants, renews, revokes and shows leases. The runtime expires them.
+
+use super::calls::Store;
+use crate::service::request::{AtRevision, Context, Error, IdempotencyKey};
+use paxos_model::mvcc::{Bytes, LeaseId, Read, Request, Response};
+use paxos_runtime::node::Consistency;
+
+/// A lease as one node sees it.
+pub(crate) struct LeaseState {
+    /// The time to live, in seconds.
+    pub(crate) ttl: i64,
+    /// The whole seconds that are left by this node's timer.
+    pub(crate) remaining: u64,
+    /// Its keys, if they were asked for.
+    pub(crate) keys: Vec<Bytes>,
+}
+
+impl Store {
+    /// Grants a lease; with the ID 0, one whose ID the store chooses. Returns its ID and its TTL.
+    pub(crate) async fn grant_lease(
+        &self,
+        context: &Context<'_>,
+        (id, ttl): (LeaseId, i64),
+        idempotency_key: Option<IdempotencyKey<'_>>,
+    ) -> Result<AtRevision<(LeaseId, i64)>, Error> {
+        let returned = self.call(context, Request::Grant { id, ttl }, idempotency_key).await?;
+        AtRevision::of(returned, |response| match response {
+            Response::Granted { id, ttl } => Ok((id, ttl)),
+            other => Err(other),
+        })
+    }
+
+    /// Renews leases. Returns the TTL of each, or `None` if there is no such lease.
+    pub(crate) async fn renew_leases(
+        &self,
+        context: &Context<'_>,
+        ids: Vec<LeaseId>,
+        idempotency_key: Option<IdempotencyKey<'_>>,
+    ) -> Result<AtRevision<Vec<Option<i64>>>, Error> {
+        let count = ids.len();
+        let returned = self.call(context, Request::Renew(ids), idempotency_key).await?;
+        AtRevision::of(returned, |response| match response {
+            Response::Renewed(ttls) if ttls.len() == count => Ok(ttls),
+            other => Err(other),
+        })
+    }
+
+    /// Ends a lease, and deletes its keys.
+    pub(crate) async fn revoke_lease(
+        &self,
+        context: &Context<'_>,
+        id: LeaseId,
+        idempotency_key: Option<IdempotencyKey<'_>>,
+    ) -> Result<AtRevision<()>, Error> {
+        AtRevision::done(self.call(context, Request::Revoke(id), idempotency_key).await?)
+    }
+
+    /// A lease, or `None` if there is no such lease. `keys` asks for its keys.
+    pub(crate) async fn lease(
+        &self,
+        context: &Context<'_>,
+        id: LeaseId,
+        keys: bool,
+        consistency: Consistency,
+    ) -> Result<AtRevision<Option<LeaseState>>, Error> {
+        AtRevision::of(self.ask(context, Read::Lease { id, keys }, consistency).await?, |response| match response {
+            Response::Lease(lease, keys) => Ok(lease.map(|lease| {
+                let remaining = self.lease_timers.remaining_ms(id, lease) / 1000;
+                LeaseState { ttl: lease.ttl, remaining, keys }
+            })),
+            other => Err(other),
+        })
+    }
+
+    /// The IDs of all leases, in order.
+    pub(crate) async fn leases(
+        &self,
+        context: &Context<'_>,
+        consistency: Consistency,
+    ) -> Result<AtRevision<Vec<LeaseId>>, Error> {
+        AtRevision::of(self.ask(context, Read::Leases, consistency).await?, |response| match response {
+            Response::Leases(ids) => Ok(ids),
+            other => Err(other),
+        })
+    }
+}

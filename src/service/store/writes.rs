@@ -1,0 +1,47 @@
+//! Writes one key, perhaps on a condition.
+
+use super::calls::Store;
+use crate::service::level::revision_in;
+use crate::service::request::{Answered, Condition, Context, Error, Rejection, Write, has_condition, refuse_skipping};
+use paxos_model::kv::VERSION_MAX;
+use paxos_model::mvcc::{self, Request, Required, Response};
+use paxos_runtime::VALUE_MAX;
+use paxos_runtime::node::Consistency;
+
+impl Store {
+    /// Writes one key. Returns once a quorum has stored the write and this node has applied it.
+    pub(crate) async fn write(&self, context: &Context<'_>, write: Write<'_>) -> Result<Answered, Error> {
+        let Write { key, val, ver, lease, condition, idempotency_key } = write;
+        self.gate.authorize(context, &Required::Write(key.range()), Consistency::Linearizable).await?;
+        if val.len() > VALUE_MAX {
+            let length = val.len();
+            return Err(
+                Rejection::TooLarge.because(format!("the value is {length} bytes long, and may have {VALUE_MAX}"))
+            );
+        }
+        if ver.is_some_and(|ver| ver > VERSION_MAX) {
+            return Err(Error::invalid(format!("ver may be at most {VERSION_MAX}")));
+        }
+        if context.session.is_some() && condition.is_some() && idempotency_key.is_none() {
+            let why = "a write in a session cannot have a condition: use ver";
+            return Err(Rejection::UnsupportedCondition.because(why));
+        }
+        let Condition { one_of, none_of } = condition.unwrap_or_default();
+        let write = mvcc::Write { key: key.bytes().clone(), value: val, ver, lease, one_of, none_of };
+        if has_condition(&write) && ver.is_some() {
+            // Versions only rise, so a `ver` that skips none now skips none when it is written.
+            // The box keeps the future of a plain write small.
+            let present = Box::pin(self.find(context, &key, Consistency::Linearizable)).await?;
+            refuse_skipping(&write, &present.record)?;
+        }
+        let returned = self.gate.submit(context, Request::Write(write), idempotency_key.as_ref()).await?;
+        let (record, is_conflict) = match &returned.result {
+            Ok(Response::Written(record)) => (record.clone(), false),
+            Ok(Response::Conflict(record)) => (record.clone(), true),
+            Ok(Response::ConditionFailed(record)) => return Err(Error::condition_failed(record)),
+            Ok(_) => return Err(Error::number_reused()),
+            Err(error) => return Err(error.clone().into()),
+        };
+        Ok(Answered { record, is_conflict, repeated: returned.repeated, revision: revision_in(&returned) })
+    }
+}

@@ -1,0 +1,65 @@
+//! Hands each applied state to the watchers of ranges, and ends them if the node falls behind.
+
+use super::streams::Streams;
+use crate::service::node::Node;
+use crate::service::request::{Error, Unavailable};
+use futures_util::StreamExt;
+use paxos_runtime::node::Consistency;
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// How often a node with watchers makes sure that it is up to date.
+const CONFIRM_EVERY: Duration = Duration::from_secs(1);
+/// All watches end if that takes longer. It leaves time for an election.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(4);
+/// The pause after a barrier has failed.
+const BUSY_PAUSE: Duration = Duration::from_millis(10);
+
+/// Runs the dispatcher. It costs nothing while there is no watcher. Never returns.
+pub(super) async fn dispatch(node: Arc<Node>, streams: Arc<Streams>) {
+    let mut are_open = streams.are_open.subscribe();
+    loop {
+        if *are_open.borrow_and_update() {
+            tokio::select! {
+                _ = are_open.changed() => {}
+                () = follow_state(&node, &streams) => {}
+                why = lost_contact(&node) => streams.end_all(&why),
+            }
+        } else {
+            let _ = are_open.changed().await;
+        }
+    }
+}
+
+/// Never returns.
+async fn follow_state(node: &Node, streams: &Streams) {
+    let mut states = node.states();
+    while let Some(state) = states.next().await {
+        streams.advance(state);
+    }
+    // The node loop has ended, so the next barrier fails.
+    pending().await
+}
+
+/// Returns once a read barrier fails: the node is fenced, removed, cut off or far behind.
+/// Its watchers would otherwise take its silence for a store in which nothing happens.
+async fn lost_contact(node: &Node) -> Error {
+    loop {
+        sleep(CONFIRM_EVERY).await;
+        let deadline = Instant::now() + CONFIRM_TIMEOUT;
+        while let Err(error) = node.barrier(deadline, Consistency::Linearizable).await {
+            if matches!(error, Error::Unavailable(Unavailable::Removed | Unavailable::NotReady, _)) {
+                return error;
+            }
+            sleep(BUSY_PAUSE).await;
+            if Instant::now() >= deadline {
+                let seconds = CONFIRM_TIMEOUT.as_secs();
+                return Unavailable::NoLeader.because(format!(
+                    "the node has not caught up with a leader for {seconds} s; resume the watch at another one"
+                ));
+            }
+        }
+    }
+}

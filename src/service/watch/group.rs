@@ -1,0 +1,116 @@
+//! Watches that share one client's stream, and are polled in turn by one task.
+
+use super::streams::{Notifier, Watcher};
+use super::watches::Watches;
+use crate::service::request::{AtRevision, Context, Error};
+use paxos_model::mvcc::{Batch, KeyRange, Revision};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::task::coop::consume_budget;
+
+/// [`WatchGroup::poll_all`] stops after this many events.
+const EVENTS_MAX: usize = 4096;
+/// At most so many watches share a poll, since their stream reads no request until all have it.
+const SHARERS_MAX: usize = 128;
+
+/// The number of a watch, and its next events or why it is over.
+pub(crate) type Polled = (u64, Result<Batch, Error>);
+
+/// Its watches end when it is dropped. The API limits their number.
+pub(crate) struct WatchGroup {
+    watches: Watches,
+    notifier: Arc<Notifier>,
+    watchers: BTreeMap<u64, Watcher>,
+    /// The watch that was polled last.
+    last_polled: u64,
+}
+
+impl Watches {
+    pub(crate) fn group(&self) -> WatchGroup {
+        WatchGroup { watches: self.clone(), notifier: Arc::default(), watchers: BTreeMap::new(), last_polled: 0 }
+    }
+}
+
+impl WatchGroup {
+    /// Like [`Watches::watch`], and returns the number of the watch. If `start` is compacted, its
+    /// first poll says so.
+    pub(crate) async fn add(
+        &mut self,
+        context: &Context<'_>,
+        keys: KeyRange,
+        start: Revision,
+        wants_previous: bool,
+    ) -> Result<AtRevision<u64>, Error> {
+        let AtRevision { revision, repeated, value: mut watcher } =
+            self.watches.begin_watch(context, keys, start, Some(self.notifier.clone())).await?;
+        watcher.set_wants_previous(wants_previous);
+        let number = watcher.number;
+        self.watchers.insert(number, watcher);
+        self.notifier.notify(number);
+        Ok(AtRevision { revision, repeated, value: number })
+    }
+
+    /// Ends a watch. Returns the revision up to which it has come.
+    pub(crate) fn remove(&mut self, number: u64) -> Revision {
+        self.watchers.remove(&number).map_or(0, |watcher| watcher.next_revision() - 1)
+    }
+
+    /// The next batch of a watch, with or without events.
+    pub(crate) fn poll(&mut self, number: u64) -> Option<Result<Batch, Error>> {
+        Some(self.watchers.get_mut(&number)?.poll())
+    }
+
+    /// The next events or the error of any watch, and the numbers of all watches that get them.
+    /// Nothing is lost if the future is dropped.
+    pub(crate) async fn next(&mut self) -> (Vec<u64>, Result<Batch, Error>) {
+        loop {
+            consume_budget().await;
+            self.last_polled = self.notifier.next_after(self.last_polled).await;
+            let poll = match self.watchers.get_mut(&self.last_polled).map(Watcher::poll_shared) {
+                Some(Ok(poll)) if !poll.batch.events.is_empty() => poll,
+                Some(Err(error)) => return (vec![self.last_polled], Err(error)),
+                _ => continue,
+            };
+            let mut numbers = vec![self.last_polled];
+            while numbers.len() < SHARERS_MAX
+                && let Some(number) = self.notifier.notified_after(self.last_polled)
+                && self.watchers.get_mut(&number).is_some_and(|watcher| watcher.share(&poll))
+            {
+                self.last_polled = number;
+                numbers.push(number);
+            }
+            return (numbers, Ok(poll.batch));
+        }
+    }
+
+    /// Lets the next polls see all that this node has applied, if it says so in time.
+    pub(crate) async fn catch_up(&self, context: &Context<'_>) {
+        if let Ok(state) = self.watches.node.applied_state(context.deadline, 0).await {
+            self.watches.streams.advance(state);
+        }
+    }
+
+    /// Polls all watches in one state, and returns the batches with events and the errors. If each
+    /// watch has made progress up to that state, also returns its revision. No watch has come
+    /// further then, so a client may resume all of them from there.
+    pub(crate) fn poll_all(&mut self) -> (Vec<Polled>, Option<Revision>) {
+        let resumed = self.watches.streams.resume_all(self.watchers.values_mut());
+        let (mut news, mut events, mut progress) = (Vec::new(), 0, Vec::new());
+        for ((number, watcher), state) in self.watchers.iter_mut().zip(resumed) {
+            if events >= EVENTS_MAX {
+                self.notifier.notify(*number);
+                progress.push(None);
+                continue;
+            }
+            let polled = state.and_then(|state| watcher.poll_in(&state.machine));
+            events += polled.as_ref().map_or(0, |batch| batch.events.len());
+            progress.push(polled.as_ref().ok().and_then(|batch| batch.progress));
+            news.extend(has_news(&polled).then_some((*number, polled)));
+        }
+        (news, progress.into_iter().reduce(|all, one| all.filter(|_| all == one)).flatten())
+    }
+}
+
+fn has_news(polled: &Result<Batch, Error>) -> bool {
+    !polled.as_ref().is_ok_and(|batch| batch.events.is_empty())
+}

@@ -1,0 +1,198 @@
+//! Requests that wait for a key to change.
+//!
+//! After entries are applied, [`KeyWatches::run`] diffs the old and new states and wakes the
+//! watchers of changed keys. The states share structure, so the cost is proportional to the changes.
+//! Without watchers the diff is skipped.
+
+use crate::service::node::{Node, State};
+use crate::service::store::Found;
+use futures_util::StreamExt;
+use paxos_model::mvcc::{Bytes, Item, ItemKey, Mvcc, TableItem};
+use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::executor::Executor;
+use paxos_runtime::machine::PermissionsRecord;
+use std::collections::BTreeMap;
+use std::future::pending;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::{Notify, watch};
+
+/// If this many keys change at once, as when a snapshot is installed, all watchers are woken
+/// instead of finishing the slow diff.
+const CHANGES_MAX: usize = 10_000;
+
+/// An entry as one applied state has it.
+#[derive(Clone)]
+pub(super) struct Seen {
+    pub(super) found: Found,
+    /// Who may see the entry in that state.
+    pub(super) permissions: PermissionsRecord,
+}
+
+/// The keys that somebody waits for.
+#[derive(Default)]
+pub(super) struct KeyWatches {
+    registry: Mutex<Registry>,
+    /// Notified when a key is added.
+    added: Notify,
+}
+
+#[derive(Default)]
+struct Registry {
+    /// Sends the entry of each key whenever it has changed.
+    keys: BTreeMap<Bytes, watch::Sender<Option<Seen>>>,
+    /// Keys that were added since the last comparison.
+    new: Vec<Bytes>,
+}
+
+/// Waits for changes of one key.
+pub(super) struct KeyWatch {
+    watches: Arc<KeyWatches>,
+    key: Bytes,
+    changes: watch::Receiver<Option<Seen>>,
+}
+
+impl KeyWatch {
+    /// Waits for a notification about the key that is newer than slot `seen`.
+    pub(super) async fn changed_since(&mut self, seen: Slot) -> Seen {
+        let later = |change: &Option<Seen>| change.as_ref().is_some_and(|change| change.found.applied > seen);
+        let change = match self.changes.wait_for(later).await {
+            Ok(change) => change.clone(),
+            Err(_) => None,
+        };
+        match change {
+            Some(change) => change,
+            // This does not happen: the sender lives as long as there is a receiver.
+            None => pending().await,
+        }
+    }
+}
+
+impl Drop for KeyWatch {
+    fn drop(&mut self) {
+        let mut registry = self.watches.registry();
+        // Drop this watch's receiver, by overwriting it with a dummy, while the registry is locked.
+        // Otherwise two watches of one key that end concurrently could each still count the other's
+        // receiver, and neither would remove the key from the registry.
+        self.changes = watch::channel(None).1;
+        if registry.keys.get(&self.key).is_some_and(|sender| sender.receiver_count() == 0) {
+            registry.keys.remove(&self.key);
+        }
+    }
+}
+
+impl KeyWatches {
+    fn registry(&self) -> MutexGuard<'_, Registry> {
+        self.registry.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Begins to watch `key`. Read the entry after this call: then no change is missed.
+    pub(super) fn watch(self: &Arc<Self>, key: &Bytes) -> KeyWatch {
+        let mut registry = self.registry();
+        let changes = match registry.keys.get(key) {
+            Some(sender) => sender.subscribe(),
+            None => {
+                let (sender, changes) = watch::channel(None);
+                registry.keys.insert(key.clone(), sender);
+                registry.new.push(key.clone());
+                self.added.notify_one();
+                changes
+            }
+        };
+        KeyWatch { watches: self.clone(), key: key.clone(), changes }
+    }
+
+    /// Wakes those who wait, for as long as the node runs. Never returns.
+    pub(super) async fn run(self: Arc<Self>, node: Arc<Node>) {
+        loop {
+            self.added.notified().await;
+            // The subscription lasts only while somebody waits.
+            let mut states = node.states();
+            let mut latest: Option<State> = None;
+            while !self.registry().keys.is_empty() {
+                let state = tokio::select! {
+                    state = states.next() => state,
+                    () = self.added.notified(), if latest.is_some() => latest.clone(),
+                };
+                // If the node loop has ended, the requests end by their deadlines.
+                let Some(state) = state else { return pending().await };
+                self.notify(&state, latest.as_ref().map(|before| &before.machine));
+                latest = Some(state);
+            }
+        }
+    }
+
+    /// Sends the entries that differ from `before`, and those of keys that were added since.
+    fn notify(&self, executor: &Executor<Mvcc>, before: Option<&Mvcc>) {
+        let (machine, applied) = (&executor.machine, executor.applied);
+        let changes = before.into_iter().flat_map(|before| machine.changes(before));
+        let changes: Vec<(ItemKey, Option<Item>)> = changes.take(CHANGES_MAX).collect();
+        let mut registry = self.registry();
+        let mut changed = std::mem::take(&mut registry.new);
+        // If the floor rose, every absent key has another version. Writes that are compacted may
+        // have left no trace.
+        let floor_rose = changes.iter().any(|(item_key, _)| *item_key == ItemKey::Floor);
+        let are_compacted = before.is_some_and(|before| machine.compacted() > before.revision() + 1);
+        if changes.len() == CHANGES_MAX || floor_rose || are_compacted {
+            changed.extend(registry.keys.keys().cloned());
+        }
+        changed.extend(changes.into_iter().filter_map(|change| match change {
+            (ItemKey::Key(key), _) => Some(key.into()),
+            (ItemKey::Deleted(key), _) => Some(key),
+            (_, Some(Item::Table(TableItem::Record(record)))) => Some(record.key.clone()),
+            _ => None,
+        }));
+        for key in changed {
+            if let Some(sender) = registry.keys.get(&key) {
+                sender.send_replace(Some(Seen {
+                    found: Found::within(machine, applied, &key),
+                    permissions: machine.permissions(),
+                }));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+    use paxos_model::kv::Put;
+    use paxos_model::machine::StateMachine;
+    use paxos_model::mvcc::Command;
+
+    fn write(executor: &mut Executor<Mvcc>, key: &str, val: &str) {
+        let put = Put { key: key.into(), val: val.into(), ver: None };
+        executor.machine.apply(&Command::Write { puts: vec![put], atomic: false });
+        executor.applied += 1;
+    }
+
+    #[test]
+    fn only_those_who_wait_for_a_changed_key_are_woken() {
+        let watches = Arc::new(KeyWatches::default());
+        let mut executor = Executor::<Mvcc>::default();
+        write(&mut executor, "a", "1");
+        let [mut a, mut also_a, mut b, mut c] = ["a", "a", "b", "c"].map(|key| watches.watch(&key.into()));
+        // The first comparison sends every new key: it may have changed after it was read.
+        watches.notify(&executor, None);
+        assert_eq!(a.changed_since(0).now_or_never().map(|seen| seen.found.record.ver), Some(1));
+        assert!(a.changed_since(1).now_or_never().is_none(), "it was read after that change");
+        let before = executor.machine.clone();
+        write(&mut executor, "b", "1");
+        watches.notify(&executor, Some(&before));
+        assert!(a.changed_since(1).now_or_never().is_none());
+        assert_eq!(
+            b.changed_since(1).now_or_never().map(|seen| (seen.found.applied, seen.found.record.ver)),
+            Some((2, 1))
+        );
+        let before = executor.machine.clone();
+        executor.machine.apply(&Command::RaiseFloor { to: 7 });
+        executor.applied += 1;
+        watches.notify(&executor, Some(&before));
+        assert_eq!(c.changed_since(1).now_or_never().map(|seen| seen.found.record.ver), Some(7), "an absent key");
+        drop((a, b, c));
+        assert_eq!(watches.registry().keys.len(), 1);
+        assert_eq!(also_a.changed_since(2).now_or_never().map(|seen| seen.found.record.ver), Some(1));
+        drop(also_a);
+        assert!(watches.registry().keys.is_empty());
+    }
+}

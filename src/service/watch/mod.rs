@@ -1,0 +1,11 @@
+//! The operations that wait for changes: watches of ranges, and reads that wait for one key.
+
+mod dispatcher;
+mod group;
+mod keys;
+mod streams;
+mod watches;
+
+pub(crate) use group::{Polled, WatchGroup};
+pub(crate) use streams::Watcher;
+pub(crate) use watches::Watches;

@@ -1,0 +1,351 @@
+//! Watches: streams of the changes of a range of keys.
+//!
+//! A [`Watcher`] has a cursor, and polls the newest state when its client takes more. One
+//! dispatcher keeps that state up to date, and wakes the watchers whose keys have changed. The
+//! model decides what a watcher is shown ([`Mvcc::poll`]) and whom a change wakes ([`Waiting`]).
+//!
+//! # Invariants
+//!
+//! - The state that watchers poll never goes back, although the node's may. It is at least as new
+//!   as the linearizable read with which each watch began.
+//! - Every batch, also one without events, comes from a poll, which authorizes the caller.
+//! - Between two batches a watcher holds no state and no events, and nobody waits for it.
+
+use crate::service::node::State;
+use crate::service::request::{Caller, Error, Unavailable};
+use paxos_model::mvcc::{self, Batch, Cursor, Mvcc, Revision, Waiting};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
+use tokio::task::coop::consume_budget;
+use tokio::time::{Instant, sleep_until};
+
+/// A batch ends with the revision in which it has reached this many bytes.
+const BATCH_BYTES: usize = 32 << 10;
+
+/// The watchers of a node.
+#[derive(Default)]
+pub(super) struct Streams {
+    registry: Mutex<Registry>,
+    /// Whether there is any watcher.
+    pub(super) are_open: watch::Sender<bool>,
+}
+
+#[derive(Default)]
+struct Registry {
+    /// The newest state, while there are watchers.
+    newest: Option<State>,
+    waiting: Waiting,
+    watchers: BTreeMap<u64, Mailbox>,
+    last_number: u64,
+}
+
+/// Tells a task which of its watchers must poll.
+#[derive(Default)]
+pub(super) struct Notifier {
+    notified: Mutex<BTreeSet<u64>>,
+    task: Notify,
+}
+
+impl Notifier {
+    pub(super) fn notify(&self, number: u64) {
+        self.notified.lock().unwrap_or_else(PoisonError::into_inner).insert(number);
+        self.task.notify_one();
+    }
+
+    /// The next notified watcher after `last`.
+    pub(super) fn notified_after(&self, last: u64) -> Option<u64> {
+        self.notified.lock().unwrap_or_else(PoisonError::into_inner).range(last + 1..).next().copied()
+    }
+
+    /// Waits for a notified watcher, and takes the next after `last`, so that all get their turn.
+    pub(super) async fn next_after(&self, last: u64) -> u64 {
+        loop {
+            {
+                let mut notified = self.notified.lock().unwrap_or_else(PoisonError::into_inner);
+                if let Some(number) = notified.range(last + 1..).next().or(notified.first()).copied() {
+                    notified.remove(&number);
+                    return number;
+                }
+            }
+            self.task.notified().await;
+        }
+    }
+}
+
+/// What the dispatcher has for one watcher.
+#[derive(Default)]
+struct Mailbox {
+    /// The cursor with which its wait has ended.
+    woken: Option<Cursor>,
+    /// Why the watch is over.
+    ended: Option<Error>,
+    notifier: Arc<Notifier>,
+}
+
+impl Registry {
+    /// Moves on to `state` unless it is older than the newest state, and wakes the watchers
+    /// whose keys have changed. Returns the state that is left over, to be freed outside the lock.
+    fn advance(&mut self, state: State) -> Option<State> {
+        if self.watchers.is_empty() || self.newest.as_ref().is_some_and(|newest| newest.applied >= state.applied) {
+            return Some(state);
+        }
+        let mut woken = self.waiting.advance(&state.machine);
+        if self.has_other_users_than(&state.machine) {
+            woken.extend(self.waiting.remove_all());
+        }
+        for (number, cursor) in woken {
+            if let Some(mailbox) = self.watchers.get_mut(&number) {
+                mailbox.woken = Some(cursor);
+                mailbox.notifier.notify(number);
+            }
+        }
+        self.newest.replace(state)
+    }
+
+    /// Ends the wait of a watcher, and moves its `cursor` past the revisions that it has waited
+    /// through. Returns the state to poll.
+    fn resume(&mut self, number: u64, cursor: &mut Cursor) -> Result<State, Error> {
+        let (Some(state), Some(mailbox)) = (&self.newest, self.watchers.get_mut(&number)) else {
+            return Err(Error::Internal("a watch has no state".into()));
+        };
+        if let Some(moved) = self.waiting.remove(number).or(mailbox.woken.take()) {
+            cursor.next = moved.next;
+        }
+        mailbox.ended.clone().map_or_else(|| Ok(state.clone()), Err)
+    }
+
+    fn has_other_users_than(&self, store: &Mvcc) -> bool {
+        self.newest.as_ref().is_some_and(|newest| newest.machine.users().version() != store.users().version())
+    }
+}
+
+impl Streams {
+    fn registry(&self) -> MutexGuard<'_, Registry> {
+        self.registry.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The number of watchers.
+    pub(super) fn count(&self) -> usize {
+        self.registry().watchers.len()
+    }
+
+    /// Adds a watcher that must poll no state older than `state`, and returns its number.
+    fn add(&self, state: State, notifier: Arc<Notifier>) -> u64 {
+        let mut registry = self.registry();
+        registry.last_number += 1;
+        let number = registry.last_number;
+        registry.watchers.insert(number, Mailbox { notifier, ..Mailbox::default() });
+        let _left_over = registry.advance(state);
+        if registry.watchers.len() == 1 {
+            self.are_open.send_replace(true);
+        }
+        drop(registry);
+        number
+    }
+
+    fn remove(&self, number: u64) {
+        let mut registry = self.registry();
+        registry.waiting.remove(number);
+        registry.watchers.remove(&number);
+        if registry.watchers.is_empty() {
+            self.are_open.send_replace(false);
+            // A group may still hold the number of a watch that has ended.
+            let next = Registry { last_number: registry.last_number, ..Registry::default() };
+            let _left_over = std::mem::replace(&mut *registry, next);
+            drop(registry);
+        }
+    }
+
+    /// Hands an applied state to the watchers.
+    pub(super) fn advance(&self, state: State) {
+        let left_over = self.registry().advance(state);
+        drop(left_over);
+    }
+
+    /// Resumes several watchers at once, so that all get the same state.
+    pub(super) fn resume_all<'a>(&self, all: impl Iterator<Item = &'a mut Watcher>) -> Vec<Result<State, Error>> {
+        let mut registry = self.registry();
+        all.map(|watcher| registry.resume(watcher.number, &mut watcher.cursor)).collect()
+    }
+
+    /// Lets a watcher wait that has polled `store`. Returns false if it must poll again instead.
+    fn wait(&self, number: u64, cursor: &Cursor, store: &Mvcc) -> bool {
+        let mut registry = self.registry();
+        // The notification of its end may have been taken since it was resumed.
+        let has_ended = registry.watchers.get(&number).is_some_and(|mailbox| mailbox.ended.is_some());
+        !has_ended && !registry.has_other_users_than(store) && registry.waiting.insert(number, cursor.clone()).is_ok()
+    }
+
+    pub(super) fn end_all(&self, why: &Error) {
+        for (number, mailbox) in &mut self.registry().watchers {
+            mailbox.ended.get_or_insert_with(|| why.clone());
+            mailbox.notifier.notify(*number);
+        }
+    }
+}
+
+/// One watch. It ends when it is dropped.
+pub(crate) struct Watcher {
+    streams: Arc<Streams>,
+    /// True once the node is to stop.
+    stop: watch::Receiver<bool>,
+    /// It is authorized again for each poll, since a certificate may expire or be revoked.
+    caller: Caller,
+    pub(super) number: u64,
+    cursor: Cursor,
+    notifier: Arc<Notifier>,
+    /// `None` in a group, which shares a connection.
+    _connection: Option<OwnedSemaphorePermit>,
+}
+
+impl Watcher {
+    /// Adds a watcher to `streams` that polls no state older than `state`.
+    pub(super) fn new(
+        (streams, stop): (Arc<Streams>, watch::Receiver<bool>),
+        (state, cursor): (State, Cursor),
+        caller: Caller,
+        notifier: Arc<Notifier>,
+        connection: Option<OwnedSemaphorePermit>,
+    ) -> Watcher {
+        let number = streams.add(state, notifier.clone());
+        Watcher { streams, stop, caller, number, cursor, notifier, _connection: connection }
+    }
+
+    /// All events below this revision were returned, or were not asked for.
+    pub(crate) fn next_revision(&self) -> Revision {
+        self.cursor.next
+    }
+
+    /// Says whether events have the previous record of their key, which takes time to find.
+    pub(crate) fn set_wants_previous(&mut self, wants_previous: bool) {
+        self.cursor.wants_previous = wants_previous;
+    }
+
+    /// The next events as soon as there are any, or else a batch without events at `until`. An
+    /// error ends the watch. No event is lost if the future is dropped.
+    pub(crate) async fn next(&mut self, until: Instant) -> Result<Batch, Error> {
+        let mut stop = self.stop.clone();
+        loop {
+            if *stop.borrow() || stop.has_changed().is_err() {
+                return Err(Unavailable::Stopping.because("the node stops; resume the watch at another one"));
+            }
+            let batch = self.poll()?;
+            if !batch.events.is_empty() || Instant::now() >= until {
+                return Ok(batch);
+            }
+            consume_budget().await;
+            tokio::select! {
+                _ = self.notifier.next_after(0) => {}
+                () = sleep_until(until) => {}
+                _ = stop.changed() => {}
+            }
+        }
+    }
+
+    /// Polls the newest state.
+    pub(super) fn poll(&mut self) -> Result<Batch, Error> {
+        let state = self.resume()?;
+        self.poll_in(&state.machine)
+    }
+
+    fn resume(&mut self) -> Result<State, Error> {
+        self.streams.registry().resume(self.number, &mut self.cursor)
+    }
+
+    /// Polls the state with which it was resumed. It is notified when there is more to poll.
+    pub(super) fn poll_in(&mut self, store: &Mvcc) -> Result<Batch, Error> {
+        let batch = store.poll(&self.caller.for_store(), &self.cursor, BATCH_BYTES)?;
+        self.pass(&batch, store);
+        Ok(batch)
+    }
+
+    /// Like [`Watcher::poll`], for other watchers to share.
+    pub(super) fn poll_shared(&mut self) -> Result<SharedPoll, Error> {
+        let (state, caller, cursor) = (self.resume()?, self.caller.for_store(), self.cursor.clone());
+        let batch = state.machine.poll(&caller, &cursor, BATCH_BYTES)?;
+        self.pass(&batch, &state.machine);
+        Ok(SharedPoll { state, caller, cursor, batch })
+    }
+
+    /// Takes the batch of `poll` as its own if it would poll with the same arguments. Otherwise it
+    /// returns false. It must have been notified.
+    pub(super) fn share(&mut self, poll: &SharedPoll) -> bool {
+        let is_same = self.cursor.keys == poll.cursor.keys
+            && self.resume().is_ok_and(|state| Arc::ptr_eq(&state, &poll.state))
+            && self.cursor == poll.cursor
+            && self.caller.for_store() == poll.caller;
+        if is_same {
+            self.notifier.notified.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.number);
+            self.pass(&poll.batch, &poll.state.machine);
+        }
+        is_same
+    }
+
+    fn pass(&mut self, batch: &Batch, store: &Mvcc) {
+        self.cursor.next = batch.cursor.next;
+        if !self.streams.wait(self.number, &self.cursor, store) {
+            self.notifier.notify(self.number);
+        }
+    }
+}
+
+/// The arguments of a call of [`Mvcc::poll`], and its result.
+pub(super) struct SharedPoll {
+    state: State,
+    caller: mvcc::Caller,
+    cursor: Cursor,
+    pub(super) batch: Batch,
+}
+
+impl Drop for Watcher {
+    fn drop(&mut self) {
+        self.streams.remove(self.number);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+    use paxos_model::machine::StateMachine;
+    use paxos_model::mvcc::{Call, KeyRange, LEVEL, Request, Write};
+    use paxos_model::replica::executor::Executor;
+
+    /// The state after a write of each of `keys`, one in each slot.
+    fn after(keys: &[&str]) -> State {
+        let mut store = Mvcc::default();
+        store.raise_level(LEVEL);
+        for key in keys {
+            let write = Request::Write(Write { key: (*key).into(), value: "v".into(), ..Write::default() });
+            store.apply(&mvcc::Command::Call(Call::new(mvcc::Caller::Anonymous, write).into()));
+        }
+        Arc::new(Executor { applied: keys.len() as u64, machine: store, ..Executor::default() })
+    }
+
+    #[test]
+    fn a_change_wakes_only_its_watchers_and_the_state_never_goes_back() {
+        let (streams, empty) = (Streams::default(), after(&[]));
+        let [(a, mut at_a, notifier_a), (b, mut at_b, notifier_b)] = ["a", "b"].map(|key| {
+            let notifier = Arc::<Notifier>::default();
+            let number = streams.add(empty.clone(), notifier.clone());
+            let cursor = empty.machine.watch(KeyRange::one(key.into()), 0);
+            assert!(streams.wait(number, &cursor, &empty.machine));
+            (number, cursor, notifier)
+        });
+        streams.registry().advance(after(&["a", "c"]));
+        assert_eq!(
+            [&notifier_a, &notifier_b].map(|notifier| notifier.next_after(0).now_or_never().is_some()),
+            [true, false]
+        );
+        streams.registry().advance(after(&["a"]));
+        for (number, cursor, next) in [(a, &mut at_a, 2), (b, &mut at_b, 4)] {
+            assert_eq!(streams.registry().resume(number, cursor).map(|state| state.machine.revision()), Ok(3));
+            assert_eq!(cursor.next, next);
+        }
+        assert!(!streams.wait(a, &at_a, &empty.machine), "it has an event to fetch");
+        streams.remove(a);
+        streams.remove(b);
+        assert!(streams.registry().newest.is_none(), "no state is kept without watchers");
+    }
+}

@@ -1,0 +1,137 @@
+//! Begins watches of ranges and waits for single keys, and limits the connections that they keep.
+
+use super::dispatcher::dispatch;
+use super::keys::KeyWatches;
+use super::streams::{Notifier, Streams, Watcher};
+use crate::service::auth::Authorizer;
+use crate::service::level::Gate;
+use crate::service::node::Node;
+use crate::service::request::{AtRevision, Context, Error, Key, Rejection, Unavailable};
+use crate::service::store::{Found, Store};
+use paxos_model::mvcc::{self, KeyRange, Range, Read, Required, Revision};
+use paxos_runtime::node::Consistency;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::JoinSet;
+use tokio::time::timeout_at;
+
+/// The operations that wait for changes. Clones share the watchers.
+#[derive(Clone)]
+pub(crate) struct Watches {
+    pub(super) node: Arc<Node>,
+    auth: Arc<Authorizer>,
+    gate: Arc<Gate>,
+    store: Arc<Store>,
+    /// The watches of ranges.
+    pub(super) streams: Arc<Streams>,
+    /// The keys that requests wait for.
+    keys: Arc<KeyWatches>,
+    /// How many requests may keep a connection for any time, in all APIs together.
+    connections_max: usize,
+    /// One permit for each of them.
+    connections: Arc<Semaphore>,
+}
+
+impl Watches {
+    /// No request may keep a connection until [`Watches::limit_connections`] allows it.
+    pub(crate) fn new(node: Arc<Node>, auth: Arc<Authorizer>, gate: Arc<Gate>, store: Arc<Store>) -> Watches {
+        let (streams, keys, connections) = (Arc::default(), Arc::default(), Arc::new(Semaphore::new(0)));
+        Watches { node, auth, gate, store, streams, keys, connections_max: 0, connections }
+    }
+
+    /// Lets `most` requests keep a connection, counted over this value and its later clones.
+    pub(crate) fn limit_connections(&mut self, most: usize) {
+        (self.connections_max, self.connections) = (most, Arc::new(Semaphore::new(most)));
+    }
+
+    /// Starts the tasks that wake the watchers. Each kind has a task of its own, since comparing two
+    /// states is slow after a snapshot is installed.
+    pub(crate) fn spawn_into(&self, tasks: &mut JoinSet<()>) {
+        tasks.spawn(self.keys.clone().run(self.node.clone()));
+        tasks.spawn(dispatch(self.node.clone(), self.streams.clone()));
+    }
+
+    /// The number of watches of ranges.
+    pub(crate) fn count(&self) -> usize {
+        self.streams.count()
+    }
+
+    /// How often a watch that asks for it is told its progress.
+    pub(crate) fn progress_interval(&self) -> Duration {
+        self.node.deployment.progress_interval
+    }
+
+    /// The record of a key once its version is greater than `above`, or else at the deadline.
+    pub(crate) async fn wait_for_change(
+        &self,
+        context: &Context<'_>,
+        key: &Key,
+        above: u64,
+        consistency: Consistency,
+    ) -> Result<Found, Error> {
+        let required = Required::Read(key.range());
+        self.gate.authorize(context, &required, consistency).await?;
+        // The watch begins before the first read, so that no change is missed in between.
+        let mut watch = self.keys.watch(key.bytes());
+        let mut found = self.store.find(context, key, consistency).await?;
+        let mut stop = self.node.stop.clone();
+        while found.record.ver <= above {
+            let changed = tokio::select! {
+                changed = timeout_at(context.deadline, watch.changed_since(found.applied)) => changed,
+                _ = stop.wait_for(|stop| *stop) => return Err(Unavailable::Stopping.because("the node stops; ask another")),
+            };
+            let Ok(change) = changed else { break };
+            self.auth.authorize_against(context, &required, &change.permissions)?;
+            found = change.found;
+        }
+        // An unchanged key is information, too, and the caller may have been removed meanwhile.
+        self.gate.authorize(context, &required, Consistency::Local).await?;
+        Ok(found)
+    }
+
+    /// Begins to watch `keys` from revision `start` on; with 0, after the present revision.
+    pub(crate) async fn watch(
+        &self,
+        context: &Context<'_>,
+        keys: KeyRange,
+        start: Revision,
+    ) -> Result<AtRevision<Watcher>, Error> {
+        self.begin_watch(context, keys, start, None).await
+    }
+
+    /// The same, also for a group, which shares a notifier.
+    pub(super) async fn begin_watch(
+        &self,
+        context: &Context<'_>,
+        keys: KeyRange,
+        start: Revision,
+        of_group: Option<Arc<Notifier>>,
+    ) -> Result<AtRevision<Watcher>, Error> {
+        let read = Read::Range(Range::of(keys.clone()));
+        self.gate.admit_to(context, Consistency::Linearizable, || read.required()).await?;
+        read.validate()?;
+        if !keys.contains(&keys.key) {
+            return Err(Rejection::InvalidKey.because("the range is empty: its end must be above its first key"));
+        }
+        let state = self.node.confirmed_state(context.deadline, Consistency::Linearizable).await?;
+        let (revision, cursor) = (state.machine.revision(), state.machine.watch(keys, start));
+        // A watch that would end at its first poll is refused.
+        match state.machine.poll(&context.caller.for_store(), &cursor, 0) {
+            Err(mvcc::Error::Compacted(_)) if of_group.is_some() => {}
+            polled => drop(polled?),
+        }
+        let connection = of_group.is_none().then(|| self.keep_connection()).transpose()?;
+        let (source, caller) = ((self.streams.clone(), self.node.stop.clone()), context.caller.clone());
+        let watcher = Watcher::new(source, (state, cursor), caller, of_group.unwrap_or_default(), connection);
+        Ok(AtRevision { revision, repeated: false, value: watcher })
+    }
+
+    /// Lets a request keep its connection for any time, unless too few would be left for others.
+    pub(crate) fn keep_connection(&self) -> Result<OwnedSemaphorePermit, Error> {
+        let most = self.connections_max;
+        let why =
+            || format!("the node has {most} watches, as many as it takes: ask another one, or raise connections_max");
+        self.connections.clone().try_acquire_owned().map_err(|_| Unavailable::Busy.because(why()))
+    }
+}
