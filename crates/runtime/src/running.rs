@@ -3,7 +3,6 @@
 //!
 //! What serves clients is left to the caller.
 
-use crate::Machine;
 use crate::addresses::Listeners;
 use crate::cluster::Member;
 use crate::cluster::level;
@@ -24,6 +23,7 @@ use crate::transport::pins::Pins;
 use crate::transport::thread::PeerThread;
 use crate::transport::{self, AddressBook, Network, Own, Roster, tcp, udp};
 use paxos_model::identity::Opened;
+use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::registration::{Promotion, Registration};
 use paxos_model::replica::settings::Settings as CommonSettings;
@@ -58,7 +58,7 @@ pub struct NodeIdentity {
 /// A custom state machine's name is appended, so that its nodes and stores are never mistaken for
 /// those of the key-value store.
 pub fn cluster_of<M: Hosted>(config: &Config) -> String {
-    if M::NAME == Machine::NAME { config.cluster.clone() } else { format!("{}/{}", config.cluster, M::NAME) }
+    if M::NAME == Kv::NAME { config.cluster.clone() } else { format!("{}/{}", config.cluster, M::NAME) }
 }
 
 /// Opens the store of node `number`, and the file in which the node records its peers' store IDs.
@@ -338,6 +338,6 @@ pub fn instantiate_for_kv() {
         black_box(open_store::<M> as fn(_, _, _, _) -> _);
         black_box((|store: DiskStore<M>| Box::new(store) as Box<dyn Store<M>>) as fn(_) -> _);
     }
-    instantiate::<Machine>();
+    instantiate::<Kv>();
     instantiate::<paxos_model::mvcc::Mvcc>();
 }

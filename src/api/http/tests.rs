@@ -7,12 +7,12 @@ use hyper::body::Body;
 use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
 use metrics_exporter_prometheus::PrometheusBuilder;
-use paxos_model::kv::{Answer, Command, Put, Query, Reply, Written};
+use paxos_model::kv::{Answer, Command, Kv, Put, Query, Reply, Written};
 use paxos_model::machine::StateMachine;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::{Done, Uncertainty};
 use paxos_runtime::node::{ClientAnswer, fake::FakeLoop};
-use paxos_runtime::{Machine, Outcome, Request};
+use paxos_runtime::{Outcome, Request};
 use serde_json::{Value, json};
 use std::future::poll_fn;
 use std::pin::pin;
@@ -54,7 +54,7 @@ async fn exchange(node: &FakeLoop, head: Builder, body: &str) -> (u16, Value) {
 
 /// Fakes the node loop for one read, on a thread. The thread publishes `executor`, and answers
 /// the read, reporting all slots below `applied` as applied. It returns the read request.
-fn play(node: &Arc<FakeLoop>, applied: u64, executor: Executor<Machine>) -> JoinHandle<Request> {
+fn play(node: &Arc<FakeLoop>, applied: u64, executor: Executor<Kv>) -> JoinHandle<Request> {
     let node = node.clone();
     thread::spawn(move || {
         let (number, operation) = node.asked.recv().expect("a request");
@@ -119,8 +119,8 @@ async fn a_deleted_key_that_is_forgotten_meanwhile_does_not_stop_a_restore() {
     let node = Arc::new(FakeLoop::default());
     let played = node.clone();
     let player = thread::spawn(move || {
-        let mut executor = Executor::<Machine>::default();
-        let show = |executor: &Executor<Machine>| {
+        let mut executor = Executor::<Kv>::default();
+        let show = |executor: &Executor<Kv>| {
             let (number, read) = played.asked.recv().expect("a request");
             assert!(matches!(read, Request::Read(_)), "a quorum confirms the state first: {read:?}");
             let answer = Answer::Entry(executor.machine.get(&"".into()));
@@ -149,7 +149,7 @@ async fn a_deleted_key_that_is_forgotten_meanwhile_does_not_stop_a_restore() {
 #[tokio::test]
 async fn a_long_listing_is_made_without_the_loop_and_equals_that_of_the_state_machine() {
     const PAGE: u64 = KEYS_PER_PAGE;
-    let mut machine = Machine::default();
+    let mut machine = Kv::default();
     let keys = (0..5 * PAGE / 2).map(|number| format!("k{number}")).chain(["k1\0".into(), "j".into(), "l".into()]);
     let puts = keys.map(|key| Put { key: key.into(), val: "v".into(), ver: None }).collect();
     machine.apply(&Command::Write { puts, atomic: false });

@@ -287,8 +287,8 @@ impl Desired {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Machine;
     use crate::node::Common;
+    use paxos_model::kv::Kv;
     use paxos_model::replica::Options;
     use paxos_model::replica::configuration::Configuration;
     use paxos_model::replica::executor::Executor;
@@ -296,7 +296,7 @@ mod tests {
     use std::sync::Arc;
 
     /// The applied state of a cluster, in which each step of a desired is carried out.
-    struct Cluster(Executor<Machine>);
+    struct Cluster(Executor<Kv>);
 
     impl Cluster {
         fn new(voters: usize) -> Cluster {

@@ -13,8 +13,9 @@ use crate::storage::identity::StoreId;
 use crate::telemetry::log_throttle;
 use crate::tls;
 use crate::transport::pins::Pins;
-use crate::{Machine, Stored, StoredOf};
+use crate::{Stored, StoredOf};
 use paxos_model::identity::{self, Step};
+use paxos_model::kv::Kv;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::message::{Act, Done};
@@ -118,7 +119,7 @@ pub fn check(
 
 /// What a stopped node knows of its cluster, from a replay of its stored log.
 #[doc(hidden)]
-pub struct StoppedNode<'a, M: Hosted = Machine> {
+pub struct StoppedNode<'a, M: Hosted = Kv> {
     config: &'a Config,
     /// The members of the configuration file; none if the node has joined.
     file: &'a [NodeConfig],

@@ -10,13 +10,14 @@
 //! several steps share one sync.
 
 use crate::machine::Hosted;
-use crate::{Machine, MessageOf, StoredOf};
+use crate::{MessageOf, StoredOf};
+use paxos_model::kv::Kv;
 use paxos_model::replica::executor::Executor;
 use stateright::actor::Id;
 
 /// The outputs of consecutive steps, in order, divided at the first save among them.
 #[derive(Debug)]
-pub struct Batch<M: Hosted = Machine> {
+pub struct Batch<M: Hosted = Kv> {
     /// Messages that no save of this batch precedes. They may leave once all earlier batches are
     /// synced.
     pub(super) before_save: Vec<(Id, MessageOf<M>)>,

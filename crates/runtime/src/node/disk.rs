@@ -9,8 +9,9 @@ use super::output_router::OutputRouter;
 use super::timers::now;
 use crate::machine::Hosted;
 use crate::storage::{CommitError, Store, Usage};
-use crate::{Machine, MessageOf, StoredOf};
+use crate::{MessageOf, StoredOf};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
+use paxos_model::kv::Kv;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -20,7 +21,7 @@ const IDLE: Duration = Duration::from_millis(500);
 
 /// What the disk is told to do.
 #[derive(Debug)]
-pub enum Order<M: Hosted = Machine> {
+pub enum Order<M: Hosted = Kv> {
     /// Commit the save of this batch, and then release the messages after it.
     Commit(Batch<M>),
     /// Find out whether a store that was full has room again.
@@ -29,7 +30,7 @@ pub enum Order<M: Hosted = Machine> {
 
 /// The result of an [`Order`].
 #[derive(Debug)]
-pub enum Report<M: Hosted = Machine> {
+pub enum Report<M: Hosted = Kv> {
     /// The save is synced, and the messages that waited for it are released. Holds the messages
     /// that the node sent to itself, the durable state that is now stored, and how full the store
     /// is.

@@ -130,7 +130,8 @@ impl<M: Hosted> DiskSpace<M> {
 #[allow(clippy::disallowed_methods, reason = "any moment will do, and there is no other way to have one")]
 mod tests {
     use super::*;
-    use crate::{Machine, Stored};
+    use crate::Stored;
+    use paxos_model::kv::Kv;
     use paxos_model::replica::durable::Durable;
     use paxos_model::replica::message::Entry;
     use std::sync::Arc;
@@ -140,7 +141,7 @@ mod tests {
         let now = Instant::now();
         let mut space = DiskSpace::new(Usage { used: 10, limit: 100 });
         let stored: Stored = Arc::default();
-        let changed = |change: fn(&mut Durable<Machine>)| {
+        let changed = |change: fn(&mut Durable<Kv>)| {
             let mut value = Durable::clone(&stored);
             change(&mut value);
             Arc::new(value)

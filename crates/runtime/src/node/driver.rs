@@ -16,8 +16,9 @@ use super::timers::Timers;
 use crate::machine::Hosted;
 use crate::storage::{self, Usage};
 use crate::telemetry::log_throttle::dropped;
-use crate::{Machine, MessageOf, StoredOf};
+use crate::{MessageOf, StoredOf};
 use paxos_model::identity::{self, Participation};
+use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::{Message, Outcome, Refusal, Request};
@@ -70,7 +71,7 @@ enum Disk {
 /// 2. Deliver other inputs.
 /// 3. Fire the timers that have expired ([`run_timers`](Self::run_timers)).
 /// 4. Fetch the next job for the disk, such as a commit ([`next_order`](Self::next_order)).
-pub struct ReplicaDriver<M: Hosted = Machine> {
+pub struct ReplicaDriver<M: Hosted = Kv> {
     replica: Replica<M>,
     id: Id,
     /// The replica's state. It is taken out while a handler runs, so that the handler changes it in

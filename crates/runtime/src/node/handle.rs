@@ -9,9 +9,10 @@ use super::sizes;
 use super::timers::now;
 use super::vitals::Vitals;
 use crate::machine::{Hosted, PermissionsRecord};
-use crate::{Machine, MessageOf, RequestOf};
+use crate::{MessageOf, RequestOf};
 use crossbeam_channel::Sender;
 use paxos_model::identity::{Participation, View};
+use paxos_model::kv::Kv;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::settings::Settings;
@@ -89,13 +90,13 @@ pub(crate) struct Admission {
 }
 
 /// A message from a peer, and an estimate of its size in bytes.
-pub(super) type Delivered<M = Machine> = (Id, MessageOf<M>, usize);
+pub(super) type Delivered<M = Kv> = (Id, MessageOf<M>, usize);
 /// A client's request, and the number under which the client waits for the answer.
-pub type NumberedRequest<M = Machine> = (u64, RequestOf<M>);
+pub type NumberedRequest<M = Kv> = (u64, RequestOf<M>);
 
 /// A handle to a running node. Its clones belong to the same node.
 #[derive(Clone)]
-pub struct NodeHandle<M: Hosted = Machine> {
+pub struct NodeHandle<M: Hosted = Kv> {
     pub(super) peers: Sender<Delivered<M>>,
     pub(super) inbox_bytes: Arc<AtomicUsize>,
     pub(super) requests: Sender<NumberedRequest<M>>,

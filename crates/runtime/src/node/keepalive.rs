@@ -88,11 +88,11 @@ pub(super) fn work<M: Hosted>(router: &OutputRouter<M>, pause: Duration, ended: 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Machine;
+    use paxos_model::kv::Kv;
 
     #[test]
     fn a_heartbeat_is_repeated_only_during_work_and_not_for_long() {
-        let (keepalive, pause) = (Keepalive::<Machine>::default(), Duration::from_secs(1));
+        let (keepalive, pause) = (Keepalive::<Kv>::default(), Duration::from_secs(1));
         let (peer, ballot) = (Id::from(1), Ballot { round: 1, node: Id::from(0) });
         let heartbeat = Message::Heartbeat { ballot, decided: 3, round: 2 };
         let before = now();

@@ -7,9 +7,10 @@ use super::keepalive::Keepalive;
 use super::pending_requests::{ClientAnswer, PendingRequests};
 use super::round_trips::RoundTrips;
 use super::vitals::Vitals;
+use crate::MessageOf;
 use crate::machine::Hosted;
 use crate::telemetry::trace::Trace;
-use crate::{Machine, MessageOf};
+use paxos_model::kv::Kv;
 use paxos_model::replica::message::Message;
 use stateright::actor::Id;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use std::sync::atomic::AtomicBool;
 
 /// Sends messages to other nodes. Sending never blocks: a message that cannot be sent is dropped
 /// and counted.
-pub trait Peers<M: Hosted = Machine>: Send + Sync + 'static {
+pub trait Peers<M: Hosted = Kv>: Send + Sync + 'static {
     /// Sends `message` to node `dst`. It may arrive late, or not at all.
     fn send(&self, dst: Id, message: MessageOf<M>);
 
@@ -30,7 +31,7 @@ pub trait Peers<M: Hosted = Machine>: Send + Sync + 'static {
 }
 
 /// Where released messages go.
-pub struct OutputRouter<M: Hosted = Machine> {
+pub struct OutputRouter<M: Hosted = Kv> {
     id: Id,
     peers: Arc<dyn Peers<M>>,
     clients: Arc<PendingRequests<M>>,

@@ -13,7 +13,8 @@
 
 use super::sizes;
 use crate::machine::Hosted;
-use crate::{Machine, OutcomeOf, RequestOf};
+use crate::{OutcomeOf, RequestOf};
+use paxos_model::kv::Kv;
 use paxos_model::replica::message::{Outcome, Refusal};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -31,7 +32,7 @@ const ADMITTED_BYTES: usize = 8 << 20;
 
 /// The answer that a waiting client gets.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ClientAnswer<M: Hosted = Machine> {
+pub enum ClientAnswer<M: Hosted = Kv> {
     /// The outcome that the replica reports.
     Outcome(OutcomeOf<M>),
     /// The request brings values, and the store has no room for them. It was not carried out.
@@ -57,7 +58,7 @@ struct Pending<M: Hosted> {
 
 /// The requests that are not answered yet, by their numbers.
 #[derive(Debug)]
-pub struct PendingRequests<M: Hosted = Machine>(Mutex<Table<M>>);
+pub struct PendingRequests<M: Hosted = Kv>(Mutex<Table<M>>);
 
 impl<M: Hosted> Default for PendingRequests<M> {
     fn default() -> Self {
@@ -254,7 +255,7 @@ mod tests {
 
     #[test]
     fn each_request_is_answered_once_and_the_counts_return_to_zero() {
-        let clients = PendingRequests::<Machine>::default();
+        let clients = PendingRequests::<Kv>::default();
         let now = Instant::now();
         let (first, mut first_answer) = clients.insert(now + SECOND, 10).unwrap();
         let (second, mut second_answer) = clients.insert(now + 2 * SECOND, 10).unwrap();
@@ -281,7 +282,7 @@ mod tests {
 
     #[test]
     fn waiting_requests_are_bounded_in_bytes() {
-        let clients = PendingRequests::<Machine>::default();
+        let clients = PendingRequests::<Kv>::default();
         let at = Instant::now() + SECOND;
         let (large, _answer) =
             clients.insert(at, 2 * QUEUED_BYTES).expect("a single request may be larger than the limit");

@@ -87,7 +87,7 @@ impl RoundTrips {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Machine;
+    use paxos_model::kv::Kv;
     use paxos_model::replica::message::Entry;
 
     #[test]
@@ -96,13 +96,13 @@ mod tests {
         let ballot = Ballot { round: 1, node: Id::from(0) };
         let awaited = || trips.peers.lock().expect("no panic")[&peer].awaited.map(|(_, slot, _)| slot);
         for slot in [5, 6] {
-            trips.sent::<Machine>(peer, &Message::Accept { ballot, slot, entry: Entry::Noop });
+            trips.sent::<Kv>(peer, &Message::Accept { ballot, slot, entry: Entry::Noop });
             assert_eq!(awaited(), Some(5));
         }
-        trips.received::<Machine>(peer, &Message::Accepted { ballot, slot: 6 }, now());
+        trips.received::<Kv>(peer, &Message::Accepted { ballot, slot: 6 }, now());
         assert_eq!(awaited(), Some(5));
-        trips.received::<Machine>(peer, &Message::Accepted { ballot, slot: 5 }, now());
+        trips.received::<Kv>(peer, &Message::Accepted { ballot, slot: 5 }, now());
         assert_eq!(awaited(), None);
-        trips.received::<Machine>(Id::from(2), &Message::Accepted { ballot, slot: 5 }, now());
+        trips.received::<Kv>(Id::from(2), &Message::Accepted { ballot, slot: 5 }, now());
     }
 }

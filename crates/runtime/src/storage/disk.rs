@@ -35,7 +35,8 @@ use super::lmdb_peek;
 use super::reserve::with_reserve;
 use super::{CommitError, OpenError, SpaceClass, Store, Usage};
 use crate::machine::Hosted;
-use crate::{Machine, Stored, StoredOf};
+use crate::{Stored, StoredOf};
+use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::Configurations;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::executor::Executor;
@@ -53,7 +54,7 @@ const JOURNAL_MIB_MAX: u64 = 32;
 const JOURNAL_PART: u64 = 32;
 
 /// A store in a directory of its own.
-pub struct DiskStore<M: Hosted = Machine> {
+pub struct DiskStore<M: Hosted = Kv> {
     path: PathBuf,
     lmdb: LmdbStore<M>,
     /// The commits since the last transaction of LMDB.

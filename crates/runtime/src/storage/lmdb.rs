@@ -22,9 +22,10 @@ use super::schema::{Tables, level_of_change};
 use super::space_budget::{Shortage, SpaceBudget};
 use super::upgrade::upgrade;
 use super::{CommitError, OpenError, SpaceClass};
+use crate::StoredOf;
 use crate::machine::Hosted;
-use crate::{Machine, StoredOf};
 use heed::{Env, MdbError, WithoutTls};
+use paxos_model::kv::Kv;
 use std::cmp::Ordering;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -36,7 +37,7 @@ struct Environment {
 }
 
 /// The part of a store that lies in LMDB, open for writing.
-pub(super) struct LmdbStore<M: Hosted = Machine> {
+pub(super) struct LmdbStore<M: Hosted = Kv> {
     path: PathBuf,
     identity: Identity,
     /// While there is one, it has `committed`, and no other transaction may begin.

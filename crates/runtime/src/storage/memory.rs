@@ -2,14 +2,15 @@
 
 use super::identity::Identity;
 use super::{CommitError, OpenError, Store, Usage};
+use crate::StoredOf;
 use crate::machine::Hosted;
-use crate::{Machine, StoredOf};
+use paxos_model::kv::Kv;
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// Keeps a replica's durable state in memory. All clones of the store share that state, so a caller
 /// can keep a clone and restart a node from it, as from a disk.
 #[derive(Clone, Debug)]
-pub struct MemoryStore<M: Hosted = Machine> {
+pub struct MemoryStore<M: Hosted = Kv> {
     identity: Identity,
     value: Arc<Mutex<Option<StoredOf<M>>>>,
 }

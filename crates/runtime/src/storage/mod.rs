@@ -52,14 +52,15 @@ mod state_tables;
 mod tests;
 mod upgrade;
 
+use crate::StoredOf;
 use crate::machine::Hosted;
-use crate::{Machine, StoredOf};
 pub(crate) use delta::changes_snapshots;
 #[doc(hidden)]
 pub use directory::NEW_TOKEN_FILE;
 pub use errors::{CommitError, OpenError};
 pub use file_system::refuse_network;
 use identity::Identity;
+use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::Configurations;
 use paxos_model::replica::executor::Executor;
 pub(crate) use space_class::{SpaceClass, brings_values};
@@ -70,7 +71,7 @@ use std::path::Path;
 pub const STORE_MIB_MAX: usize = 4 << 20;
 
 /// Keeps the durable value of one replica.
-pub trait Store<M: Hosted = Machine>: Send + 'static {
+pub trait Store<M: Hosted = Kv>: Send + 'static {
     /// The owner of the store, and the number of the store itself.
     fn identity(&self) -> Identity;
 

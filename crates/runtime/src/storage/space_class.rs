@@ -76,15 +76,15 @@ fn has_values<M: Hosted>(entry: &Entry<M::Command>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Command, Machine};
-    use paxos_model::kv::Put;
+    use crate::Command;
+    use paxos_model::kv::{Kv, Put};
     use paxos_model::replica::executor::Executor;
     use paxos_model::replica::message::{OperationId, SessionId};
     use paxos_model::replica::snapshot::Arriving;
 
     #[test]
     fn what_a_compacted_store_has_dropped_does_not_count() {
-        let mut value = Durable::<Machine> { decided: 9, ..Durable::default() };
+        let mut value = Durable::<Kv> { decided: 9, ..Durable::default() };
         value.log.extend((0..9u64).map(|slot| (slot, Entry::Noop)));
         let mut compacted = Durable { log: value.log.clone().skip(5), ..value.clone() };
         compacted.snapshot.applied = 5;
@@ -104,7 +104,7 @@ mod tests {
             Entry::Batch(vec![Operation::InSession { id, by_node: true, acknowledged_below: 1, act }].into())
         };
         let mut value = before.clone();
-        let mut expect = |needs, change: &dyn Fn(&mut Durable<Machine>)| {
+        let mut expect = |needs, change: &dyn Fn(&mut Durable<Kv>)| {
             change(&mut value);
             assert_eq!(SpaceClass::of(&before, &value), needs);
             assert_eq!(SpaceClass::of(&value, &value), SpaceClass::Marks);

@@ -4,10 +4,11 @@
 //! that it takes is bounded.
 
 use super::{client_limits, element_limit};
+use crate::Msg;
 use crate::machine::Hosted;
 use crate::machine::mvcc::COMMAND_BYTES_MAX;
 use crate::storage::identity::StoreId;
-use crate::{Machine, Msg};
+use paxos_model::kv::Kv;
 use paxos_model::replica::message::MessageOf;
 use paxos_model::replica::settings::WINDOW_MAX;
 use serde::{Deserialize, Serialize};
@@ -53,7 +54,7 @@ pub struct Hello {
 
 /// Encodes `message`. Returns none if it takes more than [`MESSAGE_MAX`] bytes.
 pub fn encode(message: &Msg) -> Option<Vec<u8>> {
-    encode_for::<Machine>(message)
+    encode_for::<Kv>(message)
 }
 
 /// The same for a machine of one's own.
@@ -66,7 +67,7 @@ pub fn encode_for<M: Hosted>(message: &MessageOf<M>) -> Option<Vec<u8>> {
 /// Decodes `bytes`, which must be exactly one message. Returns none for a message that nodes do not
 /// exchange, and for one with a key or a value that no client may write.
 pub fn decode(bytes: &[u8]) -> Option<Msg> {
-    decode_for::<Machine>(bytes)
+    decode_for::<Kv>(bytes)
 }
 
 /// The same for a machine of one's own.

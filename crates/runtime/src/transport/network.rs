@@ -5,18 +5,19 @@ use super::peer_queue::PeerQueues;
 use super::pins::Pins;
 use super::udp;
 use super::versions::PeerVersions;
+use crate::MessageOf;
 use crate::config::Kind;
 use crate::machine::Hosted;
 use crate::node::Peers;
 use crate::telemetry::log_throttle::dropped;
-use crate::{Machine, MessageOf};
+use paxos_model::kv::Kv;
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
 /// The queues to all peers, for both transports.
-pub struct Network<M: Hosted = Machine> {
+pub struct Network<M: Hosted = Kv> {
     kind: Kind,
     tcp: PeerQueues,
     udp: PeerQueues,

@@ -520,7 +520,7 @@ mod tests {
     fn the_record_survives_a_restart_and_is_refused_if_it_is_altered() {
         let directory = tempfile::tempdir().unwrap();
         let pins = Pins::open(Some(directory.path()), 3, false).unwrap();
-        pins.adopt((0, StoreId(5)), Opened::of(&Durable::<crate::Machine>::of_founder(5), false)).unwrap();
+        pins.adopt((0, StoreId(5)), Opened::of(&Durable::<paxos_model::kv::Kv>::of_founder(5), false)).unwrap();
         assert!(pins.admit(1, StoreId(u128::MAX / 3)) && pins.expect_new(1).unwrap());
         let record = pins.lock().identity.record().clone();
         assert_eq!(*open(directory.path()).unwrap().lock().identity.record(), record);

@@ -3,10 +3,10 @@
 //! starts from the durable state as it was committed.
 
 use super::snapshots::{Life, Step, one, step, stories};
-use crate::Machine;
 use crate::storage::disk::DiskStore;
 use crate::storage::schema::check_value;
 use crate::storage::{Store, tests::open};
+use paxos_model::kv::Kv;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::{Configuration, Configurations};
 use paxos_model::replica::durable::Durable;
@@ -23,13 +23,13 @@ fn open_compacting(path: &Path) -> DiskStore {
 }
 
 /// Checks that a replica which starts from `loaded` has everything that `life` has committed.
-fn continues(loaded: &Durable<Machine>, life: &Life) {
+fn continues(loaded: &Durable<Kv>, life: &Life) {
     assert_eq!(check_value(loaded), Ok(()));
     let rules = Configuration::of_voters(3);
     let mut executor = loaded.snapshot.clone();
     (executor.applied..loaded.decided).for_each(|slot| drop(executor.apply(slot, &loaded.log[&slot], &rules)));
     assert!(executor == life.executor, "the applied state differs");
-    let undecided = |value: &Durable<Machine>| -> Vec<(Slot, Entry<_>)> {
+    let undecided = |value: &Durable<Kv>| -> Vec<(Slot, Entry<_>)> {
         value.log.range(value.decided..).map(|(slot, entry)| (*slot, entry.clone())).collect()
     };
     assert!(undecided(loaded) == undecided(&life.value), "the undecided entries differ");

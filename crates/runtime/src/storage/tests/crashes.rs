@@ -6,10 +6,11 @@
 
 use super::other_process::OtherProcess;
 use super::{ROOM, entry, open, value};
+use crate::Stored;
 use crate::storage::disk::{self, DiskStore};
 use crate::storage::journal::{self, SECTOR_BYTES};
 use crate::storage::{OpenError, Store};
-use crate::{Machine, Stored};
+use paxos_model::kv::Kv;
 use paxos_model::replica::durable::Durable;
 use proptest::prelude::*;
 use std::fs;
@@ -20,7 +21,7 @@ use std::sync::Arc;
 pub(super) const LMDB: &str = "data.mdb";
 
 /// Adds a vote with a value of `length` bytes: for the next slot, or for a slot that has a vote.
-pub(super) fn vote(value: &Durable<Machine>, length: usize) -> Durable<Machine> {
+pub(super) fn vote(value: &Durable<Kv>, length: usize) -> Durable<Kv> {
     let mut value = value.clone();
     let slot = value.decided + value.incarnation % 3;
     value.incarnation += 1;
@@ -109,7 +110,7 @@ impl Subject {
         self.directory.path()
     }
 
-    pub(super) fn commit(&mut self, value: Durable<Machine>) {
+    pub(super) fn commit(&mut self, value: Durable<Kv>) {
         self.committed = Arc::new(value);
         self.store.as_mut().unwrap().commit(&self.committed).unwrap();
     }

@@ -6,14 +6,14 @@
 
 use super::snapshots::{Life, Step};
 use super::{ROOM, change_tables, entry, open, open_lmdb, table, value};
+use crate::Stored;
 use crate::storage::codec::encode;
 use crate::storage::lmdb::LmdbStore;
 use crate::storage::lmdb_peek::peek;
 use crate::storage::schema::MARKS;
 use crate::storage::{OpenError, Store, directory, disk};
-use crate::{Machine, Stored};
 use heed::{Env, RwTxn, WithoutTls};
-use paxos_model::kv::Versioned;
+use paxos_model::kv::{Kv, Versioned};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::Done;
 use paxos_model::replica::snapshot_items::{SnapshotItem, SnapshotItemOf};
@@ -75,7 +75,7 @@ impl Subject {
     /// Whether the store still loads the committed value. If not, its error must be clear.
     fn holds(&self, what: &str) -> bool {
         let loaded = LmdbStore::open(self.path(), "c", 1, ROOM).and_then(|mut store| store.load());
-        let looked = peek::<Machine, _>(self.path(), |_, _, _| Ok(())).map(|(_, stored, ())| stored);
+        let looked = peek::<Kv, _>(self.path(), |_, _, _| Ok(())).map(|(_, stored, ())| stored);
         assert_eq!(loaded.is_ok(), looked.is_ok(), "{what}: {:?}, {:?}", loaded.err(), looked.err());
         match loaded {
             Ok(loaded) => {
@@ -129,9 +129,9 @@ fn a_flipped_bit_anywhere_is_found_or_does_no_harm() {
 fn damage_is_found_while_a_node_starts() {
     let subject = Subject::new();
     let starts = directory::lock(subject.path()).unwrap();
-    assert!(peek::<Machine, _>(subject.path(), |_, _, _| Ok(())).is_ok());
+    assert!(peek::<Kv, _>(subject.path(), |_, _, _| Ok(())).is_ok());
     subject.file().set_len(subject.bytes.len() as u64 / 2).unwrap();
-    let refused = peek::<Machine, _>(subject.path(), |_, _, _| Ok(())).err();
+    let refused = peek::<Kv, _>(subject.path(), |_, _, _| Ok(())).err();
     assert!(matches!(refused, Some(OpenError::Damaged(..))), "{refused:?}");
     fs::write(subject.path().join("data.mdb"), &subject.bytes).unwrap();
     // A wrong checksum in a sector must not pass for a sector that is being written.
@@ -301,7 +301,7 @@ fn whole() -> Life {
 
 #[test]
 fn a_value_that_no_replica_saves_is_refused() {
-    type Change = fn(&mut Durable<Machine>);
+    type Change = fn(&mut Durable<Kv>);
     let changes: [(&str, Change); 7] = [
         ("slot 50", |value| value.log.remove(&50).map(drop).unwrap()),
         ("slot 70", |value| value.log.remove(&70).map(drop).unwrap()),
@@ -332,7 +332,7 @@ fn records_that_belong_nowhere_are_found() {
             keys.iter().filter(|key| key.len() == 12).for_each(|key| assert!(sessions.delete(txn, key).unwrap()));
         }),
         ("of another kind", |env, txn| {
-            let item: SnapshotItemOf<Machine> = SnapshotItem::Done(Done::Expired);
+            let item: SnapshotItemOf<Kv> = SnapshotItem::Done(Done::Expired);
             table(env, txn, "sessions0").put(txn, &[7; 12], &encode(&[7; 12], &item)).unwrap();
         }),
         ("wrong length", |env, txn| table(env, txn, "sessions0").put(txn, b"key", b"record").unwrap()),

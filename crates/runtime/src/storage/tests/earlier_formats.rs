@@ -5,6 +5,7 @@ use super::full_disk::Disk;
 use super::other_process::OtherProcess;
 use super::snapshots::{Life, apply};
 use super::{ROOM, change_tables, entry, open, table, value};
+use crate::Command;
 use crate::storage::codec::encode;
 use crate::storage::delta::Delta;
 use crate::storage::disk::{self, DiskStore};
@@ -15,15 +16,14 @@ use crate::storage::lmdb_map::allocate_reader_table;
 use crate::storage::lmdb_peek::peek;
 use crate::storage::schema::{IDENTITY, MARKS, MarksOfFormat1, Tables};
 use crate::storage::{OpenError, Store, directory, reserve};
-use crate::{Command, Machine};
-use paxos_model::kv::Put;
+use paxos_model::kv::{Kv, Put};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::{Act, Entry, Operation, OperationId, SessionId};
 use std::path::Path;
 use std::sync::Arc;
 
 /// Creates a store as a program of format 1 leaves it.
-fn make_old(path: &Path, identity: &Identity, value: Option<&Durable<Machine>>) {
+fn make_old(path: &Path, identity: &Identity, value: Option<&Durable<Kv>>) {
     change_tables(path, |env, txn| {
         let [log, meta, votes] = ["log", "meta", "votes"].map(|name| table(env, txn, name));
         meta.put(txn, IDENTITY, &encode(IDENTITY, identity)).unwrap();
@@ -43,7 +43,7 @@ fn make_old(path: &Path, identity: &Identity, value: Option<&Durable<Machine>>) 
 
 /// Creates a store in format 2 or 3, as an earlier version of the program would leave it. In format
 /// 3 the last vote is in the journal.
-fn make_before(path: &Path, identity: &Identity, value: Option<&Durable<Machine>>) {
+fn make_before(path: &Path, identity: &Identity, value: Option<&Durable<Kv>>) {
     create(path, identity, ROOM).unwrap();
     let has_journal = identity.format >= journal::SINCE_FORMAT;
     if !has_journal {

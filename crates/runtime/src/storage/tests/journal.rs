@@ -2,12 +2,13 @@
 
 use super::crashes::{LMDB, Step, Subject, differing, read, vote, with_records};
 use super::{ROOM, entry, open, open_lmdb};
+use crate::Command;
 use crate::storage::disk::{self, DiskStore};
 use crate::storage::identity::Identity;
 use crate::storage::journal::{self, Journal, SECTOR_BYTES};
 use crate::storage::lmdb_create::create;
 use crate::storage::{CommitError, OpenError, Store};
-use crate::{Command, Machine};
+use paxos_model::kv::Kv;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::Entry;
 use std::fs;
@@ -131,7 +132,7 @@ fn a_store_above_its_limit_takes_marks_and_snapshots() {
     drop(store);
     let mut store = open(512 << 10);
     assert!(store.usage().is_nearly_full(), "{:?}", store.usage());
-    let full = |value: &Durable<Machine>, store: &mut DiskStore| {
+    let full = |value: &Durable<Kv>, store: &mut DiskStore| {
         matches!(store.commit(&Arc::new(value.clone())), Err(CommitError::Full(_)))
     };
     let mut more = value.clone();

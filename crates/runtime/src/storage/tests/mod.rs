@@ -23,8 +23,9 @@ use super::lmdb_map::map;
 use super::schema::STAMP;
 use super::split_table::Table;
 use super::{CommitError, OpenError, SpaceClass, Store, Usage};
-use crate::{Command, Machine, Stored};
+use crate::{Command, Stored};
 use heed::{Env, RwTxn, WithoutTls};
+use paxos_model::kv::Kv;
 use paxos_model::replica::ballot::Ballot;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::{Act, Entry, Operation, OperationId, SessionId};
@@ -40,7 +41,7 @@ pub(super) fn entry(number: u64, length: usize) -> Entry<Command> {
 }
 
 /// A value whose log has `decided` decided slots, and one vote for the slot after them.
-pub(super) fn value(decided: u64, round: u64) -> Durable<Machine> {
+pub(super) fn value(decided: u64, round: u64) -> Durable<Kv> {
     let ballot = Ballot { round, node: 1.into() };
     let promised_at = decided / 2;
     let mut value = Durable { promised: ballot, promised_at, decided, incarnation: round, ..Durable::default() };

@@ -4,11 +4,11 @@
 //! The other process runs this test program again. Environment variables tell it what to do.
 
 use super::{ROOM, entry, open, value};
-use crate::Machine;
 use crate::storage::disk::{self, DiskStore};
 use crate::storage::lmdb_files::READERS;
 use crate::storage::lmdb_map::map;
 use crate::storage::{OpenError, Store};
+use paxos_model::kv::Kv;
 use paxos_model::replica::durable::Durable;
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -123,7 +123,7 @@ fn another_process() {
 
 /// Returns the value to save in commit number `number`. Every sixteenth commit changes the
 /// snapshot; the others change only votes.
-fn life(number: u64) -> Durable<Machine> {
+fn life(number: u64) -> Durable<Kv> {
     let mut value = value(number / 16, number);
     value.snapshot.applied = number / 16;
     value.log.insert(number / 16, entry(number, (number * 37 % 9000) as usize));

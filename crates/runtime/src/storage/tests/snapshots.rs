@@ -1,10 +1,10 @@
 //! Every store keeps snapshots, and the parts of another replica's snapshot that have arrived.
 
 use super::{entry, open, open_lmdb};
+use crate::Command;
 use crate::storage::Store;
 use crate::storage::memory::MemoryStore;
-use crate::{Command, Machine};
-use paxos_model::kv::Put;
+use paxos_model::kv::{Kv, Put};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
@@ -44,9 +44,9 @@ pub(super) enum Step {
 /// A durable value, with the states from which its snapshots are taken.
 #[derive(Default)]
 pub(super) struct Life {
-    pub(super) value: Durable<Machine>,
-    pub(super) executor: Executor<Machine>,
-    pub(super) other: Executor<Machine>,
+    pub(super) value: Durable<Kv>,
+    pub(super) executor: Executor<Kv>,
+    pub(super) other: Executor<Kv>,
 }
 
 /// The entry that is decided in `slot`. The entries open sessions, use and acknowledge them, and
@@ -75,7 +75,7 @@ fn done_in(slot: Slot) -> Entry<Command> {
     Entry::Batch([Operation::InSession { id, by_node: true, acknowledged_below, act }].into())
 }
 
-pub(super) fn apply(executor: &mut Executor<Machine>, entry: &Entry<Command>) {
+pub(super) fn apply(executor: &mut Executor<Kv>, entry: &Entry<Command>) {
     executor.apply(executor.applied, entry, &Configuration::of_voters(3));
 }
 
@@ -291,7 +291,7 @@ fn only_the_changes_of_a_snapshot_are_written() {
     let mut store = open_lmdb(directory.path());
     store.load().unwrap();
     let pages = || std::fs::read(directory.path().join("data.mdb")).unwrap();
-    let mut written = |value: &Durable<Machine>| {
+    let mut written = |value: &Durable<Kv>| {
         let before = pages();
         store.commit(&Arc::new(value.clone())).unwrap();
         let after = pages();

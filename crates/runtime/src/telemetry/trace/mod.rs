@@ -13,8 +13,9 @@
 mod files;
 
 use crate::machine::Hosted;
-use crate::{Machine, MessageOf, StoredOf};
+use crate::{MessageOf, StoredOf};
 use files::Files;
+use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::{Replica, State, Timer};
 use paxos_model::trace::line::{At, Begin, Line, Outputs, Taken, format_of};
@@ -33,7 +34,7 @@ const BUFFER_BYTES: usize = 256 << 10;
 
 /// The trace of one node, shared by its threads.
 #[derive(Debug)]
-pub struct Trace<M: Hosted = Machine>(Mutex<Writer<M>>);
+pub struct Trace<M: Hosted = Kv>(Mutex<Writer<M>>);
 
 #[derive(Debug)]
 struct Writer<M: Hosted> {

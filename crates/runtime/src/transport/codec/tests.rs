@@ -4,7 +4,7 @@ use crate::config::{Config, WINDOW_MAX};
 use crate::storage::identity::StoreId;
 use crate::transport::codec::{self, BATCHED_MAX, ELEMENTS_MAX, HEADER, Hello, PROTOCOL, Seal};
 use crate::transport::versions::{PeerVersions, Versions};
-use crate::{Command, KEY_MAX, Machine, Msg, VALUE_MAX};
+use crate::{Command, KEY_MAX, Msg, VALUE_MAX};
 use paxos_model::kv::{self, Kv, Put, Query, Reply, Versioned, Written};
 use paxos_model::machine::StateMachine;
 use paxos_model::replica::Options;
@@ -113,7 +113,7 @@ fn read() -> impl Strategy<Value = ReadId> {
     parts.prop_map(|(origin, incarnation, number)| ReadId { origin, incarnation, number })
 }
 
-fn place() -> impl Strategy<Value = SnapshotKeyOf<Machine>> {
+fn place() -> impl Strategy<Value = SnapshotKeyOf<Kv>> {
     prop_oneof![
         Just(SnapshotKey::Item(kv::StoreKey::Floor)),
         key().prop_map(|key| SnapshotKey::Item(kv::StoreKey::Key(key))),
@@ -138,7 +138,7 @@ fn done() -> impl Strategy<Value = Done<Reply>> {
     ]
 }
 
-fn piece() -> impl Strategy<Value = SnapshotItemOf<Machine>> {
+fn piece() -> impl Strategy<Value = SnapshotItemOf<Kv>> {
     let item = (text(), any::<u64>()).prop_map(|(val, ver)| SnapshotItem::Item(Versioned { val, ver }));
     let session = (option::of((id(), any::<u64>())), any::<u64>(), any::<u64>());
     let session =
@@ -271,15 +271,15 @@ proptest! {
     fn an_encoded_snapshot_item_is_no_larger_than_its_estimate(key in text(), val in text(), ver: u64, reply in done()) {
         let (place, item) = (kv::StoreKey::Key(key), Versioned { val, ver });
         let reckoned = Kv::item_size(&place, &item);
-        let (place, piece): (SnapshotKeyOf<Machine>, SnapshotItemOf<Machine>) = (SnapshotKey::Item(place), SnapshotItem::Item(item));
+        let (place, piece): (SnapshotKeyOf<Kv>, SnapshotItemOf<Kv>) = (SnapshotKey::Item(place), SnapshotItem::Item(item));
         let bytes = postcard::to_stdvec(&(place, piece)).expect("it has a form in bytes");
         prop_assert!(bytes.len() <= reckoned, "{}", bytes.len());
         if let Done::Applied(reply) = &reply {
             let beside = 64;
             let reckoned = beside + Kv::reply_size(reply);
             let session = SessionId { slot: u64::MAX, position: u32::MAX };
-            let place: SnapshotKeyOf<Machine> = SnapshotKey::Done(OperationId { session, sequence: u64::MAX });
-            let bytes = postcard::to_stdvec(&(place, SnapshotItemOf::<Machine>::Done(Done::Applied(reply.clone()))));
+            let place: SnapshotKeyOf<Kv> = SnapshotKey::Done(OperationId { session, sequence: u64::MAX });
+            let bytes = postcard::to_stdvec(&(place, SnapshotItemOf::<Kv>::Done(Done::Applied(reply.clone()))));
             prop_assert!(bytes.expect("it has a form in bytes").len() <= reckoned);
         }
     }
