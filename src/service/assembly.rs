@@ -107,8 +107,9 @@ impl Service {
         self.node.wake_loop().await;
     }
 
-    /// Admits a caller who passes `check`, which may be called twice. Every operation authorizes its
-    /// caller, so an API needs this only to refuse one before it reports a mistake in the request.
+    /// Admits a caller who passes `check`, which may be called twice. Every operation authorizes
+    /// its caller, so an API needs this only to refuse one before it reports a mistake in the
+    /// request.
     pub(crate) async fn admit<E: From<Error>>(
         &self,
         context: &Context<'_>,

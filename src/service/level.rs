@@ -1,9 +1,9 @@
 //! The one place where the service depends on the cluster's feature level.
 //!
 //! The service is written for the newest level. Every admission, request and read passes the
-//! [`Gate`]. While this node is below that level, [`Gate::enter`] hands it to [`Legacy`], which does
-//! it with the commands of levels 0 and 1, or refuses it. The other functions here stand in for what
-//! a state of those levels lacks: revisions, and at level 0 the settings.
+//! [`Gate`]. While this node is below that level, [`Gate::enter`] hands it to [`Legacy`], which
+//! does it with the commands of levels 0 and 1, or refuses it. The other functions here stand in
+//! for what a state of those levels lacks: revisions, and at level 0 the settings.
 //!
 //! # A request that races with the raise
 //!
@@ -194,8 +194,8 @@ impl Gate {
         UsersChanged::of(self.submit_call(context, request, None).await)
     }
 
-    /// Whether the cluster can have users. If not, this call works towards it, and must be repeated.
-    /// An error says what the operator must do.
+    /// Whether the cluster can have users. If not, this call works towards it, and must be
+    /// repeated. An error says what the operator must do.
     pub(crate) async fn prepare_for_users(&self) -> Result<bool, Error> {
         Ok(self.enter(|legacy| legacy.leave_level_0().boxed()).await?.unwrap_or(true))
     }

@@ -2,8 +2,9 @@
 //! sessions, users, backups and administration.
 //!
 //! [`Service`] has a part for each topic, and each operation is a method of one part. It takes a
-//! [`Context`] with the caller and the deadline, and returns a typed result or an [`Error`]. Parsing
-//! requests and writing responses is left to [`crate::api`]; running the replica to `paxos-runtime`.
+//! [`Context`] with the caller and the deadline, and returns a typed result or an [`Error`].
+//! Parsing requests and writing responses is left to [`crate::api`]; running the replica to
+//! `paxos-runtime`.
 //!
 //! Each module imports only those above it:
 //!

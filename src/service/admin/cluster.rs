@@ -138,7 +138,8 @@ impl Cluster {
                 }
                 Next::Ready(settings) => settings,
             };
-            // If a node has become a member meanwhile, the raise is refused and that node is asked, too.
+            // If a node has become a member meanwhile, the raise is refused and that node is asked,
+            // too.
             let audited = self.audit.begin(context.caller, "raise level", format!("to {}", level + 1));
             let settings = match self.raise_level(context, settings).await {
                 Ok(unchanged) if unchanged.level == level => {

@@ -8,7 +8,8 @@
 //!
 //! The state machine authorizes each write when it applies it, and admission only keeps strangers
 //! out of the log. This node may lag, so it passes a read barrier before it refuses anybody. Local
-//! reads and the status of a node must work without a quorum, so they do not depend on that barrier.
+//! reads and the status of a node must work without a quorum, so they do not depend on that
+//! barrier.
 
 use super::users_cache::UsersCache;
 use crate::service::node::{Node, State};

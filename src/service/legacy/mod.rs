@@ -3,8 +3,8 @@
 //! That machine has no revisions, and its commands name no caller. So the node does what the state
 //! machine does at level 2: it authorizes, checks conditions, and remembers idempotency keys.
 //!
-//! Only [`super::level`] calls this module. An operation that finds the cluster at level 2 ends with
-//! [`Failure::Raised`] and has done nothing, and that module repeats it in the newest form.
+//! Only [`super::level`] calls this module. An operation that finds the cluster at level 2 ends
+//! with [`Failure::Raised`] and has done nothing, and that module repeats it in the newest form.
 
 mod admission;
 mod auth_cache;

@@ -99,7 +99,8 @@ impl Legacy {
         }
         match self.node.apply(context, Command::Write { puts: vec![put], atomic: false }).await? {
             Reply::Written(mut written) if written.len() == 1 => Ok(answer_of(written.remove(0))),
-            // With `Returned`, the session has the reply to an attempt at a node that knew of the raise.
+            // With `Returned`, the session has the reply to an attempt at a node that knew of the
+            // raise.
             Reply::Outdated | Reply::Returned(_) => Err(Failure::Raised),
             other => Err(Error::unexpected(&other).into()),
         }

@@ -264,8 +264,8 @@ pub(super) async fn bytes_on_disk(directory: &Path) -> Option<u64> {
 }
 
 /// Runs `question` on a blocking thread, since the disk may hang. Returns `None` if it does not
-/// finish within `time`. The semaphore `permit` lets one call run at a time, so a hung disk blocks at
-/// most one thread.
+/// finish within `time`. The semaphore `permit` lets one call run at a time, so a hung disk blocks
+/// at most one thread.
 async fn ask_disk<T: Send + 'static>(
     permit: &'static Semaphore,
     time: Duration,

@@ -1,7 +1,7 @@
 //! The service's handle to the node loop, in the types of [`Mvcc`].
 //!
-//! The handle hides the type of the loop's state machine, because the public [`Service`] has no type
-//! parameter and also serves a node that runs another machine.
+//! The handle hides the type of the loop's state machine, because the public [`Service`] has no
+//! type parameter and also serves a node that runs another machine.
 //!
 //! [`Service`]: crate::service::Service
 

@@ -7,8 +7,8 @@ use paxos_model::mvcc::Required;
 use paxos_model::replica::message::{Act, Done};
 
 impl Store {
-    /// Opens a session. While permissions are enforced, nobody but the caller can use it. The session
-    /// of a prepared user stays valid when enforcement begins.
+    /// Opens a session. While permissions are enforced, nobody but the caller can use it. The
+    /// session of a prepared user stays valid when enforcement begins.
     pub(crate) async fn open_session(&self, context: &Context<'_>) -> Result<SessionName, Error> {
         let (users, caller) =
             (self.auth.authorize_by_quorum(context, &Required::WriteAny).await?, context.caller.for_store());

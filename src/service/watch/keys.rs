@@ -1,8 +1,8 @@
 //! Requests that wait for a key to change.
 //!
 //! After entries are applied, [`KeyWatches::run`] diffs the old and new states and wakes the
-//! watchers of changed keys. The states share structure, so the cost is proportional to the changes.
-//! Without watchers the diff is skipped.
+//! watchers of changed keys. The states share structure, so the cost is proportional to the
+//! changes. Without watchers the diff is skipped.
 
 use crate::service::node::{Node, State};
 use crate::service::store::Found;

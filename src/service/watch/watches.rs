@@ -45,8 +45,8 @@ impl Watches {
         (self.connections_max, self.connections) = (most, Arc::new(Semaphore::new(most)));
     }
 
-    /// Starts the tasks that wake the watchers. Each kind has a task of its own, since comparing two
-    /// states is slow after a snapshot is installed.
+    /// Starts the tasks that wake the watchers. Each kind has a task of its own, since comparing
+    /// two states is slow after a snapshot is installed.
     pub(crate) fn spawn_into(&self, tasks: &mut JoinSet<()>) {
         tasks.spawn(self.keys.clone().run(self.node.clone()));
         tasks.spawn(dispatch(self.node.clone(), self.streams.clone()));

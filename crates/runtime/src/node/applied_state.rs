@@ -2,14 +2,14 @@
 //!
 //! A published state shares its memory with the replica's. While it exists, each write must copy
 //! the paths of the trees that it changes. So the loop publishes only for subscribers, at most once
-//! an iteration, and only if the state has changed. It withdraws a state that is out of date and has
-//! no subscriber. A state that is still current stays, and is read without waking the loop.
+//! an iteration, and only if the state has changed. It withdraws a state that is out of date and
+//! has no subscriber. A state that is still current stays, and is read without waking the loop.
 //!
 //! # Invariants
 //!
 //! - The loop publishes or withdraws before the outputs of its steps leave, and before it publishes
-//!   its status. So a new subscriber gets a state that is at least as new as every answer and status
-//!   that it has seen, unless the replica has restarted since.
+//!   its status. So a new subscriber gets a state that is at least as new as every answer and
+//!   status that it has seen, unless the replica has restarted since.
 //! - A state holds decided entries only. A decision follows from durable votes, so the state may be
 //!   shown before this node has saved it.
 //! - The next state may skip any number of slots. It is older than the last one if the replica has
@@ -56,7 +56,8 @@ pub struct AppliedStates<M: Hosted> {
 
 impl<M: Hosted> AppliedStates<M> {
     /// The first call returns the present state. Each later call waits for another state, and
-    /// returns the latest. Fails once the loop has ended. No state is lost if the future is dropped.
+    /// returns the latest. Fails once the loop has ended. No state is lost if the future is
+    /// dropped.
     pub async fn next(&mut self) -> Result<Arc<Executor<M>>, Overloaded> {
         while !matches!(*self.published.borrow(), Published::Closed) && self.published.changed().await.is_ok() {
             match &*self.published.borrow_and_update() {

@@ -1,7 +1,8 @@
 //! Read barriers: a barrier finds out how new a state must be to answer a read.
 //!
 //! It passes once this node has applied everything that the read must see, and reports the first
-//! slot that was not applied then. Any applied state that has reached this slot may answer the read.
+//! slot that was not applied then. Any applied state that has reached this slot may answer the
+//! read.
 //!
 //! The replica's requests are released, and each of its reads has a query. So a barrier travels as
 //! a read of [`Hosted::probe`], the machine's cheapest query. Its answer ends in this file.
@@ -56,5 +57,33 @@ impl<M: Hosted> NodeHandle<M> {
                 | Err(_) => Err(BarrierError::Interrupted),
             }
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::fake::FakeLoop;
+    use futures_util::FutureExt;
+    use paxos_model::kv::Answer;
+
+    #[test]
+    fn a_barrier_asks_for_its_consistency_and_ends_with_a_slot_or_a_reason() {
+        let node = FakeLoop::default();
+        let passed = ClientAnswer::Outcome(Outcome::Answer { applied: 7, answer: Answer::Keys(Vec::new()) });
+        let refused = ClientAnswer::Outcome(Outcome::Refused(Refusal::Deadline));
+        for (consistency, answer, expected) in [
+            (Consistency::Linearizable, passed.clone(), Ok(7)),
+            (Consistency::Local, passed, Ok(7)),
+            (Consistency::Linearizable, refused, Err(BarrierError::Refused(Refusal::Deadline))),
+            (Consistency::Linearizable, ClientAnswer::Full, Err(BarrierError::Full)),
+            (Consistency::Local, ClientAnswer::Interrupted, Err(BarrierError::Interrupted)),
+        ] {
+            let barrier = node.handle.queue_barrier(consistency, 1000).expect("there is room");
+            let (number, request) = node.asked.try_recv().expect("it is queued");
+            assert_eq!(matches!(request, Request::Read(_)), consistency == Consistency::Linearizable);
+            node.answer(number, answer);
+            assert_eq!(barrier.now_or_never(), Some(expected));
+        }
     }
 }
