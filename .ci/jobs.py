@@ -87,6 +87,7 @@ HELPERS = ("crates/digest", "crates/manual", "crates/patch", "crates/text-file")
 OF_CHECK = (*OF_SEARCH, *HELPERS, "spec/Cargo.toml", "spec/src", "spec/original")
 OF_NODE = (*OF_MODEL, "build.rs", "src", "crates", "clients/rust")
 OF_HARNESS = (*OF_CHECK, *OF_NODE, "tests/harness")
+OF_CONSOLE_TESTS = ("tests/console", "tests/etcd", "tests/launcher.py", "spec/tests/browser.py")
 
 # ---- Builds of deep jobs
 
@@ -183,8 +184,8 @@ def node_mutants() -> list[Job]:
 
 def upgrades() -> list[Job]:
     """A rolling upgrade from each release, and back."""
-    line = re.findall(r"^RELEASES = (.*)", Path("tests/released/nodes.py").read_text(), re.MULTILINE)[0]
-    inputs = (*OF_NODE, "clients", "tests/released")
+    line = re.findall(r"^RELEASES = (.*)", Path("tests/released/releases.py").read_text(), re.MULTILINE)[0]
+    inputs = (*OF_NODE, "clients", "tests/released", "tests/launcher.py")
     return [
         rust(f"upgrade:{commit}", inputs, f"tests/released/roll.py --release {commit}", builds=("cargo build --bins",))
         for commit in ast.literal_eval(line)
@@ -209,7 +210,7 @@ def etcd() -> list[Job]:
     jobs = []
     for name, command in commands.items():
         replay = OF_CHECK if name.startswith("faults-") else ()
-        inputs = (*OF_NODE, *replay, "tests/etcd")
+        inputs = (*OF_NODE, *replay, "tests/etcd", "tests/launcher.py")
         jobs.append(rust(f"etcd:{name}", inputs, command, builds=("cargo build --bins",)))
     return jobs
 
@@ -289,7 +290,7 @@ def catalogue() -> list[Job]:
         *(
             rust(
                 f"console:{name}",
-                (*OF_NODE, "tests/console", "tests/etcd", "tests/harness/src/fire/shim.c", "spec/tests/browser.py"),
+                (*OF_NODE, *OF_CONSOLE_TESTS, "tests/harness/src/fire/shim.c"),
                 f"tests/console/{name}.py",
                 builds=("cargo build --bins",),
                 installs=apt("command -v chromedriver", "chromium chromium-driver"),
@@ -307,7 +308,7 @@ def catalogue() -> list[Job]:
         # The benchmark is a workspace of its own, which nothing else compiles.
         rust(
             "benches",
-            ("benches", "clippy.toml", "rustfmt.toml"),
+            ("benches", "tests/launcher.py", "tests/harness/src/launcher.rs", "clippy.toml", "rustfmt.toml"),
             "benches/delayed --help",
             "python3 benches/growth --help",
             "cargo fmt --manifest-path benches/Cargo.toml --check",

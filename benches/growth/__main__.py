@@ -11,15 +11,14 @@ from __future__ import annotations
 
 import argparse
 import os
-import signal
 import sys
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-sys.path.append(str(ROOT / "tests/etcd"))
+sys.path += [str(ROOT / "tests"), str(ROOT / "tests/etcd")]
 
-import cluster  # noqa: E402
-import common  # noqa: E402
+import launcher  # noqa: E402
+import nodes  # noqa: E402
 import sizes  # noqa: E402
 import steady  # noqa: E402
 import work  # noqa: E402
@@ -40,16 +39,14 @@ def main() -> int:
         command.set_defaults(run=module.run)
         module.add_options(command)
     options = parser.parse_args()
-    cluster.PROGRAMS = options.bin.resolve()
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, common.interrupted)
+    nodes.Nodes.binaries = options.bin.resolve()
     load = os.getloadavg()[0]
     try:
         is_met = options.run(options)
-    except common.Untried as error:
+    except launcher.Untried as error:
         print(f"not tried: {error}", file=sys.stderr)
         return 2
-    except (common.Wrong, OSError) as error:
+    except (launcher.Wrong, OSError) as error:
         print(f"failed: {error}", file=sys.stderr)
         return 1
     print(f"\n{os.cpu_count()} cores; load average {load:.1f} before and {os.getloadavg()[0]:.1f} after.")

@@ -7,22 +7,17 @@ import http.client
 import itertools
 import json
 import os
-import shlex
-import time
 import zlib
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-from cluster import Cluster, Node
-from common import Journey, Wrong, expect
+from launcher import FAILURES, Cluster, Node, Processes, expect
 
 # The longest wait for anything, and the time of each request.
 TIMEOUT_S = 600
 TIMEOUT = f"timeout_ms={TIMEOUT_S * 1000}"
 SMALL_VALUE = "v" * 32
-# What a request to a node that is down, or refuses it, raises.
-FAILURES = (OSError, http.client.HTTPException, Wrong)
 
 
 def small_key(number: int) -> str:
@@ -77,90 +72,62 @@ class Connection(http.client.HTTPConnection):
 
 
 def ask(node: Node, method: str, path: str, body: object = None) -> Any:
-    with contextlib.closing(Connection(node.http)) as connection:
-        return connection.ask(method, f"{path}{'&' if '?' in path else '?'}{TIMEOUT}", body)
+    return node.ask(method, f"{path}{'&' if '?' in path else '?'}{TIMEOUT}", body)
 
 
-def status(node: Node) -> Any:
-    return ask(node, "GET", "/status")
-
-
-def process(node: Node) -> Any:
-    return node.process
-
-
-def cpu_seconds(journey: Journey) -> float:
+def cpu_seconds(processes: Processes) -> float:
     """The CPU time of all programs that were started so far."""
-    running = [child.pid for child in journey.children if child.poll() is None]
+    running = [child.pid for child in processes.children if child.poll() is None]
     stats = [Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split() for pid in running]
     ended = os.times()
     ticks = sum(int(stat[11]) + int(stat[12]) for stat in stats)
     return ticks / os.sysconf("SC_CLK_TCK") + ended.children_user + ended.children_system
 
 
-class Nodes:
+class Nodes(Cluster):
     """Three voters, and perhaps a learner that joins them."""
 
-    def __init__(self, journey: Journey, options: dict[str, int]) -> None:
-        self.journey, self.folder = journey, Path(journey.folder)
-        self.cluster = Cluster(journey, options=options)
-        self.running: list[Node] = list(self.cluster.members)
+    timeout_s = wait_s = TIMEOUT_S
+    # The directory of `node` and `kv`, which the command line names.
+    binaries: Path
 
-    def leader(self) -> Node:
-        def leading() -> Node | None:
-            return next((node for node in self.running if status(node)["role"] == "leader"), None)
+    def __init__(self, processes: Processes, options: dict[str, int]) -> None:
+        super().__init__(processes, options=options, programs=self.binaries)
+        self.folder = processes.folder
 
-        leader: Node = self.until("a node leads", leading)
-        return leader
+    @property
+    def running(self) -> list[Node]:
+        return [node for node in self.members if node.process]
 
     def follower(self) -> Node:
         leader = self.leader()
         return next(node for node in self.running if node is not leader)
 
-    def kv(self, *words: object) -> Any:
-        return json.loads(self.cluster.kv(*words, seconds=TIMEOUT_S))
+    def kv_json(self, *words: object) -> Any:
+        return json.loads(self.kv(*words, seconds=TIMEOUT_S))
 
     def until(self, what: str, probe: Callable[[], object]) -> Any:
-        """Returns the first true result of `probe`. It asks often, since the wait may be timed."""
-        deadline, last = time.monotonic() + TIMEOUT_S, ""
-        while time.monotonic() < deadline:
-            try:
-                if found := probe():
-                    return found
-            except FAILURES as error:
-                last = f" ({error})"
-            for node in self.running:
-                expect(process(node).poll() is None, f"{node.name} ended before {what}")
-            time.sleep(0.01)
-        raise Wrong(f"not within {TIMEOUT_S} s: {what}{last}")
+        return self.processes.until(what, probe, TIMEOUT_S, [node.process for node in self.running])
 
-    def stop(self, node: Node) -> None:
-        self.running.remove(node)
-        node.stop()
-
-    def start(self, node: Node) -> None:
-        """Returns once the node has caught up."""
-        self.cluster.start(node)
-        self.running.append(node)
+    def catch_up(self, node: Node) -> None:
+        """Starts a node, and returns once it has caught up."""
+        node.start()
         self.until(f"{node.name} is ready", lambda: ask(node, "GET", "/readyz"))
 
     def add_learner(self) -> Node:
         """Makes a member that is still to be started."""
-        new: Node = self.cluster.spare
-        words = shlex.split(self.kv("member", "add", new.rpc, "--http", new.http, "--learner")["command"])
-        new.arguments = words[words.index("join") :]
-        new.arguments[new.arguments.index("--data") + 1] = new.name
-        self.cluster.all.append(new)
+        new = self.new_node()
+        self.join(new, "add", "--learner")
         return new
 
     def pass_slots(self, until: str) -> None:
         """Writes until all that is decided so far is, at every node, in the `snapshot`, or before
         the `first` slot of the log."""
         leader = self.leader()
-        decided = status(leader)["decided"]
+        decided = leader.status()["decided"]
 
         def has_passed() -> bool:
-            if all(status(node)[until] >= decided for node in self.running):
+            if all(node.status()[until] >= decided for node in self.running):
                 return True
             for _ in range(32):
                 connection.ask("PUT", f"/kvstore/filler?{TIMEOUT}", {"val": "v"})
@@ -177,12 +144,9 @@ class Nodes:
 @contextlib.contextmanager
 def started(**options: int) -> Iterator[Nodes]:
     """A new cluster with these options in its configuration. Its data is removed afterwards."""
-    journey, has_failed = Journey([]), True
-    try:
-        nodes = Nodes(journey, options)
+    with Processes() as processes:
+        nodes = Nodes(processes, options)
+        nodes.start()
         yield nodes
         for node in nodes.running:
-            expect(process(node).poll() is None, f"{node.name} has ended by itself")
-        has_failed = False
-    finally:
-        journey.close(show_logs=has_failed)
+            expect(node.process.poll() is None, f"{node.name} has ended by itself")

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 import common
 import with_etcd
-from common import same
+from launcher import same
 from nodes import (
     SMALL_VALUE,
     Connection,
@@ -41,14 +41,14 @@ class Cost(NamedTuple):
 
 
 def timed(nodes: Nodes, action: Callable[[], object]) -> Cost:
-    cpu, began = cpu_seconds(nodes.journey), time.monotonic()
+    cpu, began = cpu_seconds(nodes.processes), time.monotonic()
     action()
-    return Cost(time.monotonic() - began, cpu_seconds(nodes.journey) - cpu)
+    return Cost(time.monotonic() - began, cpu_seconds(nodes.processes) - cpu)
 
 
 def restore(nodes: Nodes, keys: int, format: int) -> Cost:
     write_backup(nodes.folder / "given", keys, format)
-    cost = timed(nodes, lambda: nodes.kv("restore", "given"))
+    cost = timed(nodes, lambda: nodes.kv_json("restore", "given"))
     same(nodes.count(), keys, "the restored keys")
     return cost
 
@@ -58,17 +58,17 @@ def store(keys: int) -> dict[str, Cost]:
         costs = {"restore": restore(nodes, keys, 2)}
         # From here on, the keys are in the snapshot alone.
         nodes.pass_slots("first")
-        costs["backup"] = timed(nodes, lambda: same(nodes.kv("backup", "taken")["entries"], keys + 1, "entries"))
+        costs["backup"] = timed(nodes, lambda: same(nodes.kv_json("backup", "taken")["entries"], keys + 1, "entries"))
         follower = nodes.follower()
-        nodes.stop(follower)
-        costs["start"] = timed(nodes, lambda: nodes.start(follower))
-        nodes.stop(follower)
+        follower.stop()
+        costs["start"] = timed(nodes, lambda: nodes.catch_up(follower))
+        follower.stop()
         # Its log ends before that of the others begins.
         nodes.pass_slots("snapshot")
         nodes.pass_slots("first")
-        costs["start and transfer, node that was away"] = timed(nodes, lambda: nodes.start(follower))
+        costs["start and transfer, node that was away"] = timed(nodes, lambda: nodes.catch_up(follower))
         new = nodes.add_learner()
-        costs["transfer, new node"] = timed(nodes, lambda: nodes.start(new))
+        costs["transfer, new node"] = timed(nodes, lambda: nodes.catch_up(new))
         same([nodes.count(follower), nodes.count(new)], [keys, keys], "the transferred keys")
         return costs
 
@@ -85,14 +85,14 @@ def from_etcd(keys: int) -> dict[str, Cost]:
     program = common.etcd_programs(common.REFERENCE) / "etcd"
     with started() as nodes:
         flags = ["--unsafe-no-fsync", f"--max-txn-ops={TRANSACTION_KEYS}"]
-        [address] = with_etcd.start_cluster(nodes.journey, program, 1, flags)
+        [address] = with_etcd.start_cluster(nodes.processes, program, 1, flags)
         value = encoded(SMALL_VALUE)
         with contextlib.closing(Connection(address)) as etcd:
             for first in range(0, keys, TRANSACTION_KEYS):
                 numbers = range(first, min(keys, first + TRANSACTION_KEYS))
                 puts = [{"request_put": {"key": encoded(small_key(n)), "value": value}} for n in numbers]
                 etcd.ask("POST", "/v3/kv/txn", {"success": puts})
-        cost = timed(nodes, lambda: nodes.kv("import", "--from-etcd", f"http://{address}"))
+        cost = timed(nodes, lambda: nodes.kv_json("import", "--from-etcd", f"http://{address}"))
         same(nodes.count(), keys, "the imported keys")
         return {"import": cost}
 

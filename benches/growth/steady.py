@@ -19,8 +19,8 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from cluster import Node
-from nodes import FAILURES, Connection, cpu_seconds, print_head, print_row, process, started, status, verdict
+from launcher import FAILURES, Node
+from nodes import Connection, cpu_seconds, print_head, print_row, started, verdict
 
 GROWTH_MAX = 1.1
 # A run that does less than this part of the wanted writes proves nothing.
@@ -76,7 +76,7 @@ class Client(threading.Thread):
 
 def memory_mib(node: Node) -> float:
     """Without the pages of mapped files, which the kernel may drop."""
-    [kib] = re.findall(r"RssAnon:\s*(\d+)", Path(f"/proc/{process(node).pid}/status").read_text())
+    [kib] = re.findall(r"RssAnon:\s*(\d+)", Path(f"/proc/{node.process.pid}/status").read_text())
     return int(kib) / 1024
 
 
@@ -95,20 +95,20 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> bool:
     with started(tombstones_max=options.tombstones_max) as nodes:
-        nodes.kv("config", "set", f"history_mib={options.history_mib}")
+        nodes.kv_json("config", "set", f"history_mib={options.history_mib}")
         names = [f"{what} of node {node.number}" for what in ("memory", "files") for node in nodes.running]
         print_head("seconds", "writes", "tombstones", *(f"{name}, MiB" for name in names))
         has_ended, samples, has_filled = threading.Event(), [], False
         clients = [Client(number, nodes.running[number % 3], options, has_ended) for number in range(CLIENTS)]
-        began, cpu = time.monotonic(), cpu_seconds(nodes.journey) + time.process_time()
+        began, cpu = time.monotonic(), cpu_seconds(nodes.processes) + time.process_time()
         try:
             for client in clients:
                 client.start()
             for row in range(1, 3 * options.rows + 1):
                 time.sleep(max(0, began + options.seconds * row / (3 * options.rows) - time.monotonic()))
-                files = [files_mib(nodes.folder / node.name) for node in nodes.running]
+                files = [files_mib(nodes.folder / node.data) for node in nodes.running]
                 samples.append([*map(memory_mib, nodes.running), *files])
-                told, done = status(nodes.leader()), sum(client.done for client in clients)
+                told, done = nodes.leader().status(), sum(client.done for client in clients)
                 tombstones, sizes = told["sizes"]["tombstones"], (f"{mib:.1f}" for mib in samples[-1])
                 print_row(f"{time.monotonic() - began:.0f}", f"{done:,}", f"{tombstones:,}", *sizes)
                 if row <= options.rows:
@@ -120,7 +120,7 @@ def run(options: argparse.Namespace) -> bool:
         for client in clients:
             client.join()
         seconds = time.monotonic() - began
-        cores = (cpu_seconds(nodes.journey) + time.process_time() - cpu) / seconds
+        cores = (cpu_seconds(nodes.processes) + time.process_time() - cpu) / seconds
 
     print()
     print_head("", "middle third, MiB", "last third, MiB", "ratio", "goal")

@@ -20,9 +20,8 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 import common
-from common import expect, same
+from launcher import FAILURES, expect, same
 from nodes import (
-    FAILURES,
     SMALL_VALUE,
     TIMEOUT,
     TIMEOUT_S,
@@ -33,7 +32,6 @@ from nodes import (
     print_row,
     small_key,
     started,
-    status,
     verdict,
     write_backup,
 )
@@ -70,7 +68,7 @@ class Writer(threading.Thread):
 def observe(nodes: Nodes, name: str, work: Callable[[], object]) -> bool:
     """Prints the row of `work`, which may return a remark. Returns whether no election began."""
     leader = nodes.leader()
-    before, writer, began = status(leader)["ballot"], Writer(leader.http), time.monotonic()
+    before, writer, began = leader.status()["ballot"], Writer(leader.http), time.monotonic()
     writer.start()
     try:
         remark = work()
@@ -80,7 +78,7 @@ def observe(nodes: Nodes, name: str, work: Callable[[], object]) -> bool:
         writer.has_ended.set()
     writer.join()
     # Ballots only rise, so one look at the end sees every election. A learner promises none.
-    others = sorted({status(node)["ballot"] for node in nodes.cluster.members} - {before})
+    others = sorted({node.status()["ballot"] for node in nodes.members[:3]} - {before})
     print_row(
         f"{name}: {remark}" if remark else name,
         f"{seconds:.1f} s",
@@ -94,7 +92,7 @@ def observe(nodes: Nodes, name: str, work: Callable[[], object]) -> bool:
 
 def fill(nodes: Nodes, keys: int, lease: int = 0) -> None:
     write_backup(nodes.folder / "given", keys, lease=lease)
-    nodes.kv("restore", "given")
+    nodes.kv_json("restore", "given")
     nodes.pass_slots("snapshot")
 
 
@@ -116,12 +114,12 @@ def snapshot(options: argparse.Namespace) -> Iterator[bool]:
 
         yield observe(nodes, f"{name}, written at once", write)
         away = nodes.follower()
-        nodes.stop(away)
+        away.stop()
         nodes.pass_slots("snapshot")
         nodes.pass_slots("first")
-        yield observe(nodes, f"{name}, to a node that was away", lambda: nodes.start(away))
+        yield observe(nodes, f"{name}, to a node that was away", lambda: nodes.catch_up(away))
         new = nodes.add_learner()
-        yield observe(nodes, f"{name}, to a new node", lambda: nodes.start(new))
+        yield observe(nodes, f"{name}, to a new node", lambda: nodes.catch_up(new))
         same([nodes.count(away), nodes.count(new)], [keys, keys], "the transferred keys")
 
 
@@ -135,7 +133,7 @@ def write_revisions(nodes: Nodes, revisions: int, keys: int) -> None:
         address = (host, int(port))
         sockets = [stack.enter_context(socket.create_connection(address, TIMEOUT_S)) for _ in range(connections)]
         sent = 0
-        while (status(leader)["revision"] or 0) <= revisions:
+        while (leader.status()["revision"] or 0) <= revisions:
             expect(sent <= 2 * revisions + connections * depth, "most of the writes have failed")
             for each in sockets:
                 requests = (f"PUT /kvstore/{small_key(n % keys)}{rest}" for n in range(sent, sent + depth))
@@ -154,7 +152,7 @@ def compaction(options: argparse.Namespace) -> Iterator[bool]:
         ask(nodes.leader(), "PUT", "/config", {"history_mib": 4096})
         write_revisions(nodes, options.revisions, options.keys)
         nodes.pass_slots("snapshot")
-        before = status(nodes.leader())
+        before = nodes.leader().status()
         expect(before["compacted"] <= 1, "the store has compacted by itself")
 
         def compact() -> None:
@@ -162,7 +160,7 @@ def compaction(options: argparse.Namespace) -> Iterator[bool]:
             nodes.pass_slots("snapshot")
 
         yield observe(nodes, f"compaction of {options.revisions:,} revisions", compact)
-        same(status(nodes.leader())["compacted"], before["revision"], "the compacted revision")
+        same(nodes.leader().status()["compacted"], before["revision"], "the compacted revision")
 
 
 def delete_all(keys: int, name: str, lease: int, method: str, path: str, body: object = None) -> Iterator[bool]:
@@ -206,7 +204,7 @@ def listings(options: argparse.Namespace) -> Iterator[bool]:
         # Clients on other hosts would take no CPU from the nodes.
         command = ["nice", "-n19", etcdctl, f"--endpoints={address}", "get", "--prefix", "key/", "-w", "protobuf"]
         times = [f"--dial-timeout={TIMEOUT_S}s", f"--command-timeout={TIMEOUT_S}s"]
-        done = subprocess.run([*command, *times], env=nodes.journey.env, capture_output=True)
+        done = subprocess.run([*command, *times], env=nodes.processes.env, capture_output=True)
         return done.returncode == 0 and len(done.stdout) >= bytes_min
 
     def at_once(listing: Callable[[str], bool]) -> str:

@@ -2,13 +2,12 @@
 """Puts faults into a running cluster. The console must name each within a minute, without a reload."""
 
 import contextlib
-import http.client
 import shutil
 import signal
 import struct
 import threading
 
-from page import PROGRAMS, ROOT, Cluster, Links, ask, inspect, main, shows, window
+from page import FAILURES, PROGRAMS, ROOT, Cluster, Links, inspect, main, shows, window
 
 
 class Faulty(Cluster):
@@ -18,30 +17,28 @@ class Faulty(Cluster):
         j.run("cc", "-shared", "-fPIC", "-o", "shim.so", ROOT / "tests/harness/src/fire/shim.c", "-ldl")
         tls = {"certificate": "tls/node{node}.pem", "key": "tls/node{node}.key", "ca": "tls/ca.pem"}
         options = {"cluster": "orders", "election_timeout_ms": [1000, 1500], "tls": {**tls, "clients": "optional"}}
-        super().__init__(j, Links(), options=options)
+        super().__init__(j, options=options, links=Links())
+        self.certify()
+        for node in self.members:
+            (j.folder / f"{node.name}.shim").write_bytes(bytes(4096))
+            node.env = {"LD_PRELOAD": "./shim.so", "PAXOS_FIRE_SHIM": f"{node.name}.shim"}
 
     def certify(self, *flags):
-        self.j.run(PROGRAMS / "node", "certs", "nodes.json", "--into", "tls", *flags)
-
-    def start(self, node):
-        self.certify()
-        (self.j.folder / f"{node.name}.shim").write_bytes(bytes(4096))
-        shim = {"LD_PRELOAD": "./shim.so", "PAXOS_FIRE_SHIM": f"{node.name}.shim"}
-        node.process = self.j.start(node.name, node.program, *node.arguments, env=shim)
+        self.processes.run(PROGRAMS / "node", "certs", "nodes.json", "--into", "tls", *flags)
 
     def delay_disk(self, node, microseconds):
-        with open(self.j.folder / f"{node.name}.shim", "r+b") as shared:
+        with open(self.processes.folder / f"{node.name}.shim", "r+b") as shared:
             shared.write(struct.pack("I", microseconds))
 
 
 def write(node, ended):
     while not ended.wait(0.03):
-        with contextlib.suppress(OSError, http.client.HTTPException):
-            ask(node, "PUT", "/kvstore/k?timeout_ms=1000", {"val": "still here"})
+        with contextlib.suppress(*FAILURES):
+            node.ask("PUT", "/kvstore/k?timeout_ms=1000", {"val": "still here"})
 
 
 def travel(j):
-    cluster, ended = Faulty(j), threading.Event()
+    cluster, ended = Faulty(j).start(), threading.Event()
     own, one, two = cluster.members
     cluster.make_leader(one)
     j.cleanups.append(ended.set)
@@ -85,19 +82,19 @@ def travel(j):
 
         healthy_before("a disk is lost")
         two.stop()
-        shutil.rmtree(j.folder / two.name)
-        cluster.start(two)
+        shutil.rmtree(j.folder / two.data)
+        two.start()
         names("fenced", "node 2 is fenced", "Survives no further failure")
 
         j.step("the quorum is lost")
-        j.stop(one.process, signal.SIGKILL)
+        one.kill()
         names("no-quorum", "no quorum", "No node that answers serves writes")
         browser.open(f"http://{own.http}/#keys?key=k")
         shows(browser, "#history", "still here")
         shows(browser, "#stale", "may be old")
 
         j.step("the console's own node is killed")
-        j.stop(own.process, signal.SIGKILL)
+        own.kill()
         names("gone", "Node 0, which serves this page, does not answer", "Ask node 1")
 
 

@@ -6,7 +6,7 @@ import json
 import time
 from urllib.parse import urlencode
 
-from page import PROGRAMS, Cluster, ask, inspect, main, shows, until, window
+from page import PROGRAMS, Cluster, inspect, main, shows, until, window
 
 MARKUP = '<img src=x onerror="document.title=1"><script>alert(1)</script>'
 LEASE = 2**63 - 1
@@ -22,7 +22,7 @@ class Reader:
     def txn(self, kind, key, **fields):
         fields = {k: base64.b64encode(v).decode() if isinstance(v, bytes) else v for k, v in fields.items()}
         operation = {kind: {"key": base64.b64encode(key).decode(), **fields}}
-        return ask(self.node, "POST", "/txn?encoding=base64", {"success": [operation]})["responses"][0][kind]
+        return self.node.ask("POST", "/txn?encoding=base64", {"success": [operation]})["responses"][0][kind]
 
     def append(self, text):
         self.browser.run("const it = document.querySelector('#value'); it.focus(); it.selectionStart = 1e9")
@@ -31,25 +31,25 @@ class Reader:
 
     def conflict(self, name):
         browser, path = self.browser, f"/kvstore/config/{name}"
-        ask(self.node, "PUT", path, {"val": "tür"})
+        self.node.ask("PUT", path, {"val": "tür"})
         self.open(prefix="config/")
         browser.click("#listing a", name)
         shows(browser, "#editor", name, "version 1")
-        ask(self.node, "PUT", path, {"val": "theirs"})
+        self.node.ask("PUT", path, {"val": "theirs"})
         self.append(" mine")
         shows(browser, "#conflict", "theirs")
-        assert ask(self.node, "GET", path)["val"] == "theirs"
+        assert self.node.ask("GET", path)["val"] == "theirs"
         inspect(browser, "conflict")
         browser.click("#conflict button", "Write mine")
         shows(browser, "#outcome", "Saved")
-        assert ask(self.node, "GET", path)["val"] == "tür mine"
+        assert self.node.ask("GET", path)["val"] == "tür mine"
         browser.click("#editor button", "Delete")
         browser.click("#outcome button", "Delete this key")
         shows(browser, "#outcome", "Deleted")
         until("listing without the key", lambda: name not in browser.text("#listing"))
 
     def any_bytes(self):
-        ask(self.node, "POST", "/leases", {"id": LEASE, "ttl": 900})
+        self.node.ask("POST", "/leases", {"id": LEASE, "ttl": 900})
         for key, shown, val in [
             (MARKUP.replace("/", "").encode(), "<img src=x", MARKUP.encode()),
             (b"\xff\x00\\x41?#&+%" + "\u202eü".encode(), r"\xff\x00\\x41?#&+%\xe2\x80\xaeü", bytes(range(256))),
@@ -77,7 +77,7 @@ class Reader:
     def million(self):
         for first in range(0, 1_000_000, 4000):
             entries = [{"key": f"many/{n // 100000}/{n:06}", "val": "v", "ver": 1} for n in range(first, first + 4000)]
-            ask(self.node, "POST", "/restore?timeout_ms=60000", {"entries": entries})
+            self.node.ask("POST", "/restore?timeout_ms=60000", {"entries": entries})
         began = time.monotonic()
         self.open()
         shows(self.browser, "#listing", "many/", "odd/", "1,000,005 keys")
@@ -108,7 +108,8 @@ class Reader:
 
 
 def travel(j):
-    cluster = Cluster(j, options={"initial_feature_level": 1, "election_timeout_ms": [2000, 3000]})
+    cluster = Cluster(j, options={"initial_feature_level": 1, "election_timeout_ms": [2000, 3000]}).start()
+    cluster.timeout_s = 60
     with window((1024, 768), dark=True) as browser:
         reader = Reader(browser, cluster.members[0])
         j.step("a conflict at feature level 1")

@@ -1,26 +1,18 @@
-"""The browser of the Explorer's test and the cluster of etcd's, for the console."""
+"""The browser of the Explorer's test and the journeys of etcd's, for the console."""
 
-import json
 import os
 import sys
-import urllib.request
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 sys.path += [str(ROOT / "spec/tests"), str(ROOT / "tests/etcd")]
 
 from browser import until, window  # noqa: E402
-from cluster import DIRECT, PROGRAMS, Cluster  # noqa: E402
 from common import main  # noqa: E402
+from launcher import FAILURES, PROGRAMS, Cluster  # noqa: E402
 from links import Links  # noqa: E402
 
-__all__ = ["PROGRAMS", "ROOT", "Cluster", "Links", "ask", "inspect", "main", "shows", "until", "window"]
-
-
-def ask(node, method, path, body=None):
-    data = None if body is None else json.dumps(body).encode()
-    with DIRECT.open(urllib.request.Request(f"http://{node.http}{path}", data, method=method), timeout=60) as answer:
-        return json.load(answer)
+__all__ = ["FAILURES", "PROGRAMS", "ROOT", "Cluster", "Links", "inspect", "main", "shows", "until", "window"]
 
 
 def shows(browser, place, *texts):

@@ -1,25 +1,17 @@
-"""What the journeys share: arguments, verdict, installing, ports and child processes.
+"""What the journeys share: arguments, verdict and installing.
 
 A journey is called as `SCRIPT HOST:PORT[,HOST:PORT...]` with the client endpoints of a running
 cluster. It exits with 0 (right), 1 (wrong) or 2 (could not be tried); its last line is the verdict.
 Journeys compact the store and some delete every key, so they take loopback endpoints only. Those
-that start a cluster of their own take no argument.
-
-ETCD_USERS_PROGRAMS=DIR     where `node`, `kv` and `check` are (default: target/debug)
-ETCD_USERS_PORTS=LOW-HIGH   the ports that started programs may listen on (default: any free one)
-ETCD_USERS_KEEP=1           keep the folder with the programs' logs
-ETCD_USERS_PATIENCE=2       multiply every time limit, for a busy machine
+that start a cluster of their own take no argument. `tests/launcher.py` lists the options.
 """
 
-import contextlib
 import fcntl
 import ipaddress
 import os
 import random
 import re
 import shutil
-import signal
-import socket
 import subprocess
 import sys
 import tempfile
@@ -27,30 +19,18 @@ import time
 import traceback
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
+from launcher import PATIENCE, Processes, Untried, Wrong, expect, same
+
+__all__ = ["PATIENCE", "Untried", "Wrong", "expect", "same"]
+
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "etcd-users"
-PATIENCE = float(os.environ.get("ETCD_USERS_PATIENCE", "1"))
 # Version of etcd -> the Debian suite that has it.
 ETCD_SUITES = {"3.4.23": "bookworm", "3.5.16": "trixie", "3.5.30": "sid"}
 # The version that nodes claim to be.
 REFERENCE = "3.5.30"
 ETCDCTL_VERSION = os.environ.get("ETCD_USERS_ETCDCTL", "3.5.16")
-
-
-class Wrong(Exception):
-    """The store did not do what etcd does."""
-
-
-class Untried(Exception):
-    """The journey could not be made, through no fault of the store."""
-
-
-def expect(condition, what):
-    if not condition:
-        raise Wrong(what)
-
-
-def same(got, wanted, what):
-    expect(got == wanted, f"{what}: got {got!r:.300}, wanted {wanted!r:.300}")
 
 
 def setup(*command, **options):
@@ -159,15 +139,14 @@ def loopback_endpoints(text):
     return endpoints
 
 
-class Journey:
+class Journey(Processes):
+    # Many probes start a program.
+    pause_s = 0.2
+
     def __init__(self, endpoints):
-        self.endpoints = endpoints
-        self.folder = Path(tempfile.mkdtemp(prefix="etcd-users-"))
-        self.name = f"j{random.getrandbits(32):08x}"
-        self.children, self.logs, self.ports, self.cleanups = [], {}, set(), []
+        super().__init__()
+        self.endpoints, self.name = endpoints, f"j{random.getrandbits(32):08x}"
         self.began, self.steps, self.doing = time.monotonic(), 0, "installing"
-        # Programs get no proxy, no settings and no home of the caller.
-        self.env = {"PATH": os.environ["PATH"], "HOME": str(self.folder), "LC_ALL": "C.UTF-8"}
 
     @property
     def urls(self):
@@ -178,71 +157,11 @@ class Journey:
         self.doing = what
         print(f"[{time.monotonic() - self.began:5.1f} s] {what}", flush=True)
 
-    def port(self):
-        low, _, high = os.environ.get("ETCD_USERS_PORTS", "0-0").partition("-")
-        for _ in range(200):
-            with socket.socket() as tcp, socket.socket(type=socket.SOCK_DGRAM) as udp:
-                try:
-                    tcp.bind(("127.0.0.1", random.randint(int(low), int(high))))
-                    port = tcp.getsockname()[1]
-                    udp.bind(("127.0.0.1", port))
-                except OSError:
-                    continue
-            if port not in self.ports:
-                self.ports.add(port)
-                return port
-        raise Untried("no free port")
-
-    def start(self, name, *command, env=None, **options):
-        """Starts a program in a process group of its own; `output(name)` has what it printed."""
-        self.logs[name] = self.folder / f"{name}.log"
-        options.setdefault("stdin", subprocess.DEVNULL)
-        options.setdefault("cwd", self.folder)
-        with open(self.logs[name], "ab") as log:
-            child = subprocess.Popen(
-                [str(word) for word in command], stdout=log, stderr=log,
-                env={**self.env, **(env or {})}, start_new_session=True, **options,
-            )
-        self.children.append(child)
-        return child
-
-    def output(self, name):
-        return self.logs[name].read_text(errors="replace")
-
-    def stop(self, child, how=signal.SIGTERM, seconds=10):
-        for number in (how, signal.SIGKILL):
-            if child.poll() is None:
-                with contextlib.suppress(ProcessLookupError):
-                    os.killpg(child.pid, number)
-                with contextlib.suppress(subprocess.TimeoutExpired):
-                    child.wait(seconds)
-
     def finish(self, child, seconds):
         try:
             return child.wait(seconds * PATIENCE)
         except subprocess.TimeoutExpired:
             raise Wrong(f"{Path(child.args[0]).name} did not end in {seconds} s") from None
-
-    def run(self, *command, input="", fails=None, seconds=60, env=None, **options):
-        """Runs a program to its end. With `fails`, it must fail and print that text."""
-        command = [str(word) for word in command]
-        shown = " ".join([Path(command[0]).name, *command[1:]])[:200]
-        try:
-            done = subprocess.run(
-                command, input=input, capture_output=True, text=True, cwd=self.folder,
-                timeout=seconds * PATIENCE, env={**self.env, **(env or {})}, **options,
-            )
-        except subprocess.TimeoutExpired:
-            raise Wrong(f"`{shown}` did not end in {seconds} s") from None
-        said = done.stdout + done.stderr
-        if fails is None:
-            expect(done.returncode == 0, f"`{shown}` failed: {said[-300:]}")
-        else:
-            expect(
-                done.returncode and fails in said,
-                f"`{shown}` should fail with {fails!r}; exit {done.returncode}: {said[-300:]}",
-            )
-        return done.stdout
 
     def pytest(self, python, at_least, *words, env):
         """Runs somebody's test suite. Suites skip what they cannot reach, hence `at_least`."""
@@ -256,45 +175,10 @@ class Journey:
         print(f"          {summary}")
         return passed
 
-    def until(self, what, probe, seconds=30, alive=()):
-        """Asks `probe` until it gives something true, and returns that."""
-        deadline, last = time.monotonic() + seconds * PATIENCE, ""
-        while True:
-            try:
-                if found := probe():
-                    return found
-            except (OSError, Wrong) as error:
-                last = f" ({error})"
-            for child in alive:
-                expect(child.poll() is None, f"{Path(child.args[0]).name} ended before {what}")
-            expect(time.monotonic() < deadline, f"not within {seconds} s: {what}{last}")
-            time.sleep(0.2)
-
-    def close(self, show_logs):
-        for child in reversed(self.children):
-            self.stop(child, signal.SIGKILL)
-        for cleanup in self.cleanups:
-            cleanup()
-        if show_logs:
-            for name in list(self.logs)[-3:]:
-                print(f"--- the end of what {name} printed")
-                for line in self.output(name).splitlines()[-12:]:
-                    print("   ", line[:300])
-        if os.environ.get("ETCD_USERS_KEEP"):
-            print(f"logs are in {self.folder}")
-        else:
-            shutil.rmtree(self.folder, ignore_errors=True)
-
-
-def interrupted(number, _frame):
-    raise Untried(f"stopped by signal {number}")
-
 
 def main(who, travel, own_cluster=False):
     """Runs `travel(journey)`, which may return a remark for the verdict."""
     journey = None
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, interrupted)
     try:
         if len(sys.argv) != (1 if own_cluster else 2):
             wanted = "" if own_cluster else "HOST:PORT[,HOST:PORT...]"

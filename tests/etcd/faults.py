@@ -1,17 +1,22 @@
 """The faults that a program must live through. Each hits the leader of the store."""
 
+import os
 import shutil
 import signal
 
-from cluster import PROGRAMS, Cluster
-from common import Wrong
+from common import Untried, Wrong
+from launcher import FAILURES, PROGRAMS, Cluster
 from links import Links
 
 
 class Faults:
     def __init__(self, j):
+        if not (PROGRAMS / "check").exists():
+            raise Untried(f"{PROGRAMS / 'check'} is missing: run `cargo build --bins`")
         self.j, self.links = j, Links()
-        self.cluster = Cluster(j, self.links, traced=True)
+        self.cluster = Cluster(j, flags=["--trace", "traces"], links=self.links).start()
+        # It replaces a member, and clients are told its address beforehand.
+        self.spare = self.cluster.new_node()
 
     def inflict(self, goes_on, in_use=lambda: None):
         """`goes_on()` judges the program, during each fault and after it. A fault lasts until that
@@ -34,10 +39,10 @@ class Faults:
         goes_on()
 
     def kill(self, leader, goes_on):
-        self.j.stop(leader.process, signal.SIGKILL)
+        leader.kill()
         self.cluster.leader(without=leader)
         goes_on()
-        self.cluster.start(leader)
+        leader.start()
 
     def pause(self, leader, goes_on):
         leader.process.send_signal(signal.SIGSTOP)
@@ -52,8 +57,8 @@ class Faults:
         # Clients reach it, and it reaches no majority.
         leader.status()
         try:
-            leader.ask("/readyz?timeout_ms=1000")
-        except OSError:
+            leader.ask("GET", "/readyz?timeout_ms=1000")
+        except FAILURES:
             self.links.isolate(None)
         else:
             raise Wrong(f"{leader.name} is ready although it is cut off")
@@ -62,13 +67,24 @@ class Faults:
         program = shutil.copy(PROGRAMS / "node", self.j.folder / "upgraded-node")
         for node in sorted(self.cluster.members, key=lambda node: node is not leader):
             node.stop()
-            node.program = program
-            self.cluster.start(node)
+            node.program = [program]
+            node.start()
             node.ready()
         goes_on()
 
     def replace(self, leader, goes_on):
-        self.cluster.replace(leader)
+        """Does what docs/members.md says."""
+        new, members = self.spare, self.cluster.members
+        self.cluster.join(new, "replace", leader.number)
+        new.start()
+        members.remove(leader)
+        wanted = {node.number: "voter" for node in members}
+
+        def complete():
+            told = new.ask("GET", "/members")
+            return told["complete"] and {member["node"]: member["role"] for member in told["members"]} == wanted
+
+        self.j.until(f"{new.name} has replaced {leader.name}", complete, 90, alive=[new.process])
         # The removed node still runs, and its clients must leave it.
         goes_on()
         leader.stop()
@@ -76,4 +92,4 @@ class Faults:
     def replay(self):
         self.j.step("the nodes stop, and `check replay` passes their traces")
         self.cluster.close()
-        self.cluster.replay()
+        print(self.j.run(PROGRAMS / "check", "replay", "traces", seconds=1200, env=os.environ))

@@ -151,7 +151,7 @@ def judge(acknowledged, unknown, events, gaps, objects):
 
 def travel(j):
     k, faults = Cluster(j), Faults(j)
-    j.endpoints = [*faults.cluster.endpoints, faults.cluster.spare.http]
+    j.endpoints = [*faults.cluster.endpoints, faults.spare.http]
     j.step("the API server becomes ready")
     k.start(compaction="0")
     k.kubectl("create", "namespace", "shop")

@@ -5,8 +5,8 @@ import json
 
 import common
 import use_kubernetes
-from cluster import Cluster
 from common import expect, same
+from launcher import Cluster
 from use_kubernetes import KINDS, VERSION, WIDGETS, at, thing, version
 from with_etcd import start_cluster
 
@@ -119,7 +119,7 @@ def travel(j):
     j.stop(k.server, seconds=30)
 
     j.step("`kv import` copies every key with its revisions and its lease")
-    cluster = Cluster(j)
+    cluster = Cluster(j).start()
     ours = Etcdctl(j, cluster.endpoints[0])
     print("         ", cluster.kv("import", "--from-etcd", source, seconds=120).strip())
     keys = Etcdctl(j, source).keys()

@@ -8,7 +8,6 @@ loopback only, and is removed when the command ends. The exit status is that of 
 """
 
 import argparse
-import signal
 import subprocess
 import sys
 import urllib.request
@@ -27,7 +26,7 @@ def start_cluster(journey, etcd, nodes, flags=(), advertise=None):
             f"--listen-client-urls=http://{clients[i]}",
             f"--advertise-client-urls=http://{(advertise or clients)[i]}",
             f"--listen-peer-urls={peers[i]}", f"--initial-advertise-peer-urls={peers[i]}",
-            f"--initial-cluster={members}", f"--initial-cluster-token={journey.name}", *flags,
+            f"--initial-cluster={members}", f"--initial-cluster-token={journey.folder.name}", *flags,
         )
         for i in range(nodes)
     ]
@@ -50,8 +49,6 @@ def main():
     parser.add_argument("--flag", action="append", default=[])
     parser.add_argument("command", nargs=argparse.REMAINDER)
     args = parser.parse_args()
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, common.interrupted)
     journey, child = common.Journey([]), None
     try:
         etcd = common.etcd_programs(args.version) / "etcd"

@@ -5,15 +5,14 @@
 
 The endpoints replace a word `{}` of the command, or are appended to it. The cluster listens on
 loopback only, and is removed when the command ends. The exit status is that of the command, or 1
-if a node has failed. See common.py for the options.
+if a node has failed. See tests/launcher.py for the options.
 """
 
-import signal
 import subprocess
 import sys
 
 import common
-from cluster import Cluster
+from launcher import Cluster
 
 
 def main():
@@ -21,11 +20,9 @@ def main():
     if not command or command[0].startswith("-"):
         print(__doc__)
         return 2
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, common.interrupted)
     journey, child, code = common.Journey([]), None, 1
     try:
-        cluster = Cluster(journey)
+        cluster = Cluster(journey).start()
         command += [] if "{}" in command else ["{}"]
         command[command.index("{}")] = ",".join(cluster.endpoints)
         child = subprocess.Popen(command)

@@ -26,7 +26,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from nodes import ROOT, released_sources
+from releases import ROOT, released_sources
 
 Json = dict[str, Any]
 # The version of rustdoc's JSON that this script reads: that of Rust 1.95.

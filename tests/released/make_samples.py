@@ -4,7 +4,7 @@
 usage: tests/released/make_samples.py [PROGRAMS]
 
 PROGRAMS is a directory with `node` and `kv` of that release; without it, they are built. The test
-`released` reads the samples, which lie beside this script in one archive:
+`released` reads the samples, which are in tests/data/released/06fb914.tar.xz:
 
 data/             the directories of three nodes that were killed while they held records in their
                   journals, sessions, deleted keys and a floor
@@ -23,16 +23,13 @@ from __future__ import annotations
 
 import json
 import shutil
-import subprocess
 import sys
 import tempfile
-import time
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
-from nodes import PATIENCE, Cluster, ask, pack, released_programs
+from releases import Cluster, Processes, pack, released_programs, request
 from tap import HEADER, KINDS, Tap
 
 RELEASE = "06fb914"
@@ -132,48 +129,40 @@ REQUESTS: list[tuple[str, str, dict[str, str], str]] = [
 
 def exchange(address: str, method: str, path: str, headers: dict[str, str], body: str) -> dict[str, Any]:
     """Sends a request. Returns it together with its answer."""
-    status, answer = ask(address, method, path, body, headers)
+    status, answer = request(address, method, path, body, headers)
     return {"method": method, "path": path, "headers": headers, "body": body, "status": status, "answer": answer}
-
-
-def wait(what: str, condition: Callable[[], bool]) -> None:
-    end = time.monotonic() + PATIENCE
-    while not condition():
-        if time.monotonic() > end:
-            raise SystemExit(f"waited too long for {what}")
-        time.sleep(0.05)
 
 
 def portable(text: str, cluster: Cluster) -> str:
     """Replaces the ports of a cluster by those of the samples."""
-    for first, addresses in [(PEER_PORT, cluster.peers), (CLIENT_PORT, cluster.clients)]:
-        for node, address in enumerate(addresses):
-            text = text.replace(f'"{address}"', f'"localhost:{first + node}"')
+    for node in cluster.members:
+        for first, address in [(PEER_PORT, node.rpc), (CLIENT_PORT, node.http)]:
+            text = text.replace(f'"{address}"', f'"localhost:{first + node.number}"')
     return text
 
 
-def fill(cluster: Cluster, programs: Path) -> dict[str, Any]:
-    """Writes to the nodes, and kills them. Returns what they must still say."""
+def fill(cluster: Cluster) -> dict[str, Any]:
+    """Writes to the nodes. Returns what they must still say after they are killed."""
 
     def put(node: int, key: str, val: str, **more: int) -> None:
-        status, answer = ask(cluster.clients[node % 3], "PUT", f"/kvstore/{quote(key, safe='')}", {"val": val, **more})
+        status, answer = request(cluster.endpoints[node % 3], "PUT", f"/kvstore/{quote(key, safe='')}", {"val": val, **more})
         assert status == 200, answer
 
     def read(path: str) -> Any:
-        return ask(cluster.clients[0], "GET", path)[1]
+        return request(cluster.endpoints[0], "GET", path)[1]
 
     for node, (key, val) in enumerate(VALUES.items()):
         put(node, key, val, **({"ver": 1000 + node} if node % 3 == 0 else {}))
     gone = [f"gone/{number}" for number in range(12)]
     for node, key in enumerate(gone):
         put(node, key, "soon deleted")
-        assert ask(cluster.clients[node % 3], "DELETE", f"/kvstore/{quote(key, safe='')}")[0] == 200
+        assert request(cluster.endpoints[node % 3], "DELETE", f"/kvstore/{quote(key, safe='')}")[0] == 200
 
     def forgotten() -> bool:
-        sizes = [ask(address, "GET", "/status")[1]["sizes"] for address in cluster.clients]
+        sizes = [request(address, "GET", "/status")[1]["sizes"] for address in cluster.endpoints]
         return all(size["tombstones"] <= OPTIONS["tombstones_max"] for size in sizes)
 
-    wait("deleted keys to be forgotten", forgotten)
+    cluster.processes.until("deleted keys to be forgotten", forgotten)
 
     # The last operation of each session, whose answer the nodes keep.
     operations = []
@@ -185,19 +174,19 @@ def fill(cluster: Cluster, programs: Path) -> dict[str, Any]:
             ("POST", "/restore", '{"entries": [{"key": "restored", "val": "v", "ver": 77}]}'),
         ]
     ):
-        address = cluster.clients[node % 3]
-        headers = {"paxos-session": ask(address, "POST", "/session")[1]["session"], "paxos-sequence": "1"}
+        address = cluster.endpoints[node % 3]
+        headers = {"paxos-session": request(address, "POST", "/session")[1]["session"], "paxos-sequence": "1"}
         exchange(address, "PUT", "/kvstore/first%20in%20session", headers, '{"val": "v"}')
         operations.append(exchange(address, method, path, {**headers, "paxos-sequence": "2"}, body))
 
     # A node that was away fetches entries of the log; after a longer time it receives a snapshot.
     for writes in [3, 2 * OPTIONS["snapshot_every"] + OPTIONS["tail"]]:
-        cluster.kill(2)
+        cluster.members[2].kill()
         for number in range(writes):
             put(number % 2, "counter", str(number))
-        cluster.start(2, programs)
-        cluster.ready(2)
-    wait("deleted keys to be forgotten", forgotten)
+        cluster.members[2].start()
+        cluster.members[2].ready()
+    cluster.processes.until("deleted keys to be forgotten", forgotten)
 
     # Some slots after the last snapshot, which only the journals have.
     def in_journals() -> bool:
@@ -205,7 +194,7 @@ def fill(cluster: Cluster, programs: Path) -> dict[str, Any]:
         status = read("/status")
         return 5 <= status["decided"] - status["snapshot"] <= 20
 
-    wait("records in the journals", in_journals)
+    cluster.processes.until("records in the journals", in_journals)
     names = [*VALUES, *gone, "in session", "first in session", "restored", "counter"]
     expected = {
         "entries": [read(f"/kvstore/{quote(key, safe='')}") for key in names],
@@ -214,22 +203,22 @@ def fill(cluster: Cluster, programs: Path) -> dict[str, Any]:
         "operations": operations,
     }
     assert expected["floor"] > 0
-    cluster.kill(0, 1, 2)
     return expected
 
 
-def data(directory: Path, programs: Path, samples: Path) -> None:
-    with Cluster(directory, **OPTIONS) as cluster:
-        taps = {(a, b): Tap(cluster.peers[b]) for a in range(3) for b in range(3) if a != b}
-        for node in range(3):
-            config = json.loads(json.dumps(cluster.config))
-            for peer in {0, 1, 2} - {node}:
-                config["nodes"][peer]["rpc"] = taps[node, peer].address
-            cluster.configure(node, config)
-            cluster.start(node, programs)
-        cluster.ready(0, 1, 2)
-        expected = fill(cluster, programs)
-        (samples / "config.json").write_text(portable(json.dumps(cluster.config, indent=2), cluster))
+def data(processes: Processes, programs: Path, samples: Path) -> None:
+    cluster = Cluster(processes, 3, OPTIONS, programs)
+    taps = {(a, b): Tap(cluster.members[b].rpc) for a in range(3) for b in range(3) if a != b}
+    for node in cluster.members:
+        config = json.loads(json.dumps(cluster.config))
+        for peer in {0, 1, 2} - {node.number}:
+            config["nodes"][peer]["rpc"] = taps[node.number, peer].address
+        write(processes.folder / f"{node.name}.json", config)
+        node.arguments[0] = f"{node.name}.json"
+    expected = fill(cluster.start())
+    for node in cluster.members:
+        node.kill()
+    (samples / "config.json").write_text(portable(json.dumps(cluster.config, indent=2), cluster))
     write(samples / "expected.json", expected)
     (samples / "frames").mkdir()
     kinds = set()
@@ -239,47 +228,39 @@ def data(directory: Path, programs: Path, samples: Path) -> None:
         (samples / "frames" / f"{sender}-{receiver}").write_bytes(b"".join(frames))
     if kinds != KINDS:
         raise SystemExit(f"no message of the kinds {KINDS - kinds} was sent: try again")
-    for node in range(3):
+    for node in cluster.members:
+        (samples / node.data).mkdir(parents=True)
         for file in ["data.mdb", "journal", "peers.json"]:
-            (samples / "data" / str(node)).mkdir(parents=True, exist_ok=True)
-            shutil.copy(directory / "data" / str(node) / file, samples / "data" / str(node) / file)
+            shutil.copy(processes.folder / node.data / file, samples / node.data)
 
 
-def single_node(directory: Path, programs: Path, samples: Path) -> None:
+def single_node(processes: Processes, programs: Path, samples: Path) -> None:
     """Records what a new node answers, and makes a backup of it."""
-    with Cluster(directory, 1) as cluster:
-        cluster.start(0, programs)
-        cluster.ready(0)
-        address = cluster.clients[0]
-        session = ask(address, "POST", "/session")[1]["session"]
-        exchanges = []
-        for method, path, headers, body in REQUESTS:
-            asked = json.loads(json.dumps([path, headers]).replace("SESSION", session))
-            answered = exchange(address, method, *asked, body)
-            exchanges.append(json.loads(json.dumps(answered).replace(session, "SESSION")))
-        write(samples / "exchanges.json", exchanges)
-        write(samples / "status.json", json.loads(portable(json.dumps(ask(address, "GET", "/status")[1]), cluster)))
-        lines = ask(address, "GET", "/metrics")[1].splitlines()
-        types = {line for line in lines if line.startswith("# TYPE")}
-        names = {line.rpartition(" ")[0] for line in lines if line and not line.startswith("#")}
-        (samples / "metrics.txt").write_text("\n".join(sorted(types | names)))
-        command = [programs / "kv", f"--endpoint=http://{address}", "backup", samples / "backup.ndjson"]
-        subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+    cluster = Cluster(processes, 1, programs=programs).start()
+    [node] = cluster.members
+    session = node.ask("POST", "/session")["session"]
+    exchanges = []
+    for method, path, headers, body in REQUESTS:
+        asked = json.loads(json.dumps([path, headers]).replace("SESSION", session))
+        answered = exchange(node.http, method, asked[0], asked[1], body)
+        exchanges.append(json.loads(json.dumps(answered).replace(session, "SESSION")))
+    write(samples / "exchanges.json", exchanges)
+    write(samples / "status.json", json.loads(portable(json.dumps(node.status()), cluster)))
+    lines = node.ask("GET", "/metrics").splitlines()
+    types = {line for line in lines if line.startswith("# TYPE")}
+    names = {line.rpartition(" ")[0] for line in lines if line and not line.startswith("#")}
+    (samples / "metrics.txt").write_text("\n".join(sorted(types | names)))
+    cluster.kv("backup", samples / "backup.ndjson")
 
 
-def traces(directory: Path, programs: Path, samples: Path) -> None:
-    with Cluster(directory, **OPTIONS) as cluster:
-        for node in range(3):
-            cluster.start(node, programs, "--trace", "traces", "--trace-mib", "1")
-        cluster.ready(0, 1, 2)
-        for number, address in enumerate(cluster.clients):
-            ask(address, "PUT", "/kvstore/k", {"val": str(number)})
-            ask(address, "GET", "/kvstore/k")
-        cluster.kill(0, 1, 2)
-    shutil.copytree(directory / "traces", samples / "traces")
+def traces(processes: Processes, programs: Path, samples: Path) -> None:
+    flags = ["--trace", str(samples / "traces"), "--trace-mib", "1"]
+    for node in Cluster(processes, 3, OPTIONS, programs, flags).start().members:
+        node.ask("PUT", "/kvstore/k", {"val": str(node.number)})
+        node.ask("GET", "/kvstore/k")
 
 
-def configurations(directory: Path, programs: Path, samples: Path) -> None:
+def configurations(processes: Processes, programs: Path, samples: Path) -> None:
     """Writes files of each form, after a node of that release has started with them."""
 
     def nodes(data: str, *more: dict[str, Any]) -> list[dict[str, Any]]:
@@ -299,20 +280,15 @@ def configurations(directory: Path, programs: Path, samples: Path) -> None:
     for name, form in forms.items():
         text = json.dumps(form, indent=2)
         (samples / "configurations" / f"{name}.json").write_text(text)
-        with Cluster(directory / name) as cluster:
-            for node in range(3):
-                text = text.replace(f'"localhost:{PEER_PORT + node}"', f'"{cluster.peers[node]}"')
-                text = text.replace(f'"localhost:{CLIENT_PORT + node}"', f'"{cluster.clients[node]}"')
-            cluster.configure(0, json.loads(text))
-            cluster.start(0, programs)
-            wait(f"a node by the form {name}", lambda address=cluster.clients[0]: is_alive(address))
-
-
-def is_alive(address: str) -> bool:
-    try:
-        return ask(address, "GET", "/healthz")[0] == 200
-    except OSError:
-        return False
+        cluster = Cluster(processes, programs=programs)
+        for node in cluster.members:
+            text = text.replace(f'"localhost:{PEER_PORT + node.number}"', f'"{node.rpc}"')
+            text = text.replace(f'"localhost:{CLIENT_PORT + node.number}"', f'"{node.http}"')
+        (processes.folder / "nodes.json").write_text(text)
+        cluster.members[0].start()
+        cluster.members[0].done("GET", "/healthz")
+        cluster.members[0].kill()
+        shutil.rmtree(processes.folder / "data")
 
 
 def write(file: Path, content: Any) -> None:
@@ -322,11 +298,10 @@ def write(file: Path, content: Any) -> None:
 def main() -> None:
     programs = Path(sys.argv[1]).resolve() if len(sys.argv) > 1 else released_programs(RELEASE)
     with tempfile.TemporaryDirectory() as temporary:
-        directory = Path(temporary)
-        samples = directory / "samples"
-        samples.mkdir()
+        samples = Path(temporary)
         for part in [data, single_node, traces, configurations]:
-            part(directory / part.__name__, programs, samples)
+            with Processes() as processes:
+                part(processes, programs, samples)
         pack(samples, RELEASE)
 
 

@@ -14,148 +14,58 @@ A run from level 1 also has users and idempotency keys, and changes the members 
 from __future__ import annotations
 
 import argparse
-import http.client
 import random
 import subprocess
-import tempfile
-import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
-from nodes import PATIENCE, RELEASES, ROOT, Cluster, ask, released_programs
+from clients import Client
+from releases import PROGRAMS, RELEASES, ROOT, Cluster, Node, Processes, released_programs, request
 
 # The newest feature level of the present version.
 LEVEL = 2
 CLIENTS = 4
-KEYS = 8
-# A client pauses between its requests, so that the nodes are busy and their computer is not.
-PAUSE = 0.002
 # A request may wait for a new leader, on a busy computer.
 GAP_MAX = 5.0
 
 
-class Client(threading.Thread):
-    """Writes keys that nobody else writes, one after the other, and reads them again.
-
-    A write is sent in a session or with an idempotency key until it is answered, so it must raise
-    the version by exactly one.
-    """
-
-    def __init__(self, name: str, cluster: Cluster, seed: int, has_session: bool) -> None:
-        super().__init__(name=name)
-        self.cluster = cluster
-        self.has_session = has_session
-        self.random = random.Random(f"{seed} {name}")
-        self.done = threading.Event()
-        self.entries: dict[str, dict[str, Any]] = {}
-        self.writes = 0
-        self.longest = 0.0
-        self.fault = ""
-
-    def run(self) -> None:
-        try:
-            session = self.ask("POST", "/session")["session"]
-            while not self.done.is_set():
-                self.write(session)
-                time.sleep(PAUSE)
-        except (AssertionError, TimeoutError) as error:
-            self.fault = f"{self.name}: {error}"
-
-    def write(self, session: str) -> None:
-        self.writes += 1
-        key = f"{self.name}-{self.writes % KEYS}"
-        val = f"{self.writes} " * self.random.choice([1, 1, 1, 1000])
-        expected = {"key": key, "val": val, "ver": self.entries.get(key, {"ver": 0})["ver"] + 1}
-        headers = {"paxos-session": session, "paxos-sequence": str(self.writes)}
-        if not self.has_session:
-            headers = {"idempotency-key": f"{self.name}-{self.writes}"}
-        written = self.ask("PUT", f"/kvstore/{key}", {"val": val}, headers)
-        assert written == expected, f"a write was answered with {written} in place of {expected}"
-        self.entries[key] = written
-        read = self.ask("GET", f"/kvstore/{key}")
-        assert read == expected, f"a read was answered with {read} in place of {expected}"
-
-    def ask(self, method: str, path: str, body: Any = None, headers: dict[str, str] | None = None) -> Any:
-        """Asks one node after the other until one has done it."""
-        begun = time.monotonic()
-        headers = {**self.cluster.headers, **(headers or {})}
-        refusals: list[Any] = []
-        while time.monotonic() - begun < PATIENCE:
-            address = self.random.choice(self.cluster.clients)
-            try:
-                status, answer = ask(address, method, f"{path}?timeout_ms=1000", body, headers, timeout=2)
-            except (OSError, http.client.HTTPException):
-                time.sleep(PAUSE)
-                continue
-            if status == 200:
-                self.longest = max(self.longest, time.monotonic() - begun)
-                return answer
-            assert status in (503, 504), f"{method} {path} was answered with {status} {answer}"
-            refusals.append(answer)
-        raise TimeoutError(f"{method} {path} was not done within {PATIENCE} s; the last answers: {refusals[-3:]}")
-
-
 def present_programs() -> Path:
     subprocess.run(["cargo", "build", "--locked", "--bins"], cwd=ROOT, check=True)
-    return ROOT / "target" / "debug"
+    return PROGRAMS
 
 
-def content(cluster: Cluster, node: int) -> list[str]:
+def content(node: Node) -> list[str]:
     """Returns the lines of a backup without the first and the last, which depend on the slot."""
-    return str(done(cluster, node, "GET", "/backup")).splitlines()[1:-1]
-
-
-def done(cluster: Cluster, node: int, method: str, path: str, body: Any = None) -> Any:
-    """Repeats a request until it is done, and returns the answer."""
-    end = time.monotonic() + PATIENCE
-    while True:
-        status, answer = cluster.ask(node, method, path, body)
-        if status == 200:
-            return answer
-        assert time.monotonic() < end, f"{method} {path} is not done: {status} {answer}"
-        time.sleep(0.1)
+    return str(node.done("GET", "/backup")).splitlines()[1:-1]
 
 
 def raise_to(cluster: Cluster, level: int) -> None:
     """Raises the feature level. All nodes must be connected first, which may take a moment."""
-    end = time.monotonic() + PATIENCE
-    while (raised := done(cluster, 0, "POST", "/upgrade")["level"]) != level:
-        assert raised < level and time.monotonic() < end, f"the feature level is {raised}, and not {level}"
-
-
-def require_token(cluster: Cluster, programs: Path) -> None:
-    """Makes an administrator, whose token all further requests need."""
-    made = subprocess.check_output([programs / "node", "token", "node0.json", "0"], cwd=cluster.directory, text=True)
-    cluster.headers["authorization"] = f"Bearer {made.split()[-1]}"
-    end = time.monotonic() + PATIENCE
-    # A session that a node opens before it knows of the token belongs to no user, and is lost.
-    while any(ask(address, "GET", "/kvstore/")[0] != 401 for address in cluster.clients):
-        assert time.monotonic() < end, "the token is not activated"
-        time.sleep(0.1)
+    first = cluster.members[0]
+    cluster.processes.until(f"feature level {level}", lambda: first.ask("POST", "/upgrade")["level"] == level)
 
 
 def change_role(cluster: Cluster, node: int, role: str) -> None:
     """Makes a node a voter or a learner, and waits until the change is complete."""
-    done(cluster, 0, "PUT", f"/members/{node}", {"role": role})
-    end = time.monotonic() + PATIENCE
-    while not ((now := done(cluster, 0, "GET", "/members"))["complete"] and now["members"][node]["role"] == role):
-        assert time.monotonic() < end, f"node {node} does not become a {role}: {now}"
-        time.sleep(0.05)
+
+    def is_complete() -> bool:
+        now = cluster.members[0].ask("GET", "/members")
+        return bool(now["complete"] and now["members"][node]["role"] == role)
+
+    cluster.members[0].done("PUT", f"/members/{node}", {"role": role})
+    cluster.processes.until(f"node {node} is a {role}", is_complete)
 
 
-def finish_upgrade(cluster: Cluster, present: Path, has_members: bool) -> None:
+def finish_upgrade(cluster: Cluster, has_members: bool) -> None:
     """Raises the level while node 1 is killed, and while node 2 becomes a learner and a voter again."""
     with ThreadPoolExecutor() as pool:
         tasks = [pool.submit(raise_to, cluster, LEVEL)]
         if has_members:
             tasks.append(pool.submit(change_role, cluster, 2, "learner"))
         time.sleep(random.uniform(0, 0.05))
-        cluster.kill(1)
-        cluster.start(1, present)
-        cluster.ready(1)
+        restart(cluster.members[1], kill=True)
         for task in tasks:
             task.result()
     if has_members:
@@ -163,31 +73,34 @@ def finish_upgrade(cluster: Cluster, present: Path, has_members: bool) -> None:
     require_level(cluster, LEVEL)
 
 
-def refuse_to_go_back(cluster: Cluster, released: Path) -> None:
-    """Starts node 2 with the release, which must say that it cannot read the data."""
-    command = [str(released / "node"), "node2.json", "2"]
-    ended = subprocess.run(command, cwd=cluster.directory, capture_output=True, timeout=PATIENCE, check=False)
-    said = ended.stderr.decode().splitlines()[-1]
-    assert ended.returncode == 1 and "format 7" in said, f"the release goes on after the upgrade: {said}"
+def refuse_to_go_back(node: Node, released: Path) -> None:
+    """Starts a node with the release, which must say that it cannot read the data."""
+    node.stop()
+    refused = node.processes.start("refused", released / "node", *node.arguments)
+    status, said = refused.wait(node.cluster.wait_s), node.processes.output("refused").splitlines()[-1]
+    assert status == 1 and "format 7" in said, f"the release goes on after the upgrade: {said}"
     print(f"the release refuses the data: {said}", flush=True)
+    node.start()
+    node.ready()
 
 
 def require_level(cluster: Cluster, level: int) -> None:
-    """All nodes must be of the present version, since the first release knows no levels."""
-    for node in range(3):
-        answer = done(cluster, node, "GET", "/config")
+    """No node may be of the first release, which knows no levels."""
+    for node in cluster.members:
+        answer = node.done("GET", "/config")
         assert answer["level"] == level, f"the feature level is not {level}: {answer}"
 
 
-def replace(cluster: Cluster, node: int, programs: Path) -> None:
-    cluster.stop(node)
-    cluster.start(node, programs)
-    cluster.ready(node)
+def restart(node: Node, programs: Path | None = None, kill: bool = False) -> None:
+    """Stops or kills a node, and starts it again, with `programs` if they are given."""
+    (node.kill if kill else node.stop)()
+    node.start(programs)
+    node.ready()
 
 
-def replace_all(cluster: Cluster, programs: Path) -> None:
-    for node in range(3):
-        replace(cluster, node, programs)
+def restart_all(cluster: Cluster, programs: Path) -> None:
+    for node in cluster.members:
+        restart(node, programs)
 
 
 @dataclass(frozen=True)
@@ -203,12 +116,10 @@ class Run:
 
     def check(self, cluster: Cluster) -> None:
         print(f"from {self.release} at feature level {self.level}:", flush=True)
-        for node in range(3):
-            cluster.start(node, self.released)
-        cluster.ready(0, 1, 2)
+        cluster.start()
         if self.level:
             raise_to(cluster, self.level)
-            require_token(cluster, self.released)
+            cluster.require_token()
         clients = [Client(f"client{n}", cluster, self.seed, not self.level or n % 2 == 0) for n in range(CLIENTS)]
         for client in clients:
             client.start()
@@ -223,46 +134,39 @@ class Run:
         longest = max(client.longest for client in clients)
         if longest > GAP_MAX:
             faults.append(f"a request took {longest:.2f} s, and a change of the leader takes less")
-        contents = [content(cluster, node) for node in range(3)]
+        contents = [content(node) for node in cluster.members]
         if contents[0] != contents[1] or contents[0] != contents[2]:
             faults.append("the nodes do not hold the same")
         if faults:
             raise SystemExit("\n".join(faults))
+        cluster.close()
 
     def roll(self, cluster: Cluster, clients: list[Client]) -> None:
-        draw = random.Random(self.seed)
+        draw, last = random.Random(self.seed), cluster.members[2]
         for version, programs in [("present", self.present), ("released", self.released)]:
-            replace_all(cluster, programs)
+            restart_all(cluster, programs)
             tell(f"all nodes are of the {version} version", clients)
         end = time.monotonic() + self.seconds
         kills = 0
         while time.monotonic() < end:
-            node = draw.randrange(3)
-            cluster.kill(node)
-            cluster.start(node, draw.choice([self.released, self.present]))
-            cluster.ready(node)
+            restart(draw.choice(cluster.members), draw.choice([self.released, self.present]), kill=True)
             kills += 1
         tell(f"{kills} nodes of either version were killed", clients)
-        replace_all(cluster, self.present)
+        restart_all(cluster, self.present)
         require_level(cluster, self.level)
         if self.level == RELEASES[self.release]:
-            replace(cluster, 2, self.released)
-            status, answer = cluster.ask(0, "POST", "/upgrade")
+            restart(last, self.released)
+            status, answer = request(cluster.endpoints[0], "POST", "/upgrade", headers=cluster.headers)
             assert status == 503 and answer["code"] == "not_upgraded", f"the release is left behind: {answer}"
-            replace(cluster, 2, self.present)
-        finish_upgrade(cluster, self.present, has_members=self.level > 0)
-        for node in (0, 1, 2, 0, 1, 2):
-            (cluster.stop if draw.randrange(2) else cluster.kill)(node)
-            cluster.start(node, self.present)
-            cluster.ready(node)
+            restart(last, self.present)
+        finish_upgrade(cluster, has_members=self.level > 0)
+        for node in cluster.members * 2:
+            restart(node, kill=draw.random() < 0.5)
         tell(f"the upgrade is finished at feature level {LEVEL}, and all nodes were started again", clients)
         if cluster.headers:
-            status, _ = ask(cluster.clients[0], "GET", "/kvstore/")
+            status, _ = request(cluster.endpoints[0], "GET", "/kvstore/")
             assert status == 401, f"a request without a token is answered with {status}"
-        cluster.stop(2)
-        refuse_to_go_back(cluster, self.released)
-        cluster.start(2, self.present)
-        cluster.ready(2)
+        refuse_to_go_back(last, self.released)
 
 
 def main() -> None:
@@ -280,7 +184,8 @@ def main() -> None:
     for release in releases:
         released = (flags.released or released_programs(release)).resolve()
         for level in range(RELEASES[release] + 1):
-            with tempfile.TemporaryDirectory() as directory, Cluster(Path(directory), **options) as cluster:
+            with Processes() as processes:
+                cluster = Cluster(processes, 3, options, released)
                 Run(release, level, released, present, flags.seconds, flags.seed).check(cluster)
 
 

@@ -1,0 +1,59 @@
+"""The releases: their sources and binaries, and the archives of their data."""
+
+from __future__ import annotations
+
+import io
+import os
+import subprocess
+import sys
+import tarfile
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
+from launcher import FAILURES, PROGRAMS, ROOT, Cluster, Node, Processes, request
+
+__all__ = ["FAILURES", "PROGRAMS", "ROOT", "Cluster", "Node", "Processes", "request"]
+
+# The commits that are released, oldest first, each with the newest feature level that it supports.
+RELEASES = {"06fb914": 0, "4200a16": 1}
+
+
+def released_sources(commit: str) -> Path:
+    """Unpacks the sources of a release from git, if needed, and returns their directory."""
+    sources = ROOT / "target" / "released" / commit / "sources"
+    if not sources.exists():
+        archive = subprocess.run(["git", "archive", commit], cwd=ROOT, check=True, stdout=subprocess.PIPE).stdout
+        with tarfile.open(fileobj=io.BytesIO(archive)) as files:
+            files.extractall(sources)
+    return sources
+
+
+def released_programs(commit: str) -> Path:
+    """Builds the programs of a release, if needed, and returns their directory."""
+    sources = released_sources(commit)
+    directory = sources.parent
+    # The first release optimises its dependencies for its checker. That takes long and isn't needed here.
+    quick = ["--config", "profile.dev.opt-level=1", "--config", 'profile.dev.package."*".opt-level=1']
+    environment = {**os.environ, "CARGO_TARGET_DIR": str(directory)}
+    subprocess.run(
+        ["cargo", "build", "--locked", "--package", "paxos", "--bins", *quick],
+        cwd=sources,
+        env=environment,
+        check=True,
+    )
+    return directory / "debug"
+
+
+def pack(samples: Path, commit: str) -> None:
+    """Writes a directory to the archive of a release, without owners and times."""
+
+    def anonymous(file: tarfile.TarInfo) -> tarfile.TarInfo:
+        file.uid = file.gid = file.mtime = 0
+        file.uname = file.gname = ""
+        return file
+
+    archive = ROOT / "tests/data/released" / f"{commit}.tar.xz"
+    with tarfile.open(archive, "w:xz", preset=9) as packed:
+        packed.add(samples, ".", filter=anonymous)
+    print(f"{archive}: {archive.stat().st_size} bytes")
