@@ -7,7 +7,7 @@
 use paxos::Machine;
 use paxos::model::trace::line::{Line, kind};
 use paxos::transport::codec::{self, HEADER, Hello, Seal};
-use paxos_harness::{Answer, Cluster, kv, program, raw, text, until};
+use paxos_harness::{Answer, Cluster, kv, program, programs, raw, text, until};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -127,21 +127,31 @@ fn the_data_of_killed_nodes_is_read_whole() {
     (0..3).for_each(|node| is_whole(&cluster, node));
 }
 
-/// Waits until no other run of a test uses the ports that the stores of 4200a16 have in their log.
-/// They are this test's for as long as the returned socket lives.
-fn fixed_ports() -> TcpListener {
+/// Waits until no other run of a test uses the eight ports from `first` on, which the stores of a
+/// release have in their log. They are this test's for as long as the returned socket lives.
+fn fixed_ports(first: u16) -> TcpListener {
     let listen = |port| TcpListener::bind(("127.0.0.1", port)).ok();
-    until("the ports 14200 to 14208 to be free", || {
-        listen(14_208).filter(|_| (14_200..14_208).all(|port| listen(port).is_some()))
+    until(&format!("the ports {first} to {} to be free", first + 8), || {
+        listen(first + 8).filter(|_| (first..first + 8).all(|port| listen(port).is_some()))
     })
 }
 
 #[test]
 fn a_cluster_at_level_1_keeps_its_users_its_learner_and_its_idempotency_keys() {
+    opens_whole("4200a16", 14_200);
+}
+
+#[test]
+fn a_cluster_at_level_2_also_keeps_its_history_and_its_leases() {
+    opens_whole("d5599a87", 14_210);
+}
+
+/// Starts the stores that `make_store.py` has made. Each node must answer as the release did.
+fn opens_whole(release: &str, first_port: u16) {
     const LEARNER: usize = 3;
-    let samples = samples_of("4200a16");
+    let samples = samples_of(release);
     let expected = parse(&read(&samples, "expected.json"));
-    let _ports = fixed_ports();
+    let _ports = fixed_ports(first_port);
     let mut cluster = Cluster::at_fixed_ports(&read(&samples, "config.json"));
     fs::rename(samples.path().join("data"), cluster.directory.path().join("data")).expect("a directory can be moved");
     (0..3).for_each(|node| cluster.start(node));
@@ -218,6 +228,27 @@ fn restores_whole(samples: TempDir) {
 }
 
 #[test]
+fn a_backup_of_format_2_is_restored_with_its_revisions_leases_and_users() {
+    let samples = samples_of("d5599a87");
+    let cluster = Cluster::started(1, &[]);
+    until_ready(&cluster, 0);
+    let path = |name: &str| samples.path().join(name).to_str().expect("the path is text").to_owned();
+    let (status, _, said) = kv(&cluster.stores, &["restore", &path("backup.ndjson")]);
+    assert_eq!(status, 0, "{said}");
+    let expected = parse(&read(&samples, "expected.json"));
+    fs::write(path("token"), expected["tokens"]["admin"].as_str().expect("a token")).expect("the file can be written");
+    let (status, _, said) = kv(&cluster.stores, &["--token-file", &path("token"), "backup", &path("again.ndjson")]);
+    assert_eq!(status, 0, "{said}");
+    let lines = |name| read(&samples, name).lines().map(parse).collect::<Vec<Value>>();
+    let (before, mut now) = (lines("backup.ndjson"), lines("again.ndjson"));
+    assert_eq!((&before[0]["format"], &before[0]["floor"]), (&json!(2), &now[0]["floor"]));
+    assert!(now[1]["revision"].as_u64() > before[1]["revision"].as_u64(), "a restore raises the revision");
+    now[1]["revision"] = before[1]["revision"].clone();
+    assert!(["key", "lease", "ttl"].iter().all(|field| before.iter().any(|line| line.get(field).is_some())));
+    assert_eq!(before[1..before.len() - 1], now[1..now.len() - 1]);
+}
+
+#[test]
 fn requests_are_answered_alike() {
     let samples = samples();
     let cluster = Cluster::started(1, &[]);
@@ -279,6 +310,15 @@ fn messages_between_nodes_are_read_and_written_alike() {
         }
     }
     assert_eq!(kinds.len(), 14, "nodes send all kinds but requests and replies: {kinds:?}");
+}
+
+#[test]
+fn traces_of_format_2_are_replayed() {
+    let samples = samples_of("d5599a87");
+    let replay = Command::new(programs::check()).current_dir(&samples).args(["replay", "traces"]).output();
+    let replay = replay.expect("check runs");
+    let told = text(&replay.stdout) + &text(&replay.stderr);
+    assert!(replay.status.success() && told.contains("3 nodes, 3 incarnations"), "{told}");
 }
 
 #[test]

@@ -145,8 +145,7 @@ def fill(cluster: Cluster) -> dict[str, Any]:
     """Writes to the nodes. Returns what they must still say after they are killed."""
 
     def put(node: int, key: str, val: str, **more: int) -> None:
-        status, answer = request(cluster.endpoints[node % 3], "PUT", f"/kvstore/{quote(key, safe='')}", {"val": val, **more})
-        assert status == 200, answer
+        cluster.members[node % 3].ask("PUT", f"/kvstore/{quote(key, safe='')}", {"val": val, **more})
 
     def read(path: str) -> Any:
         return request(cluster.endpoints[0], "GET", path)[1]

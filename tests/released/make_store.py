@@ -1,18 +1,21 @@
 #!/usr/bin/env python3
-"""Makes the stores of a released cluster at feature level 1, for `tests/node/released.rs`.
+"""Makes the stores of a release at its newest feature level, for `tests/node/released.rs`.
 
 Three voters and a learner get users, a changed setting, sessions and writes with idempotency keys,
-and are killed. The archive tests/data/released/COMMIT.tar.xz holds:
+and are killed. From feature level 2 on they also get transactions, binary keys, leases, a compaction
+and the history above it. The archive tests/data/released/COMMIT.tar.xz holds:
 
 data/             their data directories
 config.json       the configuration of the voters
 backup.ndjson     a backup
 expected.json     the learner's command, the users' tokens, and requests with the release's answers
+traces/           a short trace of each node of another cluster, from feature level 2 on
 """
 
 from __future__ import annotations
 
 import argparse
+import base64
 import json
 import random
 import shutil
@@ -20,13 +23,17 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
-from releases import Cluster, Node, Processes, pack, released_programs, request
+from releases import RELEASES, Cluster, Node, Processes, pack, released_programs, request
 
-# The log names eight ports, so the test must use them too. They are below those of all other tests.
-FIRST_PORT = 14_200
+# The log names the ports, so the test must use them too. Each release has ten of its own, below the
+# ports of all other tests.
+FIRST_PORT = 14_190
 OPTIONS = {"cluster": "released", "store_max_mib": 64, "snapshot_every": 64, "tail": 16, "tombstones_max": 2}
 KEYS = [*(f"k{number:02}" for number in range(60)), "a/b/c", "Umlaut ä", "日本語", "percent%41", "x" * 500, "+🙂+"]
 VALUES = ["v", '{"json": [1, 2]}', '\n\t"quoted"\\', "ein längerer Wert " * 20, "y" * 20_000]
+BINARY_KEYS = [*(b"bytes/%d" % number for number in range(9)), b"bytes/\0\xff\xfe", b"bytes/" + b"long" * 400]
+# The large value makes the journals wrap, and the nodes write checkpoints.
+BINARY_VALUES = [b"", b"v", b"\0\xff" * 50, b"z" * 200_000]
 
 
 def path_of(key: str) -> str:
@@ -88,21 +95,76 @@ def fill(recorder: Recorder) -> None:
         write(recorder, draw, further, deletes=stage == "early")
         node.processes.until("deleted keys are forgotten", lambda: node.ask("GET", "/kvstore/never")["ver"] > 0)
     recorder.keep(422, recorder.send("PUT", "/kvstore/other", {"val": "v"}, idempotency_key="early-0"))
-    for path in [*map(path_of, [*KEYS, "never"]), "/kvstore/", "/users", "/members"]:
+
+
+def record_reads(recorder: Recorder, has_binary_keys: bool) -> None:
+    for path in [*map(path_of, [*KEYS, "never"]), "/users", "/members"]:
         recorder.keep(200, recorder.send("GET", path))
+    recorder.keep(406 if has_binary_keys else 200, recorder.send("GET", "/kvstore/"))
     recorder.keep(200, recorder.send("GET", "/kvstore/k01", user="shop"))
     recorder.keep(403, recorder.send("GET", "/kvstore/k10", user="shop"))
     recorder.keep(403, recorder.send("PUT", "/kvstore/k01", {"val": "v"}, "shop"))
     recorder.keep(401, recorder.send("GET", "/kvstore/k01", user="nobody"))
 
 
+def encoded(data: bytes) -> str:
+    return base64.b64encode(data).decode()
+
+
+def transact(node: Node, draw: random.Random, leases: list[int], count: int) -> int:
+    """Puts and deletes binary keys, some of them with leases. Returns the last revision."""
+    for _ in range(count):
+        first, *others = map(encoded, draw.sample(BINARY_KEYS, 3))
+        values = map(encoded, draw.choices(BINARY_VALUES, k=2))
+        puts = [{"key": key, "val": val, "lease": draw.choice(leases)} for key, val in zip(others, values)]
+        body = {"success": [{"delete": {"key": first}}, *({"put": put} for put in puts)]}
+        revision = int(node.done("POST", "/txn?encoding=base64", body)["revision"])
+    return revision
+
+
+def fill_revisions(recorder: Recorder) -> None:
+    """Writes what feature level 2 has brought, and records reads of the history. Their answers name
+    the present revision, so no write may follow."""
+    draw, node = random.Random(2), recorder.node
+    leases = [node.done("POST", "/leases", {"ttl": 1_000_000 + n, "id": n})["lease"] for n in (7, -8, 9)]
+    compacted = transact(node, draw, [0, *leases], 150)
+    node.done("POST", "/compact", {"revision": compacted})
+    transact(node, draw, [0, *leases], 5)
+    node.done("DELETE", f"/leases/{leases.pop()}")
+    puts = [{"put": {"key": f"leased/{lease}", "val": "v", "lease": lease}} for lease in leases]
+    create = {"compare": [{"prefix": "leased/", "op": "=", "version": 0}], "success": puts}
+    recorder.keep(200, recorder.send("POST", "/txn", create, idempotency_key="create"))
+    last = transact(node, draw, [0, *leases], 5)
+    path = f"/range?encoding=base64&prefix={quote(encoded(b'bytes/'))}"
+    recorder.keep(410, recorder.send("GET", f"{path}&revision={compacted - 1}"))
+    for revision in range(compacted, last + 1):
+        keys_only = "" if revision in (compacted, last) else "&keys_only=true"
+        recorder.keep(200, recorder.send("GET", f"{path}&revision={revision}{keys_only}"))
+    for read in ["/range?prefix=leased/", "/range?prefix=k&keys_only=true", "/leases"]:
+        recorder.keep(200, recorder.send("GET", read))
+    recorder.keep(403, recorder.send("GET", "/range?prefix=k", user="shop"))
+
+
+def trace(programs: Path, directory: Path) -> None:
+    """A cluster of its own writes the traces, since a node that traces writes no checkpoints."""
+    with Processes() as processes:
+        cluster = Cluster(processes, 3, OPTIONS, programs, ["--trace", str(directory)]).start()
+        for node in cluster.members:
+            lease = node.done("POST", "/leases", {"ttl": 60})["lease"]
+            node.done("POST", "/txn", {"success": [{"put": {"key": node.name, "val": "v", "lease": lease}}]})
+            node.done("GET", "/range?prefix=")
+            node.done("DELETE", f"/leases/{lease}")
+        cluster.close()
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("commit", help="of the release")
+    parser.add_argument("commit", choices=list(RELEASES)[1:], help="of the release")
     parser.add_argument("programs", nargs="?", type=Path, help="the directory of its binaries; built if not given")
     flags = parser.parse_args()
     programs = (flags.programs or released_programs(flags.commit)).resolve()
-    addresses = [(f"127.0.0.1:{FIRST_PORT + node}", f"127.0.0.1:{FIRST_PORT + 4 + node}") for node in range(4)]
+    port = FIRST_PORT + 10 * list(RELEASES).index(flags.commit)
+    addresses = [(f"127.0.0.1:{port + node}", f"127.0.0.1:{port + 4 + node}") for node in range(4)]
     with Processes() as processes:
         samples = processes.folder / "samples"
         samples.mkdir()
@@ -110,6 +172,11 @@ def main() -> None:
         recorder, learner = Recorder(cluster.members[0]), cluster.new_node(*addresses[3])
         administer(cluster, learner, recorder)
         fill(recorder)
+        has_revisions = RELEASES[flags.commit] >= 2
+        if has_revisions:
+            fill_revisions(recorder)
+            trace(programs, samples / "traces")
+        record_reads(recorder, has_revisions)
         cluster.kv("backup", samples / "backup.ndjson")
         settings = recorder.node.done("GET", "/config")
         for node in cluster.members:

@@ -4,11 +4,13 @@
 There is a run for each feature level of each release. Each of three nodes is replaced by one of the
 present version, and then again by one of the release. After that, nodes are killed for a while, and
 each starts again with either version. The feature level must not change by that. At the end the
-upgrade is finished amid a kill, and nodes are killed and stopped once more. The release must then
-refuse the data of a node. Every write must be done exactly once, every read must show the last
-write, and in the end all nodes must agree.
+upgrade is finished amid a kill, and nodes are killed and stopped once more. A release that lacks the
+new level must then refuse the data of a node; any other must run all nodes again. Every write must
+be done exactly once, every read must show the last write, and in the end all nodes must agree.
 
-A run from level 1 also has users and idempotency keys, and changes the members amid the raise.
+A run from level 1 on also has users and idempotency keys, and changes the members amid the raise.
+Nodes of both versions compare their states there, and none may stop. As soon as the cluster is at
+level 2, a further client uses transactions, leases and a watch.
 """
 
 from __future__ import annotations
@@ -21,14 +23,17 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
-from clients import Client
 from releases import PROGRAMS, RELEASES, ROOT, Cluster, Node, Processes, released_programs, request
+from traffic import Client, RevisionsClient
 
 # The newest feature level of the present version.
 LEVEL = 2
 CLIENTS = 4
 # A request may wait for a new leader, on a busy computer.
 GAP_MAX = 5.0
+SNAPSHOT_EVERY = 64
+# Nodes compare the next 64 KiB of their states at each snapshot, so these comparisons cover 1 MiB.
+COMPARISONS = 16
 
 
 def present_programs() -> Path:
@@ -38,7 +43,7 @@ def present_programs() -> Path:
 
 def content(node: Node) -> list[str]:
     """Returns the lines of a backup without the first and the last, which depend on the slot."""
-    return str(node.done("GET", "/backup")).splitlines()[1:-1]
+    return str(node.done("GET", "/backup?format=2")).splitlines()[1:-1]
 
 
 def raise_to(cluster: Cluster, level: int) -> None:
@@ -91,6 +96,26 @@ def require_level(cluster: Cluster, level: int) -> None:
         assert answer["level"] == level, f"the feature level is not {level}: {answer}"
 
 
+def require_versions(cluster: Cluster, upgraded: int) -> None:
+    """`kv upgrade status` must tell the first `upgraded` nodes from the others by their version."""
+    table = cluster.kv("upgrade", "status")
+    header, *rows = (line.split() for line in table.splitlines())
+    versions = [row[header.index("version")] for row in rows]
+    present = cluster.processes.run(cluster.programs / "node", "--version").split()[1]
+    assert [version == present for version in versions] == [node < upgraded for node in range(3)], table
+
+
+def compare_states(cluster: Cluster) -> None:
+    """Waits until the nodes have compared their states. A node that differs from the others stops."""
+    slot = cluster.members[0].status()["decided"] + COMPARISONS * SNAPSHOT_EVERY
+    cluster.processes.until(
+        f"all nodes have a snapshot of slot {slot}",
+        lambda: all(node.status()["snapshot"] >= slot for node in cluster.members),
+        cluster.wait_s,
+        [node.process for node in cluster.members],
+    )
+
+
 def restart(node: Node, programs: Path | None = None, kill: bool = False) -> None:
     """Stops or kills a node, and starts it again, with `programs` if they are given."""
     (node.kill if kill else node.stop)()
@@ -114,13 +139,24 @@ class Run:
     seconds: float
     seed: int
 
-    def check(self, cluster: Cluster) -> None:
+    @property
+    def has_initial_level(self) -> bool:
+        """Whether the release begins a cluster at `initial_feature_level`. Earlier ones begin at 0."""
+        return RELEASES[self.release] >= 2
+
+    def check(self, processes: Processes, transport: str) -> None:
         print(f"from {self.release} at feature level {self.level}:", flush=True)
-        cluster.start()
+        options = {"transport": transport, "snapshot_every": SNAPSHOT_EVERY, "tail": 16, "store_max_mib": 256}
+        if self.has_initial_level:
+            options["initial_feature_level"] = self.level
+        cluster = Cluster(processes, 3, options, self.released).start()
         if self.level:
-            raise_to(cluster, self.level)
+            if not self.has_initial_level:
+                raise_to(cluster, self.level)
             cluster.require_token()
         clients = [Client(f"client{n}", cluster, self.seed, not self.level or n % 2 == 0) for n in range(CLIENTS)]
+        if self.level >= 2:
+            clients.append(RevisionsClient(cluster, self.seed))
         for client in clients:
             client.start()
         try:
@@ -146,6 +182,13 @@ class Run:
         for version, programs in [("present", self.present), ("released", self.released)]:
             restart_all(cluster, programs)
             tell(f"all nodes are of the {version} version", clients)
+        cluster.programs = self.present
+        for upgraded in (1, 2):
+            restart(cluster.members[upgraded - 1], self.present)
+            require_versions(cluster, upgraded)
+            if self.level:
+                compare_states(cluster)
+                tell(f"{upgraded} present and {3 - upgraded} released nodes have compared their states", clients)
         end = time.monotonic() + self.seconds
         kills = 0
         while time.monotonic() < end:
@@ -154,19 +197,29 @@ class Run:
         tell(f"{kills} nodes of either version were killed", clients)
         restart_all(cluster, self.present)
         require_level(cluster, self.level)
-        if self.level == RELEASES[self.release]:
+        is_left_behind = RELEASES[self.release] < LEVEL
+        if not is_left_behind:
+            restart(last, self.released)
+        elif self.level == RELEASES[self.release]:
             restart(last, self.released)
             status, answer = request(cluster.endpoints[0], "POST", "/upgrade", headers=cluster.headers)
             assert status == 503 and answer["code"] == "not_upgraded", f"the release is left behind: {answer}"
             restart(last, self.present)
         finish_upgrade(cluster, has_members=self.level > 0)
+        if self.level < 2:
+            clients.append(RevisionsClient(cluster, self.seed))
+            clients[-1].start()
         for node in cluster.members * 2:
             restart(node, kill=draw.random() < 0.5)
         tell(f"the upgrade is finished at feature level {LEVEL}, and all nodes were started again", clients)
         if cluster.headers:
             status, _ = request(cluster.endpoints[0], "GET", "/kvstore/")
             assert status == 401, f"a request without a token is answered with {status}"
-        refuse_to_go_back(last, self.released)
+        if is_left_behind:
+            refuse_to_go_back(last, self.released)
+        else:
+            restart_all(cluster, self.released)
+            tell("all nodes are of the released version again", clients)
 
 
 def main() -> None:
@@ -180,13 +233,11 @@ def main() -> None:
     flags = parser.parse_args()
     releases = [flags.release] if flags.release else list(RELEASES)[: 1 if flags.released else None]
     present = (flags.present or present_programs()).resolve()
-    options = {"transport": flags.transport, "snapshot_every": 64, "tail": 16, "store_max_mib": 256}
     for release in releases:
         released = (flags.released or released_programs(release)).resolve()
         for level in range(RELEASES[release] + 1):
             with Processes() as processes:
-                cluster = Cluster(processes, 3, options, released)
-                Run(release, level, released, present, flags.seconds, flags.seed).check(cluster)
+                Run(release, level, released, present, flags.seconds, flags.seed).check(processes, flags.transport)
 
 
 def tell(what: str, clients: list[Client]) -> None:
