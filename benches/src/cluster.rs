@@ -3,13 +3,12 @@
 
 use crate::credentials::credentials;
 use crate::http::Connection;
+use crate::launcher::Launcher;
 use crate::process::Server;
 use anyhow::{Context, Result, bail};
 use serde_json::{Value, json};
-use std::fs;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
@@ -70,12 +69,13 @@ pub(crate) struct Paths {
 /// A running cluster. When this is dropped, the processes are killed and the directory is removed.
 pub(crate) struct Cluster {
     system: System,
+    launcher: Launcher,
     servers: Vec<Server>,
     /// The address of each node for clients, as `HOST:PORT`.
     addresses: Vec<String>,
     /// The index of the node that led when it was last looked for.
     leader: usize,
-    directory: TempDir,
+    _directory: TempDir,
 }
 
 impl Cluster {
@@ -83,19 +83,20 @@ impl Cluster {
     /// value of `bytes` bytes.
     pub(crate) async fn start(system: System, paths: &Paths, bytes: usize) -> Result<Cluster> {
         let directory = tempfile::Builder::new().prefix("versus-").tempdir_in(&paths.directory)?;
-        let ports = free_addresses(2 * NODES)?;
-        let (peers, clients) = ports.split_at(NODES);
+        let mut launcher = Launcher::new(directory.path());
+        let [peers, clients] = [(); 2].map(|()| (0..NODES).map(|_| launcher.address()).collect::<Vec<_>>());
         let commands = match system {
             System::Ours | System::OursLevel1 | System::OursTls => {
-                ours(&paths.node, directory.path(), peers, clients, system)?
+                ours(&paths.node, &launcher, &peers, &clients, system)?
             }
-            System::Etcd | System::EtcdTls => etcd(&paths.etcd, directory.path(), peers, clients, system.encrypts())?,
+            System::Etcd | System::EtcdTls => etcd(&paths.etcd, &launcher, &peers, &clients, system.encrypts())?,
             System::Empty => vec![empty(&clients[0], bytes)],
         };
-        let mut cluster = Cluster { system, servers: Vec::new(), addresses: clients.to_vec(), leader: 0, directory };
-        for (index, command) in commands.into_iter().enumerate() {
-            cluster.servers.push(Server::start(command, &cluster.log(index))?);
+        let mut servers = Vec::new();
+        for (index, mut command) in commands.into_iter().enumerate() {
+            servers.push(Server(launcher.start(index, &mut command, Stdio::null())?.id()));
         }
+        let mut cluster = Cluster { system, launcher, servers, addresses: clients, leader: 0, _directory: directory };
         cluster.find_leader().await?;
         Ok(cluster)
     }
@@ -104,10 +105,9 @@ impl Cluster {
     pub(crate) async fn find_leader(&mut self) -> Result<bool> {
         let begin = Instant::now();
         while begin.elapsed() < START_TIME {
-            for index in 0..self.servers.len() {
-                if self.servers[index].has_ended() {
-                    let said = fs::read_to_string(self.log(index)).unwrap_or_default();
-                    bail!("node {index} of {:?} ended: {}", self.system, said.trim());
+            for index in self.launcher.running() {
+                if let Some(status) = self.launcher.collect(index)? {
+                    bail!("node {index} of {:?} ended with {status}{}", self.system, self.launcher.log_tail(index));
                 }
                 let asked = timeout(STATUS_TIME, leads(self.system, &self.addresses[index]));
                 if matches!(asked.await, Ok(Ok(true))) {
@@ -145,40 +145,32 @@ impl Cluster {
 
     /// Kills the leader.
     pub(crate) fn kill_leader(&mut self) -> Result<()> {
-        self.servers[self.leader].kill()
-    }
-
-    fn log(&self, index: usize) -> PathBuf {
-        self.directory.path().join(format!("node{index}.log"))
+        Ok(self.launcher.kill(self.leader)?)
     }
 }
 
 fn ours(
     program: &Path,
-    directory: &Path,
+    launcher: &Launcher,
     peers: &[String],
     clients: &[String],
     system: System,
 ) -> Result<Vec<Command>> {
-    let node = |index: usize| {
-        let data = directory.join(format!("data{index}"));
-        json!({ "data": data, "rpc": peers[index], "store": clients[index] })
-    };
-    let nodes: Vec<Value> = (0..NODES).map(node).collect();
-    let config = directory.join("config.json");
-    let mut options = json!({ "nodes": nodes, "store_max_mib": STORE_MAX_MIB });
+    let mut options = vec![("store_max_mib", json!(STORE_MAX_MIB))];
     if system == System::OursLevel1 {
-        options["initial_feature_level"] = 1.into();
+        options.push(("initial_feature_level", json!(1)));
     }
     if system.encrypts() {
         let file = |name| credentials().map(|made| made.file(name));
-        options["tls"] =
+        let tls =
             json!({"certificate": file("node{node}.pem")?, "key": file("node{node}.key")?, "ca": file("ca.pem")?});
+        options.push(("tls", tls));
     }
-    fs::write(&config, options.to_string())?;
+    launcher
+        .configure((0..NODES).map(|node| launcher.entry(node, &peers[node], &clients[node])).collect(), &options)?;
     let command = |index: usize| {
         let mut command = Command::new(program);
-        command.arg(&config).arg(index.to_string()).args(["--log-level", "error"]);
+        command.arg(launcher.config()).arg(index.to_string()).args(["--log-level", "error"]);
         command
     };
     Ok((0..NODES).map(command).collect())
@@ -186,7 +178,7 @@ fn ours(
 
 fn etcd(
     program: &Path,
-    directory: &Path,
+    launcher: &Launcher,
     peers: &[String],
     clients: &[String],
     encrypts: bool,
@@ -196,7 +188,7 @@ fn etcd(
     let members: Vec<String> = peers.iter().enumerate().map(|(at, peer)| format!("n{at}={}", url(peer))).collect();
     let command = |index: usize| {
         let mut command = Command::new(program);
-        command.env_clear().arg("--data-dir").arg(directory.join(format!("data{index}"))).args([
+        command.env_clear().arg("--data-dir").arg(launcher.data(index)).args([
             format!("--name=n{index}"),
             format!("--listen-client-urls={}", url(&clients[index])),
             format!("--advertise-client-urls={}", url(&clients[index])),
@@ -263,12 +255,4 @@ async fn leads(system: System, address: &str) -> Result<bool> {
     } else {
         said["leader"].is_string() && said["leader"] == said["header"]["member_id"]
     })
-}
-
-/// Addresses with free ports. All sockets stay open until every port is known, so that the ports
-/// differ.
-fn free_addresses(count: usize) -> Result<Vec<String>> {
-    let sockets: Vec<_> = (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<_, _>>()?;
-    let addresses = sockets.iter().map(|socket| Ok(socket.local_addr()?.to_string()));
-    addresses.collect()
 }

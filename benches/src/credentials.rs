@@ -1,7 +1,7 @@
 //! Certificates for the runs in which everything is encrypted. Both systems have the same ones.
 
+use crate::launcher::Launcher;
 use anyhow::{Context, Result, bail};
-use serde_json::json;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -30,10 +30,11 @@ impl Credentials {
     /// Lets `node` make certificates for three nodes on this machine.
     pub(crate) fn make(node: &Path) -> Result<()> {
         let directory = tempfile::tempdir()?;
-        let member = |number: u16| json!({"data": number.to_string(), "rpc": format!("127.0.0.1:{}", 1 + number), "store": format!("127.0.0.1:{}", 11 + number)});
-        let config = directory.path().join("config.json");
-        fs::write(&config, json!([member(0), member(1), member(2)]).to_string())?;
-        let made = Command::new(node).args(["certs", "config.json"]).current_dir(&directory).output()?;
+        let launcher = Launcher::new(directory.path());
+        // No node listens at these ports: a certificate names only the host.
+        let entry = |node| launcher.entry(node, format!("127.0.0.1:{}", 1 + node), format!("127.0.0.1:{}", 11 + node));
+        launcher.configure((0..3).map(entry).collect(), &[])?;
+        let made = Command::new(node).arg("certs").arg(launcher.config()).current_dir(&directory).output()?;
         if !made.status.success() {
             bail!("no certificates: {}", String::from_utf8_lossy(&made.stderr));
         }

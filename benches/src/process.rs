@@ -1,10 +1,7 @@
-//! Runs a server as a child process, and reads its use of processor time, disk and memory from
-//! `/proc`.
+//! Reads a server's use of processor time, disk and memory from `/proc`.
 
 use anyhow::{Context, Result, anyhow};
-use std::fs::{self, File};
-use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::fs;
 use std::time::Duration;
 
 /// The unit in which Linux reports processor time, in milliseconds.
@@ -15,45 +12,18 @@ const TICK_MS: u64 = 10;
 pub(crate) const THREADS: [(&str, &str); 4] =
     [("tokio-rt-worker", "clients"), ("peers", "peers"), ("actor", "loop"), ("disk", "disk")];
 
-/// A running server. It is killed when this is dropped.
-pub(crate) struct Server {
-    child: Child,
-}
+/// A running server, by its process ID.
+pub(crate) struct Server(pub(crate) u32);
 
 impl Server {
-    /// Starts `command`. Its output is appended to the file `log`.
-    pub(crate) fn start(mut command: Command, log: &Path) -> Result<Server> {
-        let output = File::options().create(true).append(true).open(log)?;
-        let program = command.get_program().to_string_lossy().into_owned();
-        let child = command
-            .stdin(Stdio::null())
-            .stdout(output.try_clone()?)
-            .stderr(output)
-            .spawn()
-            .with_context(|| format!("cannot start {program}"))?;
-        Ok(Server { child })
-    }
-
-    /// Kills the process as `kill -9` does, and waits until it is gone.
-    pub(crate) fn kill(&mut self) -> Result<()> {
-        self.child.kill()?;
-        self.child.wait()?;
-        Ok(())
-    }
-
-    /// Whether the process has ended.
-    pub(crate) fn has_ended(&mut self) -> bool {
-        !matches!(self.child.try_wait(), Ok(None))
-    }
-
     /// The CPU time that the process has used so far.
     pub(crate) fn cpu(&self) -> Result<Duration> {
-        cpu_of(&format!("/proc/{}/stat", self.child.id()))
+        cpu_of(&format!("/proc/{}/stat", self.0))
     }
 
     /// The processor time that each of its [`THREADS`] has used so far.
     pub(crate) fn cpu_of_threads(&self) -> Result<[Duration; THREADS.len()]> {
-        let directory = format!("/proc/{}/task", self.child.id());
+        let directory = format!("/proc/{}/task", self.0);
         let mut cpu = [Duration::ZERO; THREADS.len()];
         for thread in fs::read_dir(&directory).with_context(|| directory.clone())? {
             let path = thread?.path();
@@ -70,22 +40,16 @@ impl Server {
 
     /// The number of bytes that the process has written to disk.
     pub(crate) fn written_bytes(&self) -> Result<u64> {
-        let path = format!("/proc/{}/io", self.child.id());
+        let path = format!("/proc/{}/io", self.0);
         field(&fs::read_to_string(&path).with_context(|| path.clone())?, "write_bytes:")
     }
 
     /// The peak resident memory including mapped files, and the current resident memory excluding
     /// them. Both are in bytes.
     pub(crate) fn memory(&self) -> Result<(u64, u64)> {
-        let path = format!("/proc/{}/status", self.child.id());
+        let path = format!("/proc/{}/status", self.0);
         let status = fs::read_to_string(&path).with_context(|| path.clone())?;
         Ok((field(&status, "VmHWM:")? << 10, field(&status, "RssAnon:")? << 10))
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.kill();
     }
 }
 

@@ -13,6 +13,9 @@ mod credentials;
 mod empty;
 mod goals;
 mod http;
+#[path = "../../tests/harness/src/launcher.rs"]
+#[allow(dead_code, reason = "the tests use the rest")]
+mod launcher;
 mod leases;
 mod load;
 mod measure;

@@ -1,68 +1,43 @@
 //! A cluster of real nodes: the program `node`, one child process for each node.
 
-use crate::{Answer, first_line, program, request, send_signal, until, wait};
+use crate::launcher::Launcher;
+use crate::{Answer, first_line, program, request, send_signal, until};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::fs::OpenOptions;
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 use tempfile::TempDir;
-use tokio::net::TcpSocket;
 
 /// Nodes that share one configuration file. Dropping the cluster kills them, and prints their logs
 /// if the test failed.
 pub struct Cluster {
+    /// It comes first, so the nodes are killed before their directory is removed.
+    launcher: Launcher,
     /// The working directory of all nodes.
     pub directory: TempDir,
     /// The path of the configuration file.
     pub config: PathBuf,
     /// `host:port` at which each node serves clients.
     pub stores: Vec<String>,
-    nodes: Vec<Option<Child>>,
     /// The arguments of nodes that are not in the configuration file.
     joined: BTreeMap<usize, Vec<String>>,
-    ports: Vec<TcpSocket>,
-}
-
-/// Reserves a port of the loopback interface for as long as the returned socket lives.
-///
-/// The socket is bound and does not listen. A node can listen at the port all the same, since both
-/// sockets have the option `SO_REUSEADDR`. The socket stays bound while the node is down, so no
-/// other test program takes the port before the node restarts. The port lies below those that the
-/// system gives to outgoing connections.
-fn reserve_port() -> (TcpSocket, u16) {
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    // Test programs that run side by side begin at different ports, which saves attempts.
-    let first = std::process::id() % 1000 * 16;
-    let reserve = |_| {
-        let port = u16::try_from(15_000 + (first + NEXT.fetch_add(1, Ordering::Relaxed)) % 16_000).ok()?;
-        let socket = TcpSocket::new_v4().ok()?;
-        // This fails where the port has an owner. Only afterwards may a node share it.
-        socket.bind(([127, 0, 0, 1], port).into()).ok()?;
-        socket.set_reuseaddr(true).ok()?;
-        Some((socket, port))
-    };
-    (0..16_000).find_map(reserve).expect("a port is free")
 }
 
 impl Cluster {
     /// Configures `count` nodes and starts none. `fields` are added to the configuration.
     pub fn new(count: usize, fields: &[(&str, Value)]) -> Cluster {
-        let (directory, mut ports) = (temporary_directory(), Vec::new());
-        let mut address = || {
-            let (socket, port) = reserve_port();
-            ports.push(socket);
-            format!("127.0.0.1:{port}")
-        };
-        let stores: Vec<String> = (0..count).map(|_| address()).collect();
-        let node = |(index, store): (usize, &String)| json!({"data": directory.path().join(format!("data{index}")), "rpc": address(), "store": store});
-        let nodes: Vec<Value> = stores.iter().enumerate().map(node).collect();
-        let mut config = json!({"nodes": nodes});
-        for (name, value) in fields {
-            config[*name] = value.clone();
-        }
-        Cluster::configured(directory, &config.to_string(), stores, ports)
+        let mut cluster = Cluster::empty();
+        cluster.stores = (0..count).map(|_| cluster.address()).collect();
+        let peers: Vec<String> = (0..count).map(|_| cluster.address()).collect();
+        let entries = (0..count).map(|node| cluster.launcher.entry(node, &peers[node], &cluster.stores[node]));
+        cluster.launcher.configure(entries.collect(), fields).expect("the configuration can be written");
+        cluster
+    }
+
+    fn empty() -> Cluster {
+        let directory = tempfile::tempdir().expect("a temporary directory can be made");
+        let launcher = Launcher::new(directory.path());
+        Cluster { config: launcher.config(), launcher, directory, stores: Vec::new(), joined: BTreeMap::new() }
     }
 
     /// Starts three nodes by the configuration file of the Go original, whose text is `text`.
@@ -77,21 +52,20 @@ impl Cluster {
     /// for clients. These ports are replaced by free ones, and the rest of the file is used
     /// unchanged.
     pub fn of_file(text: &str) -> Cluster {
-        let (mut text, mut stores, mut ports) = (text.to_owned(), Vec::new(), Vec::new());
-        while text.contains(&format!("\"localhost:{}\"", 3000 + stores.len())) {
-            let node = stores.len();
+        let (mut cluster, mut text) = (Cluster::empty(), text.to_owned());
+        while text.contains(&format!("\"localhost:{}\"", 3000 + cluster.stores.len())) {
+            let node = cluster.stores.len();
             for port in [3000 + node, 4000 + node] {
-                let (socket, free) = reserve_port();
-                ports.push(socket);
-                let (from, to) = (format!("\"localhost:{port}\""), format!("localhost:{free}"));
+                let (from, to) = (format!("\"localhost:{port}\""), cluster.address().replace("127.0.0.1", "localhost"));
                 assert!(text.contains(&from), "the file has no {from}");
                 text = text.replace(&from, &format!("\"{to}\""));
                 if port >= 4000 {
-                    stores.push(to);
+                    cluster.stores.push(to);
                 }
             }
         }
-        Cluster::configured(temporary_directory(), &text, stores, ports)
+        std::fs::write(&cluster.config, text).expect("the configuration can be written");
+        cluster
     }
 
     /// Sets up a cluster from `text`, a complete configuration file, with the ports that it names.
@@ -99,22 +73,15 @@ impl Cluster {
     pub fn at_fixed_ports(text: &str) -> Cluster {
         let config: Value = serde_json::from_str(text).expect("the configuration is JSON");
         let nodes = config["nodes"].as_array().expect("it has nodes").iter();
-        let stores = nodes.map(|node| node["store"].as_str().expect("an address").to_owned()).collect();
-        Cluster::configured(temporary_directory(), text, stores, Vec::new())
-    }
-
-    fn configured(directory: TempDir, text: &str, stores: Vec<String>, ports: Vec<TcpSocket>) -> Cluster {
-        let config = directory.path().join("config.json");
-        std::fs::write(&config, text).expect("the configuration can be written");
-        let nodes = stores.iter().map(|_| None).collect();
-        Cluster { directory, config, stores, nodes, joined: BTreeMap::new(), ports }
+        let mut cluster = Cluster::empty();
+        cluster.stores = nodes.map(|node| node["store"].as_str().expect("an address").to_owned()).collect();
+        std::fs::write(&cluster.config, text).expect("the configuration can be written");
+        cluster
     }
 
     /// An address that is free.
     pub fn address(&mut self) -> String {
-        let (socket, port) = reserve_port();
-        self.ports.push(socket);
-        format!("127.0.0.1:{port}")
+        self.launcher.address()
     }
 
     /// Starts a newly added member with `command`, the command line that the cluster returned when
@@ -125,7 +92,6 @@ impl Cluster {
         let node = self.stores.len();
         assert!(command.contains(&format!("--node {node} ")), "{command}");
         self.stores.push(http.clone());
-        self.nodes.push(None);
         self.joined.insert(node, arguments);
         self.start(node);
     }
@@ -163,11 +129,8 @@ impl Cluster {
 
     /// Starts a node with its [`Cluster::command`], which the caller has changed.
     pub fn start_as(&mut self, node: usize, command: &mut Command) {
-        let log = OpenOptions::new().create(true).append(true).open(self.log(node)).expect("a log file");
-        let mut child = command.stdout(Stdio::piped()).stderr(log).spawn().expect("the node is built");
-        let line = first_line(&mut child);
+        let line = first_line(self.launcher.start(node, command, Stdio::piped()).expect("the node is built"));
         assert!(line.contains("serves"), "node {node} says {line:?}");
-        self.nodes[node] = Some(child);
     }
 
     /// The command that starts a node.
@@ -183,7 +146,7 @@ impl Cluster {
 
     /// The file with the log of a node.
     pub fn log(&self, node: usize) -> PathBuf {
-        self.directory.path().join(format!("log{node}"))
+        self.launcher.log(node)
     }
 
     /// Runs the program `node` with exactly `arguments`, in the directory of the cluster, and waits
@@ -195,14 +158,13 @@ impl Cluster {
 
     /// The data directory of a node.
     pub fn data(&self, node: usize) -> PathBuf {
-        self.directory.path().join(format!("data{node}"))
+        self.launcher.data(node)
     }
 
     /// Kills the process of a node, and waits until it is gone.
     pub fn kill(&mut self, node: usize) {
-        let mut child = self.nodes[node].take().expect("the node runs");
-        child.kill().expect("a child can be killed");
-        child.wait().expect("a child can be awaited");
+        assert!(self.runs(node), "node {node} does not run");
+        self.launcher.kill(node).expect("a child can be killed");
     }
 
     /// Sends `SIGKILL` to a node. This takes `&self`, so other threads can use the cluster
@@ -213,18 +175,22 @@ impl Cluster {
 
     /// Waits until a node is gone that was killed by a signal, or ends by itself.
     pub fn reap(&mut self, node: usize) -> ExitStatus {
-        let child = self.nodes[node].take().expect("the node was started");
-        wait(child)
+        assert!(self.runs(node), "node {node} was not started");
+        until("the process to end", || self.launcher.collect(node).expect("a child can be awaited"))
     }
 
     /// Whether a node was started, and was neither killed nor asked to stop since.
     pub fn runs(&self, node: usize) -> bool {
-        self.nodes[node].is_some()
+        self.launcher.child(node).is_some()
+    }
+
+    fn child(&self, node: usize) -> &Child {
+        self.launcher.child(node).expect("the node runs")
     }
 
     /// The process number of a node.
     pub fn pid(&self, node: usize) -> u32 {
-        self.nodes[node].as_ref().expect("the node runs").id()
+        self.child(node).id()
     }
 
     /// Returns the field `name` of the node's `/proc/PID/status`, in KiB. `VmRSS` is the memory in
@@ -238,13 +204,13 @@ impl Cluster {
 
     /// Sends a signal to the process of a node.
     pub fn signal(&self, node: usize, signal: &str) {
-        send_signal(self.nodes[node].as_ref().expect("the node runs"), signal);
+        send_signal(self.child(node), signal);
     }
 
     /// Stops the process of a node without ending it, and waits until all its threads stand still.
     /// The signal `CONT` lets the node go on.
     pub fn hang(&self, node: usize) {
-        crate::programs::suspend(self.nodes[node].as_ref().expect("the node runs"));
+        crate::programs::suspend(self.child(node));
     }
 
     /// Asks a node to stop, as an operator does, and waits until its process ends.
@@ -254,9 +220,8 @@ impl Cluster {
 
     /// Sends a signal that ends a node, and waits until its process ends.
     pub fn end(&mut self, node: usize, signal: &str) -> ExitStatus {
-        let child = self.nodes[node].take().expect("the node runs");
-        send_signal(&child, signal);
-        wait(child)
+        self.signal(node, signal);
+        self.reap(node)
     }
 
     /// Sends a request to a node. Returns `None` if no answer arrives.
@@ -292,18 +257,10 @@ impl Cluster {
     }
 }
 
-fn temporary_directory() -> TempDir {
-    tempfile::tempdir().expect("a temporary directory can be made")
-}
-
 impl Drop for Cluster {
     fn drop(&mut self) {
-        for child in self.nodes.iter_mut().flatten() {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
         if std::thread::panicking() {
-            for node in 0..self.nodes.len() {
+            for node in 0..self.stores.len() {
                 eprintln!("log of node {node}:\n{}", std::fs::read_to_string(self.log(node)).unwrap_or_default());
             }
         }

@@ -18,6 +18,7 @@ pub mod client;
 pub mod cluster;
 pub mod fire;
 pub mod judge;
+mod launcher;
 pub mod load;
 pub mod outbox;
 pub mod programs;

@@ -15,7 +15,7 @@ use crate::programs::{copy_data, send_signal, suspend, text};
 use crate::random::Random;
 use serde_json::Value;
 use std::fs;
-use std::process::Command;
+use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
 /// The verdict on the accidents themselves.
@@ -61,7 +61,11 @@ impl Mover<'_> {
     }
 
     fn members(&self) -> Vec<usize> {
-        self.nodes.keys().copied().collect()
+        self.launcher.running()
+    }
+
+    fn child(&self, node: usize) -> &Child {
+        self.launcher.child(node).expect("a member runs")
     }
 
     fn any_member(&mut self) -> usize {
@@ -140,7 +144,9 @@ impl Mover<'_> {
         }
         let arguments = self.kill(peer)?;
         let mut command = Command::new(&self.settings.node);
-        command.args(["replace", "config.json", &peer.to_string(), &wiped.to_string()]).current_dir(self.directory);
+        command
+            .args(["replace", "config.json", &peer.to_string(), &wiped.to_string()])
+            .current_dir(self.launcher.directory());
         let output = command.output().map_err(told)?;
         self.start(peer, arguments)?;
         if output.status.success() { Ok(()) } else { Err(format!("`node replace` says: {}", text(&output.stderr))) }
@@ -198,21 +204,21 @@ impl Mover<'_> {
         let (node, copy) = (self.any_member(), self.load.stores.len() - 1);
         let data = self.data(copy);
         if is_running {
-            suspend(&self.nodes[&node].child);
+            suspend(self.child(node));
             copy_data(&self.data(node), &data);
-            send_signal(&self.nodes[&node].child, "CONT");
+            send_signal(self.child(node), "CONT");
         } else {
             self.copy_stopped(node, &data)?;
         }
         let ip = self.load.stores[0].ip();
         let ((rpc, http), (new_rpc, new_http)) = (addresses(node, ip), addresses(copy, ip));
         let moved = |text: &str| {
-            let text = text.replace(&format!("data/node{node}"), &format!("data/node{copy}"));
+            let text = text.replace(&format!("data{node}"), &format!("data{copy}"));
             text.replace(&rpc.to_string(), &new_rpc.to_string()).replace(&http.to_string(), &new_http.to_string())
         };
-        let config = fs::read_to_string(self.directory.join("config.json")).map_err(told)?;
-        fs::write(self.directory.join("copy.json"), moved(&config)).map_err(told)?;
-        let arguments = self.nodes[&node].arguments.iter().map(|word| moved(word).replace("config.json", "copy.json"));
+        let config = fs::read_to_string(self.launcher.config()).map_err(told)?;
+        fs::write(self.launcher.directory().join("copy.json"), moved(&config)).map_err(told)?;
+        let arguments = self.arguments[&node].iter().map(|word| moved(word).replace("config.json", "copy.json"));
         self.start(copy, arguments.collect())?;
         self.load.serve(|serving| serving.push(copy));
         let fenced = self.await_fence(copy);
@@ -237,11 +243,11 @@ impl Mover<'_> {
     fn remove_beside_silent(&mut self) -> Result<(), String> {
         let (members, first) = (self.members(), self.random.below(COUNT as u64) as usize);
         let [silent, asked, healthy] = [0, 1, 2].map(|place| members[(first + place) % COUNT]);
-        suspend(&self.nodes[&silent].child);
+        suspend(self.child(silent));
         let path = format!("/members/{healthy}");
         let is_final = |status, body: &Value| status != 503 || body["code"] == "too_few_voters";
         let answer = self.await_answer((asked, ("DELETE", &path)), "done with the removal", is_final);
-        send_signal(&self.nodes[&silent].child, "CONT");
+        send_signal(self.child(silent), "CONT");
         match answer? {
             (503, _) => Ok(()),
             (status, body) => Err(format!("the removal of node {healthy} is not refused: {status} {body}")),

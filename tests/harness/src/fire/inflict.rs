@@ -201,7 +201,8 @@ impl<'a> Inflictor<'a> {
                 Ok(())
             }
             Fault::Hang(who) => {
-                self.of(who, leader).into_iter().try_for_each(|node| self.nodes.hang(node, true)).map_err(told)
+                self.of(who, leader).into_iter().for_each(|node| self.nodes.hang(node, true));
+                Ok(())
             }
             Fault::Partition(shape, state) => self.partition(shape, state, leader),
             Fault::Weather(weather) => self.links(|_, _| weather),
@@ -262,7 +263,7 @@ impl<'a> Inflictor<'a> {
     fn kill_all_soon(&mut self) -> Result<(), String> {
         std::thread::park_timeout(Duration::from_millis(400));
         self.stopped += self.nodes.look()?;
-        (0..self.nodes.count()).try_for_each(|node| self.nodes.hang(node, true)).map_err(told)?;
+        (0..self.nodes.count()).for_each(|node| self.nodes.hang(node, true));
         (0..self.nodes.count()).try_for_each(|node| self.nodes.kill(node)).map_err(told)
     }
 
@@ -309,14 +310,15 @@ impl<'a> Inflictor<'a> {
     fn depose_unnoticed(&mut self, leader: usize) -> Result<(), String> {
         // Otherwise all clients would soon wait for the node that hangs, and nobody would write.
         self.load.serve(|nodes| nodes.retain(|node| *node != leader));
-        self.nodes.hang(leader, true).map_err(told)?;
+        self.nodes.hang(leader, true);
         self.partition(Shape::LeaderInMinority, State::Cut, leader)?;
         let in_majority = (leader + self.nodes.count() - 1) % self.nodes.count();
         if self.await_slots(in_majority, MISSED_SLOTS) {
             self.deposed += 1;
         }
         self.load.serve(|nodes| nodes.push(leader));
-        self.nodes.hang(leader, false).map_err(told)
+        self.nodes.hang(leader, false);
+        Ok(())
     }
 
     /// Waits until `node` has applied `slots` more slots, but no longer than [`BEHIND`]. Returns
@@ -366,7 +368,7 @@ impl<'a> Inflictor<'a> {
         for node in 0..self.nodes.count() {
             let shim = self.nodes.shim(node);
             shim.delay_us(0).and_then(|()| shim.syncs_fail(false)).and_then(|()| shim.full(false)).map_err(told)?;
-            self.nodes.hang(node, false).map_err(told)?;
+            self.nodes.hang(node, false);
         }
         self.stopped += self.nodes.look()?;
         let count = self.nodes.count();

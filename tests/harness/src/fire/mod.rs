@@ -150,7 +150,7 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
     }
     // Half of the runs have users.
     if settings.seed % 2 == 1 {
-        let (config, end) = (directory.join("config0.json"), Instant::now() + BEGINNING);
+        let (config, end) = (directory.join("config.json"), Instant::now() + BEGINNING);
         load.token = Some(revisions::enforce(&settings.node, &config, &load.stores, end)?);
     }
     let steps = schedule::schedule(

@@ -9,20 +9,21 @@
 use super::accidents::RECOVERS;
 use super::clients::{self, Load, backup};
 use super::ending::replay_in;
-use super::in_directory;
 use super::network::own_address;
 use super::request::{Attempt, Sender};
 use super::revisions::{Workload, summary};
+use super::{SNAPSHOT_EVERY, TAIL, in_directory};
 use crate::judge::history::{Cut, History};
 use crate::judge::revisions::Exercised;
 use crate::judge::{self, Verdict, broken};
+use crate::launcher::Launcher;
 use crate::random::Random;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// The number of nodes that serve at a time.
@@ -95,19 +96,14 @@ impl std::fmt::Display for Report {
     }
 }
 
-/// A node, which listens at the ports with its number.
-pub(super) struct Node {
-    pub(super) arguments: Vec<String>,
-    pub(super) child: Child,
-}
-
 pub(super) struct Mover<'a> {
     pub(super) settings: &'a Settings,
-    pub(super) directory: &'a Path,
+    pub(super) launcher: Launcher,
     pub(super) load: &'a Load,
     pub(super) sender: Sender,
     pub(super) random: Random,
-    pub(super) nodes: BTreeMap<usize, Node>,
+    /// The command line of each node that runs.
+    pub(super) arguments: BTreeMap<usize, Vec<String>>,
     pub(super) rounds: BTreeMap<&'static str, usize>,
     /// Whether nodes are killed at random.
     pub(super) is_killing: bool,
@@ -127,48 +123,40 @@ impl Mover<'_> {
         }
     }
 
-    fn spawn(&self, number: usize, arguments: &[String]) -> Result<Child, String> {
-        let log = OpenOptions::new().create(true).append(true).open(self.directory.join(format!("log{number}")));
+    /// Starts a node, which listens at the ports with its number.
+    pub(super) fn start(&mut self, number: usize, arguments: Vec<String>) -> Result<(), String> {
         let mut command = Command::new(&self.settings.node);
-        command.arg("--log-level=info").args(arguments).current_dir(self.directory).stdin(Stdio::null());
+        command.arg("--log-level=info").args(&arguments).current_dir(self.launcher.directory());
         if self.settings.check.is_some() {
             command.args(["--trace", TRACES]);
         }
-        command.stdout(Stdio::null()).stderr(log.map_err(|error| error.to_string())?);
-        command.spawn().map_err(|error| format!("{}: {error}", self.settings.node.display()))
-    }
-
-    pub(super) fn start(&mut self, number: usize, arguments: Vec<String>) -> Result<(), String> {
-        let child = self.spawn(number, &arguments)?;
-        self.nodes.insert(number, Node { arguments, child });
+        self.launcher.start(number, &mut command, Stdio::null()).map_err(|error| error.to_string())?;
+        self.arguments.insert(number, arguments);
         Ok(())
     }
 
     /// Kills a node, and returns the arguments that start it again.
     pub(super) fn kill(&mut self, number: usize) -> Result<Vec<String>, String> {
-        let mut node = self.nodes.remove(&number).ok_or(format!("node {number} does not run"))?;
-        let _ = node.child.kill();
-        let _ = node.child.wait();
-        Ok(node.arguments)
+        self.launcher.kill(number).map_err(|error| error.to_string())?;
+        self.arguments.remove(&number).ok_or(format!("node {number} does not run"))
     }
 
     pub(super) fn data(&self, number: usize) -> PathBuf {
-        self.directory.join(format!("data/node{number}"))
+        self.launcher.data(number)
     }
 
     /// Kills a node if it is time, and starts it again at once.
     pub(super) fn disturb(&mut self) -> Result<(), String> {
-        for (number, node) in &mut self.nodes {
-            if let Ok(Some(status)) = node.child.try_wait() {
-                return Err(format!("node {number} ended by itself with {status}"));
+        for number in self.launcher.running() {
+            if let Some(status) = self.launcher.collect(number).map_err(|error| error.to_string())? {
+                return Err(format!("node {number} ended by itself with {status}{}", self.launcher.log_tail(number)));
             }
         }
         if !self.is_killing || Instant::now() < self.next_kill {
             return Ok(());
         }
         self.next_kill = Instant::now() + Duration::from_millis(self.random.within(KILLS_MS));
-        let all: Vec<usize> = self.nodes.keys().copied().collect();
-        let victim = *self.random.pick(&all);
+        let victim = *self.random.pick(&self.launcher.running());
         self.tell(&format!("node {victim} is killed"));
         let arguments = self.kill(victim)?;
         self.kills += 1;
@@ -209,7 +197,8 @@ impl Mover<'_> {
             (body["node"] == new).then(|| body["command"].as_str().map(str::to_owned))
         })?;
         let command = command.ok_or("the cluster gives no command for the new node")?;
-        let words = command.split(' ').skip(1).map(str::to_owned);
+        // The cluster suggests the directory `data/nodeN`, and the launcher expects `dataN`.
+        let words = command.split(' ').skip(1).map(|word| word.replace("data/node", "data"));
         self.start(new, words.chain(["--config".into(), "config.json".into()]).collect())?;
         self.load.serve(|serving| serving.push(new));
         Ok(())
@@ -283,7 +272,7 @@ impl Mover<'_> {
     /// Requires that all nodes show the same state at the same slot.
     fn agree(&mut self, history: &mut History) -> Result<(), String> {
         let end = Instant::now() + PATIENCE;
-        let serving: Vec<usize> = self.nodes.keys().copied().collect();
+        let serving = self.launcher.running();
         while Instant::now() < end {
             let cuts: Vec<Cut> =
                 serving.iter().filter_map(|node| backup(self.load, &self.sender, *node, 5000)).collect();
@@ -298,15 +287,6 @@ impl Mover<'_> {
     }
 }
 
-impl Drop for Mover<'_> {
-    fn drop(&mut self) {
-        for node in self.nodes.values_mut() {
-            let _ = node.child.kill();
-            let _ = node.child.wait();
-        }
-    }
-}
-
 /// Moves a cluster, and judges what clients saw. An error says why that cannot be done.
 pub fn run(settings: &Settings) -> Result<Report, String> {
     in_directory(|directory| run_in(settings, directory), Report::failures)
@@ -315,23 +295,22 @@ pub fn run(settings: &Settings) -> Result<Report, String> {
 fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
     let ip = IpAddr::from(own_address(254));
     let count = COUNT * (settings.times + 1);
-    let node = |number: usize| {
+    let launcher = Launcher::new(directory);
+    let entry = |number: usize| {
         let (rpc, http) = addresses(number, ip);
-        json!({"data": format!("data/node{number}"), "rpc": rpc, "http": http})
+        launcher.entry(number, rpc, http)
     };
-    let nodes: Vec<Value> = (0..COUNT).map(node).collect();
-    let config =
-        json!({"nodes": nodes, "snapshot_every": super::SNAPSHOT_EVERY, "tail": super::TAIL, "store_max_mib": 256});
-    fs::write(directory.join("config.json"), config.to_string()).map_err(|error| error.to_string())?;
+    let options = [("snapshot_every", json!(SNAPSHOT_EVERY)), ("tail", json!(TAIL)), ("store_max_mib", json!(256))];
+    launcher.configure((0..COUNT).map(entry).collect(), &options).map_err(|error| error.to_string())?;
     let load = Load::new((0..count).map(|number| addresses(number, ip).1).collect(), settings.seed);
     load.serve(|serving| serving.truncate(COUNT));
     let mut mover = Mover {
         settings,
-        directory,
+        launcher,
         load: &load,
         sender: Sender::default(),
         random: Random::new(settings.seed, 997),
-        nodes: BTreeMap::new(),
+        arguments: BTreeMap::new(),
         rounds: BTreeMap::new(),
         is_killing: true,
         next_kill: Instant::now() + PATIENCE,
