@@ -5,8 +5,8 @@
 use paxos_model::kv::Kv;
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{Caller, KeyRange, Request};
-use paxos_rules::scopes::store::requests::{call, put, txn};
-use paxos_rules::scopes::store::{Pair, Questions, seeded_runs};
+use paxos_rules::store::standalone::requests::{call, put, txn};
+use paxos_rules::store::standalone::{Pair, Questions, seeded_runs};
 
 /// The scope `store-seeded` has the lowest seeds.
 #[test]

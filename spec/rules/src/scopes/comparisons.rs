@@ -51,6 +51,8 @@ enum Held {
 struct Now {
     states: Vec<State<Audit>>,
     network: Vec<(Id, Id, Msg)>,
+    /// Whether a message was lost on the way here.
+    has_lost: bool,
     path: Vec<String>,
 }
 
@@ -102,7 +104,7 @@ impl Now {
             Held::Another => format!("node {node} holds k=b"),
             Held::Nothing => format!("node {node} has no snapshot"),
         });
-        let mut now = Now { states, network: Vec::new(), path: vec![holdings] };
+        let mut now = Now { states, network: Vec::new(), has_lost: false, path: vec![holdings] };
         now.take(replica, 0, Input::Timeout(Timer::Election), elects);
         while let Some((src, dst, msg)) = now.network.pop() {
             now.take(replica, dst.into(), Input::Deliver { src, msg }, elects);
@@ -119,7 +121,7 @@ impl Now {
     fn broken(&self, held: &[Held]) -> Option<String> {
         let count = |state| held.iter().filter(|other| **other == state).count();
         let agreed = [Held::One, Held::Another].into_iter().find(|state| 2 * count(*state) > held.len());
-        let all_arrived = self.network.is_empty() && self.is_lossless();
+        let all_arrived = self.network.is_empty() && !self.has_lost;
         self.states.iter().zip(held).enumerate().find_map(|(node, (state, held))| {
             let must = *held != Held::Nothing && agreed.is_some_and(|agreed| agreed != *held);
             match (state.differs.is_some(), must) {
@@ -130,10 +132,6 @@ impl Now {
                 _ => None,
             }
         })
-    }
-
-    fn is_lossless(&self) -> bool {
-        !self.path.iter().any(|step| step.ends_with("is lost"))
     }
 }
 
@@ -168,7 +166,7 @@ fn explore() -> Found {
                     return found;
                 }
                 let sorted: BTreeSet<_> = now.network.iter().collect();
-                if !known.insert(digest(&(&now.states, &sorted, now.is_lossless()))) {
+                if !known.insert(digest(&(&now.states, &sorted, now.has_lost))) {
                     continue;
                 }
                 found.unique += 1;
@@ -183,6 +181,7 @@ fn explore() -> Found {
                         display::node(dst)
                     );
                     let mut lost = next.clone();
+                    lost.has_lost = true;
                     lost.path.push(format!("{told} is lost"));
                     next.path.push(format!("{told} arrives"));
                     next.take(&replica, dst.into(), Input::Deliver { src, msg }, compares);

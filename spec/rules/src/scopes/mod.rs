@@ -6,7 +6,7 @@
 //! - [`referee`] connects the rules ([`crate::properties`]) with the engine, and [`run`] runs a
 //!   scope.
 //! - [`identity`] has the scopes of founding, admission and fencing.
-//! - [`level_2`] has those of transactions, watches, leases and permissions. Both are [`coarse`].
+//! - [`level_2`] has those of the store on replicas. Both are [`coarse`].
 //! - [`standalone`] has the scopes that are not systems of replicas.
 
 pub mod anywhere;
@@ -20,7 +20,6 @@ pub mod explanation;
 pub mod identity;
 mod identity_cases;
 pub mod laws;
-pub mod level_2;
 pub mod machine;
 mod membership;
 mod network;
@@ -32,13 +31,15 @@ pub mod run;
 #[doc(hidden)]
 pub mod shortest;
 pub mod standalone;
-#[doc(hidden)]
-pub mod store;
 pub mod story;
 pub mod witness;
 
 #[allow(deprecated, reason = "programs of the first release use them")]
 pub use crate::released_names::scopes::{alone, words};
+#[doc(inline)]
+pub use crate::store::replicated as level_2;
+#[doc(hidden)]
+pub use crate::store::standalone as store;
 pub use catalogue::any_machine::scopes as for_machine;
 pub use network::{Losses, arrives_once};
 

@@ -23,12 +23,12 @@ pub(super) const ONE_CLUSTER_SERVES: &str = "one-cluster-serves";
 pub(super) const HEALTHY_NOT_FENCED: &str = "healthy-is-not-fenced";
 pub(super) const REMOVED_IS_NOBODY: &str = "removed-is-nobody";
 /// The properties that are judged in every step.
-pub(in crate::scopes) const SAFETY: [&str; 5] =
+pub(crate) const SAFETY: [&str; 5] =
     [NO_WRITE_LOST, LOST_VOTER_STAYS_OUT, ONE_CLUSTER_SERVES, HEALTHY_NOT_FENCED, REMOVED_IS_NOBODY];
 
 pub(super) const WRITE_ANSWERED: &str = "sometimes a write is answered";
 pub(super) const NEW_STORE_FENCED: &str = "sometimes a new store is fenced";
-pub(in crate::scopes) const NEW_STORE_VOTES: &str = "sometimes the successor of a lost store votes";
+pub(crate) const NEW_STORE_VOTES: &str = "sometimes the successor of a lost store votes";
 pub(super) const SECOND_CLUSTER_FENCED: &str = "sometimes a node of a second cluster is fenced";
 pub(super) const COPY_FENCED: &str = "sometimes a copy is fenced";
 pub(super) const OLD_STORE_FENCED: &str = "sometimes a store that was replaced is fenced";
@@ -53,7 +53,7 @@ pub struct Findings {
 }
 
 impl Findings {
-    pub(in crate::scopes) fn require(&mut self, property: &'static str, holds: bool, why: impl FnOnce() -> String) {
+    pub(crate) fn require(&mut self, property: &'static str, holds: bool, why: impl FnOnce() -> String) {
         self.seen.insert(property);
         if !holds {
             self.violated.entry(property).or_insert_with(why);

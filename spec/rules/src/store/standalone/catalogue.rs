@@ -22,7 +22,7 @@ const fn scope(name: &'static str, description: &'static str, bounds: &'static s
 }
 
 /// The scopes.
-pub(in super::super) const SCOPES: [Alone; 15] = [
+pub(crate) const SCOPES: [Alone; 15] = [
     scope(
         "store-ranges",
         "Ranges filter, sort, limit and count as those of a naive store do.",

@@ -20,7 +20,7 @@ macro_rules! same {
     ($found:expr, $wanted:expr, $($what:tt)+) => {
         match (&$found, &$wanted) {
             (found, wanted) if found == wanted => {}
-            (found, wanted) => return Err($crate::scopes::store::differs(format_args!($($what)+), found, wanted)),
+            (found, wanted) => return Err($crate::store::standalone::differs(format_args!($($what)+), found, wanted)),
         }
     };
 }
@@ -37,11 +37,11 @@ mod snapshot;
 mod timers;
 mod waiting;
 
-pub(super) use catalogue::SCOPES;
+pub(crate) use catalogue::SCOPES;
 pub use pair::{Pair, Questions};
 pub use random::seeded_runs;
 
-use super::standalone::scope::{Found, time_is_up};
+use crate::scopes::standalone::scope::{Found, time_is_up};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{Command, LEVEL, Mvcc};
 use rustc_hash::FxHashSet;

@@ -4,7 +4,7 @@
 //! The steps are coarse. In one [`Action`] a group of hosts exchanges messages in order, until
 //! nothing is left to do. Messages to other hosts are lost. A request that finds no quorum stays at
 //! its host, so it overlaps with later ones and can be applied much later. The scopes of
-//! [`super::catalogue`] check the orders of single messages, with the store of level 1.
+//! [`crate::scopes::catalogue`] check the orders of single messages, with the store of level 1.
 //!
 //! The judge takes the order of the decided proposals as the serial order, and applies them to a
 //! naive store. Every answer, event and applied state must agree with that store.
@@ -34,4 +34,4 @@ pub use catalogue::{find, scopes};
 pub use world::{Seat, World};
 
 /// A scope of the store of feature level 2.
-pub type Level2Scope = super::coarse::CoarseScope<World>;
+pub type Level2Scope = crate::scopes::coarse::CoarseScope<World>;

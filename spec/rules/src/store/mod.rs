@@ -1,0 +1,19 @@
+//! The scopes and properties of the store, `paxos_model::mvcc`.
+//!
+//! - [`standalone`] compares the store with a reference model, without replicas.
+//! - [`replicated`] runs it on real replicas.
+//!
+//! No other file of this crate uses the store, and a test says so. Therefore a change of the store
+//! or of this folder leaves the results of all other scopes valid.
+
+pub mod replicated;
+pub mod standalone;
+mod words;
+
+crate::recorded::recorded!(paxos_model::mvcc::Mvcc);
+
+/// The names of all scopes that run the store.
+pub fn scope_names() -> Vec<&'static str> {
+    let standalone = standalone::SCOPES.iter().map(|scope| scope.name);
+    replicated::scopes().iter().map(|scope| scope.name).chain(standalone).collect()
+}
