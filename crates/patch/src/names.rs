@@ -12,7 +12,9 @@ pub(super) const FILES: [(&str, &str); 4] = [
 
 /// What moved from the one crate of the model into its two crates: the old path and the present
 /// one. The first entry that fits a file counts.
-const MOVES: [(&str, &str); 3] = [
+const MOVES: [(&str, &str); 5] = [
+    ("model/src/identity/calling.rs", "model/consensus/src/identity/dialing.rs"),
+    ("model/src/identity/greeting.rs", "model/consensus/src/identity/handshake.rs"),
     ("model/src/mvcc/mod.rs", "model/store/src/lib.rs"),
     ("model/src/mvcc/", "model/store/src/"),
     ("model/src/", "model/consensus/src/"),

@@ -1,6 +1,6 @@
-//! With which peers a node talks.
+//! Decides which peers a node accepts.
 //!
-//! A node pins a member's store at first contact, or when the log registers it. Only a later
+//! A node pins a member's disk ID at first contact, or when the log registers it. Only a later
 //! registration or the operator changes a pin: see `replacement.rs`.
 
 use super::{Contact, Greeting, History, Identity, Known, Runs, Standing, StoreNumber, Testimony, View};
@@ -8,26 +8,26 @@ use crate::replica::ballot::Slot;
 use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
 
-/// The store under a peer's number, and on what grounds.
+/// The disk that a node has pinned for a peer, and how the node learned of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Holder {
-    /// It was the first to come.
+    /// The first disk that connected under that node number.
     Met(StoreNumber),
-    /// The log has it in the settings of this slot.
+    /// The log registers the disk, in the settings of this slot.
     Registered(StoreNumber, Slot),
-    /// It was admitted in place of a lost store, and the log does not have it.
+    /// The disk was admitted in place of a lost one, and the log does not register it.
     Admitted(StoreNumber),
-    /// The same, with this run and without a quorum.
+    /// Like `Admitted`, but the operator forced it without a quorum, for this run of the disk.
     Forced(StoreNumber, Option<u64>),
-    /// The operator has declared the store lost. Its successor is admitted once that is safe.
+    /// The operator has declared the disk lost. Its successor is admitted once that is safe.
     Expected,
-    /// The operator has declared the store lost. Its successor is admitted at once.
+    /// The operator has declared the disk lost. Its successor is admitted at once.
     Any,
 }
 
 impl Holder {
-    /// The store, unless a new one is awaited.
+    /// The disk ID; `None` while the node waits for a replacement disk.
     pub fn store(self) -> Option<StoreNumber> {
         match self {
             Holder::Met(store) | Holder::Registered(store, _) | Holder::Admitted(store) | Holder::Forced(store, _) => {
@@ -37,70 +37,72 @@ impl Holder {
         }
     }
 
-    /// The slot of the settings that have the store; 0 if the log does not.
+    /// The slot of the settings that register the disk; 0 if it is not registered.
     pub(super) fn registered(self) -> Slot {
         if let Holder::Registered(_, slot) = self { slot } else { 0 }
     }
 }
 
-/// What a node knows of one peer's store.
+/// What a node knows of one peer's disk.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Pin {
-    /// The store.
+    /// The pinned disk.
     pub holder: Holder,
-    /// The votes of the store before it count below this slot.
+    /// The disk that this one replaced may have voted in slots below this one.
     pub floor: Slot,
-    /// The store that the operator has declared lost, until the log has its successor.
+    /// The disk that the operator has declared lost. Cleared when the log registers its successor.
     pub lost: Option<Holder>,
-    /// The runs with which the store was last admitted.
+    /// The runs with which the disk was last admitted.
     pub runs: Runs,
-    /// When the store says that it was created; 0 if it has not said.
+    /// The disk's creation time, as the peer reported it; 0 if unknown.
     pub created: u64,
 }
 
 impl Pin {
-    /// A pin of which nothing more is known.
+    /// Pins `holder`, with no floor and no known runs.
     pub fn new(holder: Holder) -> Pin {
         Pin { holder, floor: 0, lost: None, runs: Runs::default(), created: 0 }
     }
 }
 
-/// Why a node does not talk with a peer.
+/// Why a node refuses a connection with a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Refusal {
     /// The peer belongs to another cluster.
     OtherCluster,
-    /// Its number is that of no peer.
+    /// No peer has its node number.
     Stranger,
     /// It was removed.
     Removed,
-    /// Its number belongs to another store.
+    /// Its number belongs to another disk.
     OtherStore,
-    /// It has the awaited new store, which is not safe to admit yet.
+    /// It has a replacement disk, which is not safe to admit yet.
     NotAdmittedYet,
-    /// It runs on a copy of the store: the original has run since, or runs now.
+    /// It runs on a copy of the disk: the original has run since, or runs now.
     Copy,
-    /// A copy of its store has taken its place while it ran.
+    /// A copy of its disk has taken its place while it ran.
     Displaced,
     /// The peer is fenced, or awaits admission.
     PeerExcluded,
     /// This node is fenced, awaits admission, or is refused by the peer.
     Excluded,
-    /// This node has a new store, and the peer has not stored all that the lost one voted on.
+    /// This node has a replacement disk, and the peer lacks slots in which the lost disk may have
+    /// voted.
     BelowFloor,
 }
 
 impl Identity {
-    /// Takes the greeting of a peer that calls, and returns whether to talk with it.
+    /// Handles the handshake of a peer that has dialed this node, and returns whether to accept the
+    /// connection.
     pub fn meet(&mut self, peer: &Greeting, contact: Contact, view: &View) -> Result<(), Refusal> {
         self.heed(peer, contact, view);
         self.admit(peer, contact, view)
     }
 
-    /// Takes the answer of a peer that this node has called: its greeting, and whether it talks
-    /// with this node. Returns whether this node would talk with it.
+    /// Handles the reply of a peer that this node has dialed: its handshake message, and whether it
+    /// accepts this node. Returns whether this node accepts the peer.
     pub fn answered(
         &mut self,
         (peer, verdict): (&Greeting, Result<(), Refusal>),
@@ -111,14 +113,15 @@ impl Identity {
         self.meet(peer, contact, view)
     }
 
-    /// The run that `peer` would displace. The runtime asks whether it still answers, and says so
-    /// in [`Contact::rival_answers`].
+    /// If `peer` has the pinned disk but a new run, returns the earlier run. The runtime checks
+    /// whether that run still answers, which would prove a copy, and sets
+    /// [`Contact::rival_answers`].
     pub fn rival_of(&self, peer: &Greeting) -> Option<u64> {
         let pin = self.record.pins.get(&peer.node).filter(|pin| pin.holder.store() == Some(peer.store))?;
         pin.runs.latest().filter(|run| peer.testimony.as_ref().is_some_and(|told| told.runs.latest() != Some(*run)))
     }
 
-    /// Whether to talk with `peer`. Pins its store at first contact.
+    /// Whether to accept `peer`. Pins its disk at first contact.
     pub fn admit(&mut self, peer: &Greeting, contact: Contact, view: &View) -> Result<(), Refusal> {
         if self.is_foreign(peer, view) {
             return Err(Refusal::OtherCluster);
@@ -138,7 +141,7 @@ impl Identity {
             pin.check(peer, contact, view)?;
         }
         self.check_own_side(peer)?;
-        // A number that the log has not given out yet may still go to another store.
+        // Pin only members: the log may yet assign an unknown number to another disk.
         if standing == Standing::Member {
             self.record.pins.entry(peer.node).or_insert_with(|| Pin::new(Holder::Met(peer.store)));
         }
@@ -149,7 +152,7 @@ impl Identity {
         Ok(())
     }
 
-    /// Whether `peer` comes in place of a lost store, with a log that may be another cluster's.
+    /// Whether `peer` comes in place of a lost disk, with a log that may be another cluster's.
     fn has_other_log(&self, peer: &Greeting) -> bool {
         let is_awaited =
             |pin: &Pin| pin.holder.store().is_none() && pin.lost.and_then(Holder::store) != Some(peer.store);
@@ -160,7 +163,7 @@ impl Identity {
             && !self.is_of_same_cluster(peer)
     }
 
-    /// The reasons that do not depend on the pin.
+    /// Refuses if either node is excluded, or if the peer is below this node's floor.
     fn check_own_side(&self, peer: &Greeting) -> Result<(), Refusal> {
         let told = peer.testimony.as_ref();
         let refuses = |told: &Testimony| match told.of_receiver {
@@ -168,7 +171,8 @@ impl Identity {
             Known::Pinned { holder, .. } => holder.store() != Some(self.record.store),
             Known::Removed => true,
         };
-        // The operator has admitted the peer although no quorum is left. It can catch up only here.
+        // A forced peer is below the floor, too, but no other node is left from which it could
+        // catch up.
         let is_forced = self.record.pins.get(&peer.node).is_some_and(|pin| matches!(pin.holder, Holder::Forced(..)));
         if self.is_excluded() || told.is_some_and(refuses) {
             Err(Refusal::Excluded)
@@ -195,7 +199,7 @@ impl Identity {
         }
     }
 
-    /// The log has `store` under the number `node` in the settings of `slot`.
+    /// Updates the pin of `node`: the settings of `slot` register the disk `store` for it.
     pub(super) fn follow_registration(&mut self, node: Id, store: StoreNumber, slot: Slot) {
         let registered = Holder::Registered(store, slot);
         let pin = self.record.pins.entry(node).or_insert_with(|| Pin::new(registered));
@@ -207,8 +211,8 @@ impl Identity {
         }
         let is_later = match (pin.holder, pin.lost) {
             (Holder::Met(_) | Holder::Registered(..), _) => slot > pin.holder.registered(),
-            // The operator outranks the log, which has the lost store until its successor
-            // registers.
+            // The log names the lost disk until its successor registers. That must not undo the
+            // operator's declaration of the loss.
             (_, Some(lost)) => lost.store() != Some(store) && slot > lost.registered(),
             (_, None) => {
                 pin.lost = Some(registered);
@@ -220,8 +224,8 @@ impl Identity {
         }
     }
 
-    /// Whether a file that lists `nodes` nodes may be used beside a log that names the members.
-    /// Nodes of which this one has never met a majority would found a second cluster from it.
+    /// Whether this node has pinned at least half of the `nodes` nodes of a configuration file,
+    /// counting itself. Otherwise the unknown ones could bootstrap a second cluster from that file.
     pub fn has_met_majority_of(&self, nodes: usize) -> bool {
         let is_known = |node: &Id| *node == self.node || self.record.pins.contains_key(node);
         2 * (0..nodes).map(Id::from).filter(is_known).count() >= nodes
@@ -229,7 +233,7 @@ impl Identity {
 }
 
 impl Pin {
-    /// Whether `peer` has the pinned store, and not a copy of it.
+    /// Whether `peer` has the pinned disk, and not a copy of it.
     fn check(&self, peer: &Greeting, contact: Contact, view: &View) -> Result<(), Refusal> {
         let is_pinned = self.holder.store().or(self.lost.and_then(Holder::store)) == Some(peer.store);
         if is_pinned && let Some(told) = &peer.testimony {
@@ -244,7 +248,7 @@ impl Pin {
         match self.holder.store() {
             None => Err(Refusal::NotAdmittedYet),
             Some(store) if store != peer.store => Err(Refusal::OtherStore),
-            // A node of an earlier release does not keep its own floor.
+            // A node of an earlier release knows no floors, so this node enforces the floor for it.
             Some(_) if peer.testimony.is_none() && view.applied < self.floor => Err(Refusal::NotAdmittedYet),
             Some(_) => Ok(()),
         }

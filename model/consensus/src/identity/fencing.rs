@@ -1,14 +1,16 @@
-//! When a node stops voting and serving, and when it may go on.
+//! Decides when a node stops voting and serving, and when it may go on.
 //!
-//! Fencing is one-way. Evidence comes only from a *witness*: a peer that has voted or decided, and
-//! is not fenced itself. What the evidence can do depends on the store that it is about:
+//! Fencing is one-way: an empty, copied or lagging node cannot stop a healthy one. Evidence counts
+//! only from a *witness*: a peer that has voted or decided, and is not fenced itself.
 //!
-//! - A blank store that took an empty directory for a first start yields to any evidence.
-//! - Within a cluster, only a later registration of another store counts. So a lagging node cannot
-//!   fence the successor of the store that it knows.
-//! - Another cluster fences only a store that was founded implicitly, at the address of the node
-//!   whose number it has. If each cluster has such evidence against the other, the younger yields.
-//! - At level 0 clusters have no ID. There such a store yields to an older store of its number.
+//! - Any evidence fences an empty disk that the operator has not initialized.
+//! - Within a cluster, only a later registration of another disk counts. So a lagging node cannot
+//!   fence the successor of the disk that it knows.
+//! - Another cluster fences only a disk that bootstrapped implicitly, and only if the witness has
+//!   the same address for that node number. If each cluster has such evidence against the other,
+//!   the younger one is fenced.
+//! - At level 0 clusters have no ID. There, an implicitly bootstrapped disk is fenced by evidence of
+//!   an older disk with its node number.
 
 use super::{Contact, Greeting, History, Holder, Identity, Known, Origin, Refusal, StoreNumber, Testimony, View};
 use crate::replica::ballot::Slot;
@@ -19,19 +21,20 @@ use stateright::actor::Id;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Fence {
-    /// Its number belongs to another store. The fence ends if a peer admits this one in its place.
+    /// Its node number belongs to another disk. The fence ends if a peer admits this disk as the
+    /// replacement.
     OtherStore {
-        /// The node that said so; this node itself if its own log did.
+        /// The node that gave the evidence; this node itself if the evidence is in its own log.
         witness: Id,
-        /// The other store, and on what grounds; `None` if the witness did not say.
+        /// The witness's pin of the other disk; `None` if the witness did not send it.
         holder: Option<Holder>,
     },
-    /// It belongs to a cluster that was founded in the place of another.
+    /// It belongs to a cluster that was bootstrapped in the place of another.
     SecondCluster {
         /// A node of the other cluster.
         witness: Id,
     },
-    /// It runs on a copy of its store.
+    /// It runs on a copy of its disk.
     Copy {
         /// The node that has met the original.
         witness: Id,
@@ -46,7 +49,7 @@ impl Identity {
         self.record.fence.is_some() || self.record.origin == Origin::Awaiting
     }
 
-    /// Whether this store is empty, and nobody has said that it should be.
+    /// Whether this disk is empty, and the operator has not initialized it for a new cluster.
     fn may_be_lost_disk(&self, view: &View) -> bool {
         view.history == History::Blank && matches!(self.record.origin, Origin::Implicit | Origin::Awaiting)
     }
@@ -55,17 +58,17 @@ impl Identity {
         self.record.cluster.is_some() && self.record.cluster == peer.cluster
     }
 
-    /// Whether the log has given this node's number to another store after this one. `slot` is that
-    /// of the settings which have the other store.
+    /// Whether another disk that was registered for this node's number in `slot` is newer than this
+    /// disk.
     fn is_superseded_at(&self, slot: Slot) -> bool {
         let record = &self.record;
         let is_about_to_register = record.registered == 0 && (record.is_replacement || record.is_admitted_by_release);
         slot > record.registered && !is_about_to_register
     }
 
-    /// Takes the greeting of a caller that cannot prove its number: its certificate names a host
-    /// that this node does not know. An empty store knows no host of a member that has joined, so
-    /// it yields to such evidence, instead of founding. The caller can do nothing else.
+    /// Handles the handshake of a peer that cannot prove its node number, because its certificate
+    /// names a host that this node does not know. An empty disk knows no member that joined later,
+    /// so it accepts such evidence and does not bootstrap. The handshake has no other effect.
     pub fn overhear(&mut self, peer: &Greeting, view: &View) {
         if self.may_be_lost_disk(view) && !self.is_excluded() {
             let mut heard = self.clone();
@@ -74,13 +77,15 @@ impl Identity {
         }
     }
 
-    /// Takes what `peer` says of this node's number.
+    /// Acts on what `peer` knows about this node's number: fences this node, or admits it.
     pub(super) fn heed(&mut self, peer: &Greeting, contact: Contact, view: &View) {
         let Some(told) = peer.testimony.as_ref().filter(|told| !told.is_excluded) else { return };
         match told.of_receiver {
-            // A blank peer may have lost its disk, too. Both would then found a second cluster.
+            // An empty peer must not lift a fence: it may have lost its disk, too, and the two
+            // would bootstrap a second cluster.
             _ if told.history == History::Blank && self.record.fence.is_some() => {}
-            // The floor counts even if a crash has taken all that the peer had applied.
+            // The pin's floor counts even if the peer looks empty, having lost its applied state in
+            // a crash.
             Known::Pinned { holder, floor } if holder.store() == Some(self.record.store) => {
                 if !self.is_foreign(peer, view) {
                     self.take_admission((peer, told), holder, floor, view);
@@ -92,9 +97,10 @@ impl Identity {
                 self.record.fence = Some(Fence::Removed);
             }
             Known::Removed => {
-                // The witness may have forgotten the address. Then this node must have called it.
+                // The witness may have forgotten the removed node's address. Then it is enough that
+                // this node has the witness's address.
                 let is_in_its_place = told.is_at_its_address || contact.is_at_its_address;
-                // Addresses are used again, so only a cluster that was there first counts.
+                // Addresses get reused, so only an older cluster can fence this one.
                 let was_first = told.created < self.record.created;
                 if is_in_its_place && was_first && self.yields_to((peer, told), contact) && self.is_foreign(peer, view)
                 {
@@ -108,7 +114,7 @@ impl Identity {
         }
     }
 
-    /// Whether the evidence of another cluster counts against this store.
+    /// Whether the evidence of another cluster counts against this disk.
     fn yields_to(&self, (peer, told): (&Greeting, &Testimony), contact: Contact) -> bool {
         let record = &self.record;
         let has_counter_evidence = contact.is_at_its_address
@@ -117,7 +123,8 @@ impl Identity {
         record.origin == Origin::Implicit && !(has_counter_evidence && is_older)
     }
 
-    /// What follows if a witness has `holder` under this node's number.
+    /// The fence, if any, that follows when a witness has pinned another disk for this node's
+    /// number.
     fn fence_by(
         &self,
         (peer, told): (&Greeting, &Testimony),
@@ -139,19 +146,20 @@ impl Identity {
         if self.is_foreign(peer, view) {
             return Some(Fence::SecondCluster { witness });
         }
-        // The witness may belong to this cluster. Its log counts, and so does an older store: at
-        // level 0 nothing else tells two clusters apart.
+        // The witness may belong to this cluster. Yield to a disk that its log registers, or to an
+        // older disk: at level 0 nothing else tells two clusters apart.
         let knows_a_store = holder.store().is_some() || told.pinned_created > 0;
         let is_younger = knows_a_store && told.pinned_created < record.created;
         (holder.registered() > 0 || is_younger && !record.is_admitted_by_release).then_some(other_store)
     }
 
-    /// Takes the verdict of a peer that this node has called. [`Identity::answered`] does so, too;
-    /// but a node of an earlier release refuses without a greeting.
+    /// Takes the verdict of a peer that this node has dialed. [`Identity::answered`] does so, too;
+    /// but a node of an earlier release refuses without a handshake message.
     pub fn heed_verdict(&mut self, peer: &Greeting, verdict: Result<(), Refusal>, view: &View) {
         let witness = peer.node;
         if peer.testimony.is_some() {
-            // A copy knows other copies' runs, and takes the originals for copies.
+            // In a copied cluster every node takes the originals for copies. So trust this verdict
+            // only from a peer that this node would admit.
             let is_credible =
                 || matches!(self.clone().admit(peer, Contact::default(), view), Ok(()) | Err(Refusal::BelowFloor));
             if verdict == Err(Refusal::Copy) && is_credible() {
@@ -168,7 +176,8 @@ impl Identity {
             Ok(()) if view.history == History::Blank && self.record.fence.is_none_or(|fence| fence == of_release) => {
                 self.record.is_admitted_by_release = true;
                 self.record.begins_at_level_1 = false;
-                // A node that never refused this store may just not have known the lost one.
+                // Only a peer that first refused this disk has admitted it as a replacement.
+                // Another may never have seen the lost disk.
                 if self.record.fence.take().is_some() {
                     self.record.origin = Origin::Existing;
                 }
@@ -177,7 +186,8 @@ impl Identity {
         }
     }
 
-    /// This node's own log has `store` under its number in the settings of `slot`.
+    /// The settings of `slot` register the disk `store` for this node. Fences the node if that is a
+    /// newer disk.
     pub(super) fn follow_own_registration(&mut self, store: StoreNumber, slot: Slot) {
         if store == self.record.store {
             if self.record.registered == 0 {
@@ -189,9 +199,10 @@ impl Identity {
         }
     }
 
-    /// Whether this node may register its store and addresses, based on the settings of `view`.
+    /// Whether this node may register its disk and addresses, based on the settings of `view`.
     pub fn may_register(&self, view: &View) -> bool {
-        // The log has no other store, or the one that this store replaces without a quorum.
+        // Either the log registers no other disk, or this disk is the forced replacement of that
+        // one.
         let is_free = view.registered_store(self.node).is_none_or(|store| store == self.record.store);
         !self.is_excluded() && (is_free || !self.is_superseded_at(Slot::MAX))
     }

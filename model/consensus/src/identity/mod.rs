@@ -1,50 +1,75 @@
-//! Who may take part in a cluster: founding, admission and fencing.
+//! Decides which nodes may take part in a cluster: bootstrap, admission and fencing.
 //!
-//! Paxos is safe only if a voter remembers its promises and votes. So a node is its number *and*
-//! its store. [`Identity`] stands in front of the replica, and decides with which peers the node
-//! talks and whether it votes and serves. Like the replica it is pure: the runtime supplies the
-//! facts, and carries out the results.
+//! Paxos is safe only if a voter remembers its promises and votes. A node that restarts with an
+//! empty data directory, or with an old copy of one, has forgotten some. It must not vote as if it
+//! were the same member. [`Identity`] stands in front of the replica and enforces that. Like the
+//! replica it is pure: the runtime supplies the facts, and carries out the results.
 //!
-//! - `opening.rs`: a store without a record gets one, with its [`Origin`].
-//! - `participation.rs`: a new store listens for evidence before it founds a cluster, or never
-//!   founds one.
-//! - `admission.rs`: a node *pins* the store of each peer, and refuses any other store under that
-//!   number.
-//! - `fencing.rs`: a node that learns that it holds another store's number is *fenced*. It stops
-//!   voting and serving.
-//! - `replacement.rs`: a new store takes the place of a lost one only above a *floor* in the log.
-//! - `runs.rs`: each start of a store is a *run*. A copy lacks the later runs of the original.
-//! - `calling.rs`: copies that were all given new addresses do not call the old ones.
+//! # If you know etcd
+//!
+//! etcd sends a cluster ID and a member ID with its peer traffic, and rejects another cluster or a
+//! removed member. With static bootstrap it computes both IDs from its flags. So a member that is
+//! wiped and started with the same flags gets the same IDs again, and they don't reveal the loss.
+//!
+//! Here a member has two IDs: its node number, and a random *disk ID*. "Disk" means the data
+//! directory. A wiped node keeps its number but gets a new disk ID, so its peers notice. Released
+//! names call a disk a `store`.
+//!
+//! | in etcd | here | in the code |
+//! |---|---|---|
+//! | cluster ID | the same, decided in the log from feature level 1 on | [`Record::cluster`] |
+//! | member ID | node number and disk ID | [`Id`], [`StoreNumber`] |
+//! | IDs in peer requests | a handshake on each connection | [`Greeting`], [`Testimony`] |
+//! | `--initial-cluster-state new` | a first start, or `node init` | [`Origin`] |
+//! | "cluster ID mismatch" | the connection is refused | [`Refusal`] |
+//! | a removed member stops | the node is *fenced*: it stops voting and serving | [`Fence`] |
+//! | `member remove`, `member add` | the same, or `node replace`, which keeps the number | [`Step`] |
+//!
+//! # An example
+//!
+//! 1. Nodes 0, 1 and 2 bootstrap a cluster. Each *pins* the disk IDs of the others: it saves them,
+//!    and refuses any other disk under those numbers (`admission.rs`). From feature level 1 on, the
+//!    log also *registers* each member's disk ID.
+//! 2. Node 2 loses its disk, and restarts with a new disk ID. That looks like a first start
+//!    (`opening.rs`), so the node listens for a while before it bootstraps (`participation.rs`).
+//! 3. Node 0 dials node 2. Its handshake says which disk it has pinned for that number
+//!    (`handshake.rs`). Node 2 sees that this is another disk, and fences itself (`fencing.rs`).
+//! 4. The operator declares the old disk lost. The cluster admits the new one, with a *floor*: a
+//!    slot from which the lost disk's votes cannot matter (`replacement.rs`).
+//!
+//! A copy of a disk has the same disk ID as the original. So each start also gets a random number,
+//! a *run*, and peers refuse a disk that lacks the last run they saw (`runs.rs`). If a whole cluster
+//! is copied to new addresses, it does not dial the original (`dialing.rs`).
 //!
 //! # What the runtime does
 //!
-//! 1. At each start it calls [`Record::adopt`], [`Identity::start`] and [`Calling::start`]. It
-//!    calls an address that only the log has if [`Calling::calls`] says so.
-//! 2. In a handshake the caller sends [`Identity::greet`]. The callee passes that to
-//!    [`Identity::meet`], and answers with the verdict and its own greeting. The caller passes both
+//! 1. At each start it calls [`Record::adopt`], [`Identity::start`] and [`Calling::start`]. It dials
+//!    an address that only the log has if [`Calling::calls`] says so.
+//! 2. In a handshake the dialer sends [`Identity::greet`]. The listener passes that to
+//!    [`Identity::meet`], and answers with the verdict and its own message. The dialer passes both
 //!    to [`Identity::answered`]. Messages flow only if neither side refuses.
 //! 3. When the replica's [`View`] changes, it calls [`Identity::observe`]. After any change it asks
 //!    [`Identity::admit`] again for each open connection.
 //! 4. It hands the replica only the inputs that [`Identity::participation`] takes.
-//! 5. It syncs a changed [`Record`] before it sends a greeting. It refuses a peer until that peer's
-//!    store and floor, and its own floor, are synced. For the sync of a peer's runs it waits 250 ms
-//!    at most, so that a full or hanging disk does not cut it off.
+//! 5. It syncs a changed [`Record`] before it sends a handshake. It refuses a peer until that peer's
+//!    disk ID and floor, and its own floor, are synced. For the sync of a peer's runs it waits
+//!    250 ms at most, so that a full or hanging disk does not cut it off.
 //!
 //! # What cannot be detected
 //!
-//! A *witness* is a node that has voted or decided, and has pinned the lost store.
+//! A *witness* is a node that has voted or decided, and has pinned the lost disk.
 //!
-//! - An empty store that may found by itself looks like a first start until it hears a witness.
-//! - An old copy looks like the original to a node that has met no later run. So does a copy that
+//! - An empty disk that may bootstrap by itself looks like a first start until it hears a witness.
+//! - An old copy looks like the original to a node that has seen no later run. So does a copy that
 //!   was taken while the node ran, unless the original answers. A node that crashes before it has
-//!   synced a peer's run has not met that run.
+//!   synced a peer's run has not seen that run.
 //!
 //! `spec/README.md` states the guarantees and their assumptions exactly.
 
 mod admission;
-mod calling;
+mod dialing;
 mod fencing;
-mod greeting;
+mod handshake;
 mod opening;
 mod participation;
 mod replacement;
@@ -52,9 +77,9 @@ mod runs;
 mod view;
 
 pub use admission::{Holder, Pin, Refusal};
-pub use calling::{ABANDONED_MAX, Abandoned, Addresses, Calling};
+pub use dialing::{ABANDONED_MAX, Abandoned, Addresses, Calling};
 pub use fencing::Fence;
-pub use greeting::{Contact, Greeting, Known, Testimony};
+pub use handshake::{Contact, Greeting, Known, Testimony};
 pub use opening::Opened;
 pub use participation::Participation;
 pub use replacement::{Step, is_pair};
@@ -66,60 +91,60 @@ use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 
-/// The random number that a store gets when it is created.
+/// A disk ID: the random number that a data directory gets when it is created.
 pub type StoreNumber = u128;
 
-/// How a store came to be part of its cluster.
+/// How a disk came to be part of its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Origin {
     /// The node found its directory empty, and took that for a first start.
     Implicit,
-    /// The operator made the store for a new cluster.
+    /// The operator made the disk for a new cluster.
     Explicit,
-    /// The node found its directory empty, and was told not to found. It takes no part until the
-    /// operator makes it explicit, or a peer admits it in place of a lost store.
+    /// The node found its directory empty, and was told not to bootstrap. It takes no part until
+    /// the operator makes it explicit, or a peer admits it in place of a lost disk.
     Awaiting,
-    /// The store joined a cluster that existed, or an earlier release made it.
+    /// The disk joined a cluster that existed, or an earlier release made it.
     Existing,
 }
 
-/// The part of an [`Identity`] that survives a crash. It is lost and copied with the store.
+/// The part of an [`Identity`] that survives a crash. It is lost and copied with the disk.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Record {
-    /// The store that this record belongs to.
+    /// The disk that this record belongs to.
     pub store: StoreNumber,
-    /// How the store came to be.
+    /// How the disk came to be.
     pub origin: Origin,
-    /// When the store was created, by any clock; 0 if an earlier release did that. It only decides
-    /// which of two stores yields where nothing else does.
+    /// When the disk was created, by any clock; 0 if an earlier release created it. It only breaks
+    /// ties between two disks.
     pub created: u64,
-    /// Whether the store's cluster began at feature level 1, if it began at all.
+    /// Whether the disk's cluster began at feature level 1, if it began at all.
     pub begins_at_level_1: bool,
-    /// The ID of the store's cluster, once that is known.
+    /// The ID of the disk's cluster, once that is known.
     pub cluster: Option<u64>,
-    /// The log had this store under its node's number in the settings of this slot; 0 if it is not
-    /// known to.
+    /// The slot of the settings that registered this disk; 0 if the node knows of none.
     pub registered: Slot,
-    /// Whether a peer has admitted the store in place of a lost one.
+    /// Whether a peer has admitted the disk in place of a lost one.
     pub is_replacement: bool,
-    /// Whether a node of an earlier release has admitted the store while it was blank. Such a node
+    /// Whether a node of an earlier release has admitted the disk while it was empty. Such a node
     /// does not say why.
     pub is_admitted_by_release: bool,
-    /// The lost store's votes count below this slot; 0 once this store has voted above it.
+    /// The disk that this one replaced may have voted in slots below this one. 0 once this disk has
+    /// voted at or above it.
     pub floor: Slot,
     /// Why the node must not vote or serve.
     pub fence: Option<Fence>,
-    /// The starts of the store.
+    /// The starts of the disk.
     pub runs: Runs,
-    /// What the node knows of the store of each peer.
+    /// What the node knows of the disk of each peer.
     pub pins: BTreeMap<Id, Pin>,
 }
 
 impl Record {
-    /// The record of a store that has never run. `is_marked` says whether the store has the
-    /// founder's mark: see [`crate::replica::founding`].
+    /// The record of a disk that has never run. `is_marked` says whether the disk has the bootstrap
+    /// marker: see [`crate::replica::founding`].
     pub fn new(store: StoreNumber, origin: Origin, is_marked: bool, created: u64) -> Record {
         Record {
             store,
@@ -137,9 +162,9 @@ impl Record {
         }
     }
 
-    /// The operator declares that the store belongs to a new cluster. Returns false, and changes
-    /// nothing, if a peer has said that its number belongs to another store. `force` overrules the
-    /// evidence of another cluster, but never that of the store's own.
+    /// The operator declares that the disk belongs to a new cluster. Returns false, and changes
+    /// nothing, if a peer has said that its number belongs to another disk. `force` overrules the
+    /// evidence of another cluster, but never that of the disk's own.
     pub fn init(&mut self, force: bool) -> bool {
         let is_overruled = match self.fence {
             None => true,
@@ -156,7 +181,7 @@ impl Record {
         is_overruled
     }
 
-    /// Keeps a store that has not voted yet from founding a cluster by itself.
+    /// Keeps a disk that has not voted yet from bootstrapping a cluster by itself.
     pub fn require_init(&mut self, history: History) {
         if self.origin == Origin::Implicit && history == History::Blank {
             self.origin = Origin::Awaiting;
@@ -164,12 +189,12 @@ impl Record {
     }
 }
 
-/// A node's knowledge of its own store, and of those of its peers.
+/// A node's knowledge of its own disk, and of those of its peers.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Identity {
     node: Id,
     record: Record,
-    /// Whether this run has lasted longer than members take to call a lost node's address.
+    /// Whether this run has lasted longer than members take to dial a lost node's address.
     has_listened: bool,
 }
 

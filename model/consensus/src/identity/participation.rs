@@ -1,8 +1,9 @@
-//! Which inputs reach the replica.
+//! Decides which inputs reach the replica.
 //!
-//! An empty store cannot tell a first start from a lost disk. Members keep calling the address of a
-//! lost node, so a store that would found implicitly first listens for longer than they take. That
-//! wait is best effort. A store that was told not to found needs none: see [`Origin::Awaiting`].
+//! An empty disk cannot tell a first start from a loss. Members keep dialing a lost node's address,
+//! so a node that would bootstrap implicitly first waits for longer than their dialing interval.
+//! That wait is best effort. A node that was told not to bootstrap needs none: see
+//! [`Origin::Awaiting`].
 
 use super::{History, Identity, Origin, View};
 use crate::machine::Value;
@@ -14,7 +15,7 @@ use crate::replica::message::Message;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Participation {
-    /// In everything.
+    /// It votes, serves and may lead.
     #[default]
     Full,
     /// It does not try to lead before it has applied every slot below this one. It might be a
@@ -52,7 +53,7 @@ impl Participation {
 }
 
 impl Identity {
-    /// This run has lasted longer than members take to call a lost node's address.
+    /// Call this once the node has run for longer than members take to dial a lost node's address.
     pub fn listened(&mut self) {
         self.has_listened = true;
     }

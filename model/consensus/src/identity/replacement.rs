@@ -1,20 +1,19 @@
-//! How a new store takes the number of a lost one, after the operator has declared the loss.
+//! Admits a new disk under the node number of a lost one, after the operator has declared the loss.
 //!
-//! The lost store may have voted and promised. Its successor therefore gets a *floor*: a slot from
-//! which none of that counts. Until the successor has voted above its floor, it talks only with
-//! peers that have stored every slot below it. So every quorum with the successor has such a peer.
+//! The lost disk may have voted and promised. Its successor therefore gets a *floor*: a slot from
+//! which none of that counts. Until the successor has voted above its floor, it accepts only peers
+//! that have stored every slot below it. So every quorum with the successor has such a peer.
 //!
 //! - **From feature level 1 on** the node is demoted to a learner. Once that change is complete,
-//!   the new store is registered, and promoted when it has caught up. The floor is the slot of the
+//!   the new disk is registered, and promoted when it has caught up. The floor is the slot of the
 //!   registration. A candidate that learns of these changes begins a new ballot, and so drops the
-//!   lost store's promise.
-//! - **At level 0** a peer admits the new store once it has applied a slot that was proposed after
-//!   the new store appeared. The quorum for that slot has promised the leader's ballot, in the
-//!   place of the lost store. With more than three nodes, every other node must have restarted
-//!   since the loss: a candidate may hold the lost store's promise. And the lost store must stay
-//!   away.
-//! - **Without a quorum** the operator outranks the log. That is safe in a cluster of two, whose
-//!   other node is part of every quorum. Anywhere else it may lose answered writes.
+//!   lost disk's promise.
+//! - **At level 0** a peer admits the new disk once it has applied a slot that was proposed after
+//!   the new disk appeared. A quorum without the lost disk has then promised the leader's ballot.
+//!   With more than three nodes, every other node must have restarted since the loss, because a
+//!   candidate may hold the lost disk's promise. The lost disk must never return.
+//! - **Without a quorum** the operator's word overrides the log. That is safe in a cluster of two,
+//!   whose other node is part of every quorum. Anywhere else it may lose answered writes.
 
 use super::{Fence, Greeting, History, Holder, Identity, Origin, Pin, Record, StoreNumber, Testimony, View};
 use crate::machine::{StateMachine, Value};
@@ -26,13 +25,13 @@ use crate::replica::settings::Settings;
 use crate::replica::{Replica, State};
 use stateright::actor::Id;
 
-/// What a node does next for a new store that waits to be admitted.
+/// What a node does next for a new disk that waits to be admitted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Step<C: Value> {
     /// Nothing, until the replica has applied more.
     Wait,
-    /// It makes any write.
+    /// It proposes any write, so that a further slot is decided.
     Save,
     /// It submits this act.
     Submit(Act<C>),
@@ -40,11 +39,11 @@ pub enum Step<C: Value> {
     Done,
 }
 
-/// Whether no value can be chosen without the vote of node `id`, as long as `peer` has lost its
-/// store. `state` is that of the stopped node, started from its store.
+/// Whether `id` and `peer` are the only voters, so that no value was chosen without the vote of
+/// `id`. `state` is that of node `id`, loaded from its disk while it is stopped.
 pub fn is_pair<S: StateMachine>(replica: &Replica<S>, state: &State<S>, id: Id, peer: Id) -> bool {
     let has_just_both = |configuration: &Configuration| configuration.voters().eq([id.min(peer), id.max(peer)]);
-    // A change that this node has only voted for may let others choose a value with the lost store.
+    // A change that this node has only voted for may let others choose a value with the lost disk.
     let changes_members = |operation: &Operation<S::Command>| {
         matches!(operation, Operation::InSession { act: Act::ChangeMembers { .. }, .. })
     };
@@ -55,13 +54,13 @@ pub fn is_pair<S: StateMachine>(replica: &Replica<S>, state: &State<S>, id: Id, 
 }
 
 impl Record {
-    /// Whether the store holds all that was ever stored under its number. `stored` is its first
-    /// undecided slot. Only such a store can stand for a cluster of two: see [`is_pair`].
+    /// Whether this disk holds everything that its node number ever stored. `stored` is its first
+    /// undecided slot. Only such a disk can restore a cluster of two by itself: see [`is_pair`].
     pub fn is_whole(&self, stored: Slot) -> bool {
         self.fence.is_none() && self.origin != Origin::Awaiting && self.floor <= stored
     }
 
-    /// The operator declares that `peer` has lost its store. With `at_once` its next store is
+    /// The operator declares that `peer` has lost its disk. With `at_once` its next disk is
     /// admitted without a quorum. Returns whether the peer had a pin.
     ///
     /// A peer without one is refused, too: it may have voted in quorums with other nodes.
@@ -71,7 +70,8 @@ impl Record {
             self.pins.insert(peer, Pin::new(holder));
             return false;
         };
-        // The log may still have the store before a successor that never registered.
+        // If the pinned disk is a successor that never registered, keep the earlier lost disk: the
+        // log still names that one.
         if matches!(pin.holder, Holder::Met(_) | Holder::Registered(..)) {
             pin.lost = Some(pin.holder);
         }
@@ -82,7 +82,7 @@ impl Record {
 
 impl Pin {
     fn pass_to(&mut self, holder: Holder, floor: Slot) {
-        // A store that was declared lost in error still has copies.
+        // If the lost disk itself returns, keep its runs, so that its copies are still refused.
         if self.lost.and_then(Holder::store) != holder.store() {
             (self.runs, self.created) = Default::default();
         }
@@ -91,11 +91,12 @@ impl Pin {
 }
 
 impl Identity {
-    /// Pins the store of `peer` if it is known to succeed the pinned one.
+    /// Pins the disk of `peer` if it is known to succeed the pinned one.
     pub(super) fn take_successor(&mut self, peer: &Greeting, view: &View) {
         let told = peer.testimony.as_ref();
         let is_replacement = told.is_some_and(|told| told.is_replacement);
-        // The peer may be ahead of this node's log. It keeps its own floor.
+        // The peer may have applied its registration before this node has. It enforces its floor
+        // itself.
         if let Some(told) = told.filter(|told| told.registered > 0 && !told.is_excluded)
             && (is_replacement || self.record.cluster.is_some())
             && self.record.pins.get(&peer.node).is_some_and(|pin| pin.holder.store() != Some(peer.store))
@@ -117,7 +118,8 @@ impl Identity {
         *pin = Pin { holder, floor, lost: pin.lost, runs, created: 0 };
     }
 
-    /// A witness has pinned this node's store as `holder`.
+    /// A witness has pinned this node's own disk as `holder`. Lifts the fence if that admits the
+    /// disk as a replacement.
     pub(super) fn take_admission(
         &mut self,
         (peer, told): (&Greeting, &Testimony),
@@ -131,7 +133,7 @@ impl Identity {
         let is_admitted = match (record.fence, holder) {
             (_, Holder::Met(_) | Holder::Expected | Holder::Any) => false,
             (Some(Fence::OtherStore { .. }), _) if may_have_other_log => false,
-            // A blank store has not registered itself, so somebody has admitted it.
+            // An empty disk has not registered itself, so somebody has admitted it.
             (None, _) => is_blank && !record.is_replacement,
             (Some(Fence::OtherStore { .. } | Fence::Copy { .. }), Holder::Forced(_, run))
                 if run == record.runs.latest() =>
@@ -151,14 +153,14 @@ impl Identity {
         }
         let follows = is_blank && told.history != History::Blank;
         if is_admitted || follows && record.fence.is_none() && record.origin != Origin::Awaiting {
-            // The store founds nothing: it is part of the witness's cluster.
+            // This disk joins the witness's cluster, so it bootstraps none of its own.
             record.cluster = record.cluster.or(peer.cluster);
             record.begins_at_level_1 &= told.begins_at_level_1;
         }
     }
 
-    /// The next step to admit `store`, which has come under the number `peer`. `barrier` is the
-    /// slot of a linearizable read that began after it came.
+    /// The next step to admit the disk `store`, which has connected as node `peer`. `barrier` is
+    /// the slot of a linearizable read that began after that connection.
     pub fn replace<C: Value>(&mut self, peer: Id, store: StoreNumber, barrier: Slot, view: &View) -> Step<C> {
         let Some(pin) = self.record.pins.get_mut(&peer).filter(|pin| pin.holder == Holder::Expected) else {
             return Step::Done;
@@ -179,14 +181,14 @@ impl Identity {
         replace_in_log(settings, peer, store, view.is_complete())
     }
 
-    /// Whether this store has caught up with its floor, and needs only a vote to be rid of it. An
-    /// idle cluster has none, so the node makes any write.
+    /// Whether this disk has caught up with its floor, and needs only one vote to clear it. An idle
+    /// cluster has nothing to vote on, so the node then proposes any write.
     pub fn owes_vote(&self, view: &View) -> bool {
         let votes = view.settings.as_ref().is_none_or(|settings| settings.latest().is_voter(self.node));
         votes && !self.is_excluded() && (1..=view.applied).contains(&self.record.floor)
     }
 
-    /// Whether the successor of a lost store waits until this node has saved what it has decided.
+    /// Whether the successor of a lost disk waits until this node has saved what it has decided.
     pub fn owes_save(&self, peer: Id, view: &View) -> bool {
         let votes = view.settings.as_ref().is_none_or(|settings| settings.latest().is_voter(self.node));
         votes && self.record.pins.get(&peer).is_some_and(|pin| view.stored < pin.floor)
@@ -201,7 +203,7 @@ fn replace_in_log<C: Value>(settings: &Settings, node: Id, store: StoreNumber, i
     Step::Submit(match members.get(&node) {
         None => return Step::Done,
         Some(_) if !is_complete => return Step::Wait,
-        // The log remembers that the learner is to vote again.
+        // First record in the log that the node is to be promoted again after its demotion.
         Some(Role::Voter) if known.promotion == Promotion::Never => {
             register(Registration { promotion: Promotion::Votes, ..known })
         }

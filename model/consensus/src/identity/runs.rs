@@ -1,15 +1,15 @@
-//! Tells a copy of a store from the original.
+//! Tells a copy of a disk from the original.
 //!
-//! Each start of a store is a *run* with a random number, which the node saves before it greets a
-//! peer. Peers remember the runs that they have met. A copy lacks every run of the original that
+//! Each start of a node is a *run*, or incarnation, with a random number. The node saves that number
+//! before its first handshake, and peers remember it. A copy lacks every run of the original that
 //! began after the copy was taken.
 
 use serde::{Deserialize, Serialize};
 
-/// How many runs a store remembers.
+/// How many runs a disk remembers.
 const KEPT: usize = 16;
 
-/// The starts of a store.
+/// The starts of a disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Runs {
     count: u64,

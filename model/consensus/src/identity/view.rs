@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
 use std::sync::Arc;
 
-/// How far a store has taken part in a cluster.
+/// What a disk has done in a cluster so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum History {
@@ -26,19 +26,19 @@ pub enum History {
 }
 
 impl History {
-    /// The history of a store, as far as it shows without applying its log.
+    /// The history of a disk, as far as it shows without applying its log.
     pub fn of_stored<S: StateMachine>(durable: &Durable<S>) -> History {
         let has_voted = durable.decided > 0 || has_vote(durable);
         if has_voted { History::Voted } else { History::Blank }
     }
 }
 
-/// The founder's mark is no vote.
+/// The bootstrap marker is stored like a vote, but with the default ballot.
 fn has_vote<S: StateMachine>(durable: &Durable<S>) -> bool {
     durable.accepted.values().any(|ballot| *ballot != Ballot::default())
 }
 
-/// What a node number means.
+/// The membership of a node number, as far as this node knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Standing {
@@ -48,7 +48,7 @@ pub enum Standing {
     MayBeNew,
     /// Its removal is complete.
     Removed,
-    /// The members are fixed, and it is none.
+    /// The configuration file fixes the members, and does not list it.
     Stranger,
 }
 
@@ -58,20 +58,20 @@ pub enum Standing {
 pub struct View {
     /// The number of nodes in the configuration file; 0 for a node that joins.
     pub file: usize,
-    /// How far the store has taken part.
+    /// What the disk has done in a cluster so far.
     pub history: History,
     /// The applied settings.
     pub settings: Option<Arc<Settings>>,
-    /// Every slot below this one is applied. A crash may take that back.
+    /// Every slot below this one is applied. This number can fall after a crash.
     pub applied: Slot,
     /// Every slot below this one is stored as decided.
     pub stored: Slot,
-    /// Whether the store holds a vote, which is in slot `stored` or above.
+    /// Whether the disk holds a vote, which is in slot `stored` or above.
     pub has_stored_vote: bool,
 }
 
 impl View {
-    /// The view of a replica in `state`, whose store holds `stored`.
+    /// The view of a replica in `state`, whose disk holds `stored`.
     pub fn of<S: StateMachine>(file: usize, state: &State<S>, stored: &Durable<S>) -> View {
         let (settings, applied) = (state.executor.settings.clone(), state.executor.applied);
         let history = match settings {
@@ -110,7 +110,7 @@ impl View {
         self.settings.as_ref().is_none_or(|settings| settings.complete_at() <= self.applied)
     }
 
-    /// The stores that the applied settings name.
+    /// The disks that the applied settings name.
     pub(super) fn registered_stores(&self) -> impl Iterator<Item = (Id, StoreNumber)> + '_ {
         let all = self.settings.iter().flat_map(|settings| &settings.registered);
         all.filter_map(|(node, known)| Some((*node, StoreNumber::from_str_radix(&known.store, 16).ok()?)))

@@ -5,13 +5,13 @@ use crate::replica::ballot::Slot;
 use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
 
-/// One side of a handshake.
+/// The message that each side sends in a handshake.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Greeting {
-    /// The sender's number.
+    /// The sender's node number.
     pub node: Id,
-    /// The sender's store.
+    /// The sender's disk ID.
     pub store: StoreNumber,
     /// The ID of the sender's cluster, if it knows that.
     pub cluster: Option<u64>,
@@ -20,14 +20,14 @@ pub struct Greeting {
 }
 
 impl Greeting {
-    /// A greeting as it has arrived.
+    /// A message that was received.
     pub fn new(node: Id, store: StoreNumber, cluster: Option<u64>, testimony: Option<Testimony>) -> Greeting {
         Greeting { node, store, cluster, testimony }
     }
 }
 
-/// What a node says of its own store, and of the receiver's. [`super::Record`] and [`View`] explain
-/// the fields that they have, too.
+/// The evidence in a handshake: what the sender knows about its own disk, and about the receiver's.
+/// Fields without a comment are copied from [`super::Record`] and [`View`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 #[allow(missing_docs, reason = "they are the fields of the sender's record and view")]
@@ -46,21 +46,21 @@ pub struct Testimony {
     pub is_excluded: bool,
     /// What the sender knows of the receiver's number.
     pub of_receiver: Known,
-    /// When the store that the sender has pinned under that number was created; 0 if unknown.
+    /// When the disk that the sender has pinned under that number was created; 0 if unknown.
     pub pinned_created: u64,
     /// Whether the receiver is at the address that the sender has for that number.
     pub is_at_its_address: bool,
 }
 
-/// What a node knows of the store under a number.
+/// What a node knows of the disk under a number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Known {
     /// Nothing.
     Nothing,
-    /// It has this pin.
+    /// It has pinned a disk.
     Pinned {
-        /// The store, and on what grounds it is pinned.
+        /// The disk, and how the node learned of it.
         holder: Holder,
         /// See [`super::Pin::floor`].
         floor: Slot,
@@ -75,7 +75,7 @@ pub enum Known {
 pub struct Contact {
     /// Whether the peer is at the address that this node has for its number.
     pub is_at_its_address: bool,
-    /// Whether the run that [`Identity::rival_of`] names has answered since the peer called.
+    /// Whether the run that [`Identity::rival_of`] names has answered since the peer dialed.
     pub rival_answers: bool,
 }
 
@@ -87,7 +87,7 @@ impl Contact {
 }
 
 impl Identity {
-    /// This node's greeting for `peer`.
+    /// This node's handshake message for `peer`.
     pub fn greet(&self, peer: Id, contact: Contact, view: &View) -> Greeting {
         let record = &self.record;
         let of_receiver = match record.pins.get(&peer) {

@@ -1,12 +1,12 @@
-//! Keeps the copies of a cluster from calling the original.
+//! Keeps a copied cluster from dialing the original.
 //!
 //! A copy's log has the original's addresses. If a node starts with a new address for itself *and*
 //! for each peer in its configuration, the whole cluster has moved or was copied. The node then
-//! *abandons* the old addresses: it calls one only if its configuration or the peer names it.
+//! *abandons* the old addresses: it dials one only if its configuration or the peer names it.
 //!
 //! Two kinds of node cannot tell by themselves: a new member, and a node that has moved and whose
-//! configuration names no peer. They take the abandoned addresses from the peers that call them,
-//! and the latter waits for such a call before it calls the addresses in its log.
+//! configuration names no peer. Both adopt the abandoned addresses of the peers that dial them. The
+//! moved node also waits to be dialed before it dials the addresses in its log.
 
 use super::History;
 use crate::replica::settings::Settings;
@@ -18,23 +18,23 @@ pub type Addresses = BTreeMap<u64, String>;
 /// Node numbers, each with a digest of an address.
 pub type Abandoned = BTreeSet<(u64, u32)>;
 
-/// So many abandoned addresses fit into a handshake.
+/// The most abandoned addresses that a handshake carries.
 pub const ABANDONED_MAX: usize = 128;
 
-/// Which of the addresses in its log a node calls.
+/// Which of the addresses in its log a node dials.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Calling {
     abandoned: Abandoned,
     /// Whether the node abandons what its peers have abandoned.
     follows_peers: bool,
-    /// Whether it calls no address of the log yet.
+    /// Whether it waits for a peer to dial it before it dials any address from the log.
     awaits_call: bool,
 }
 
 impl Calling {
-    /// Node `own` starts with the addresses of `file`, and has the settings `log`. Updates what the
-    /// node must save: the addresses of its `last` start, and the `abandoned` ones. Also returns
-    /// whether all nodes have moved.
+    /// Starts node `own`, with the addresses in its configuration `file` and the settings in its
+    /// `log`. Updates what the node must save: the addresses of its `last` start, and the
+    /// `abandoned` ones. Also returns whether all nodes have moved.
     pub fn start(
         (own, file): (u64, Addresses),
         (last, abandoned): (&mut Addresses, &mut Abandoned),
@@ -66,7 +66,7 @@ impl Calling {
         (Calling { abandoned: abandoned.clone(), follows_peers, awaits_call }, have_all_moved)
     }
 
-    /// Whether the node calls `node` at the `address` that its log has.
+    /// Whether the node dials `node` at the `address` that its log has.
     pub fn calls(&self, node: u64, address: &str) -> bool {
         !self.awaits_call && !self.abandoned.contains(&(node, digest(address)))
     }
@@ -76,8 +76,8 @@ impl Calling {
         self.abandoned.iter().take(ABANDONED_MAX).copied().collect()
     }
 
-    /// Takes what an admitted peer has `told`. Returns whether the node abandons more addresses,
-    /// which it must then save.
+    /// Adopts the addresses that an admitted peer has abandoned. Returns whether any is new; the
+    /// node must then save them.
     pub fn follow(&mut self, told: &Abandoned) -> bool {
         let before = self.abandoned.len();
         if self.follows_peers && before < ABANDONED_MAX {
@@ -97,13 +97,14 @@ impl Calling {
         &self.abandoned
     }
 
-    /// This run has lasted longer than peers take to call. Returns whether that ends a wait.
+    /// Call this once the node has run for longer than peers take to dial it. Returns whether it
+    /// was waiting for them.
     pub fn listened(&mut self) -> bool {
         std::mem::take(&mut self.awaits_call)
     }
 }
 
-/// The hash FNV-1a. Handshakes and records have it, so it must not change.
+/// FNV-1a. The result is sent in handshakes and saved, so the function must not change.
 fn digest(address: &str) -> u32 {
     address.bytes().fold(0x811c_9dc5, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))
 }
