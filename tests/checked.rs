@@ -57,6 +57,9 @@ fn a_tree_is_checked_exactly_if_its_record_is_of_it() {
         ("model/consensus/src/replica/acceptor.rs", "//! ", "//! Corrected: ", false),
         ("model/consensus/src/replica/acceptor.rs", "{\n", "{ /* corrected */\n\n", false),
         ("model/consensus/src/replica/acceptor.rs", "fn ", "const fn ", true),
+        ("model/store/src/range.rs", "fn ", "const fn ", true),
+        ("model/store/Cargo.toml", "equivalent = \"1\"", "equivalent = \"1.1\"", true),
+        ("model/src/lib.rs", "pub const ", "const ", true),
         ("crates/step/src/lib.rs", "fn ", "const fn ", true),
         ("model/Cargo.toml", "[dependencies]", "[features]\nother = []\n[dependencies]", true),
         ("Cargo.toml", "stateright = \"0.31\"", "stateright = { version = \"0.31\", features = [\"other\"] }", true),
@@ -77,6 +80,22 @@ fn a_tree_is_checked_exactly_if_its_record_is_of_it() {
     fs::remove_file(root.path().join("model/Cargo.toml")).expect("it can be removed");
     let unknown = judged();
     assert!(!unknown.checked && unknown.digest == "unknown" && unknown.verdict.contains("cannot read"), "{unknown:?}");
+}
+
+#[test]
+fn each_crate_has_a_digest_of_its_own_and_the_verdict_names_the_one_that_changed() {
+    for (file, name) in
+        [("consensus/src/replica/acceptor.rs", "paxos-consensus"), ("store/src/range.rs", "paxos-store")]
+    {
+        let root = copy();
+        let record = root.path().join("record.json");
+        let crates = protocol::crates(&MODEL.map(|(name, directory)| (name, root.path().join(directory))));
+        fs::write(&record, json!({"crates": crates.expect("they can be read")}).to_string())
+            .expect("it can be written");
+        fs::write(root.path().join("model").join(file), "fn other() {}").expect("it can be written");
+        let verdict = judged(root.path(), &record).verdict;
+        assert!(verdict.contains(&format!("records another {name}; ")), "{verdict}");
+    }
 }
 
 #[test]

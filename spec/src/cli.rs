@@ -42,7 +42,7 @@ use std::{ffi::OsString, io::IsTerminal, path::Path, process::ExitCode};
 ///
 /// With `CHECK_RECORD=renew` in the environment, a run without arguments verifies the record, or
 /// writes it if the sources have changed. So CI needs one search for the README's command and the
-/// record.
+/// record. The record of another compiler is never written that way.
 pub fn main(catalogue: &dyn Catalogue) -> ExitCode {
     command_manual::write_if_asked::<Arguments>();
     let (mut out, mut err) = (std::io::stdout(), std::io::stderr());
@@ -58,7 +58,7 @@ pub fn main(catalogue: &dyn Catalogue) -> ExitCode {
     };
     let mut arguments: Vec<OsString> = std::env::args_os().collect();
     if arguments.len() == 1 && std::env::var_os("CHECK_RECORD").is_some_and(|wanted| wanted == "renew") {
-        arguments.push(check::renewal(console.root).into());
+        arguments.extend(check::renewal(console.root).map(Into::into));
     }
     ExitCode::from(run(catalogue, arguments, &mut console))
 }

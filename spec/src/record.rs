@@ -6,8 +6,9 @@
 //! record guards against drift, not against tampering: anyone who can change the sources can change
 //! the record.
 //!
-//! A record starts with the default scopes, and grows by one larger scope at a time for as long as
-//! the sources stay the same. It names all larger scopes, so a node can say how many have passed.
+//! A record starts with the default scopes, and grows by one larger scope at a time. It names all
+//! larger scopes, so a node can say how many have passed. A larger scope stays in the record until
+//! the code that it runs changes: see `Searched`.
 //!
 //! There are two digests ([`Fingerprint`]). One covers everything that a check depends on: the
 //! model, the engine and the rules, their dependencies and features, the build profiles and the
@@ -21,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt, fs,
-    path::Path,
+    path::{Path, PathBuf},
 };
 
 /// The path of the record, below the workspace.
@@ -29,6 +30,9 @@ pub const FILE: &str = "spec/record.json";
 
 const PACKAGES: [paxos_digest::Package; 4] =
     [paxos_digest::MODEL[0], paxos_digest::MODEL[1], ("paxos-engine", "spec/engine"), ("paxos-rules", "spec/rules")];
+
+/// The store, and its scopes and properties.
+const STORE: [&str; 2] = ["model/store/", "spec/rules/src/store/"];
 
 /// Identifies everything that a check depends on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,7 +66,7 @@ pub struct Record {
     pub fingerprint: Fingerprint,
     /// The counts of the default scopes.
     pub scopes: Vec<RecordedScope>,
-    /// The counts of those larger scopes that have passed since the sources changed. The larger
+    /// The counts of those larger scopes that have passed since their code changed. The larger
     /// scopes run only by name or with `--full`.
     pub larger: Vec<RecordedScope>,
 }
@@ -75,6 +79,36 @@ struct Stored {
     /// The names of all larger scopes, passed or not; `None` if the writer didn't know them.
     #[serde(skip_serializing_if = "Option::is_none")]
     all_larger: Option<Vec<String>>,
+    /// The digest of each crate of the model, so that a node can say which one was not checked.
+    #[serde(default)]
+    crates: BTreeMap<String, String>,
+    #[serde(default)]
+    searched: Searched,
+}
+
+/// Digests of the code that scopes run, without the wording of messages. The default scopes run
+/// again after any change, and the larger ones only when their digest here changes.
+#[derive(Default, Serialize, Deserialize)]
+struct Searched {
+    /// For the scopes that are not in `store_scopes`: all but the store and its scopes.
+    consensus: String,
+    /// For those that are: everything.
+    store: String,
+    store_scopes: Vec<String>,
+}
+
+impl Searched {
+    fn of(root: &Path, compiler: &str) -> Result<Searched, String> {
+        Ok(Searched {
+            consensus: paxos_digest::digest_without_messages(root, &PACKAGES, &STORE, compiler)?,
+            store: paxos_digest::digest_without_messages(root, &PACKAGES, &[], compiler)?,
+            store_scopes: paxos_rules::store::scope_names().into_iter().map(String::from).collect(),
+        })
+    }
+
+    fn digest_of(&self, scope: &str) -> &str {
+        if self.store_scopes.iter().any(|name| name == scope) { &self.store } else { &self.consensus }
+    }
 }
 
 /// How the present sources and counts compare with the record.
@@ -108,19 +142,28 @@ pub fn fingerprint(root: &Path) -> Result<Fingerprint, String> {
         return Err(format!("the sources that this binary was built from are not in {}", root.display()));
     }
     let compiler = paxos_digest::compiler(std::env::var_os("RUSTC"))?;
-    let model = paxos_digest::MODEL.map(|(name, directory)| (name, root.join(directory)));
     Ok(Fingerprint {
         digest: paxos_digest::digest(root, &PACKAGES, &[], &compiler)?,
-        protocol: paxos_digest::protocol::protocol(&model, &compiler)?,
+        protocol: paxos_digest::protocol::protocol(&model(root), &compiler)?,
         compiler,
     })
+}
+
+fn model(root: &Path) -> [(&'static str, PathBuf); 2] {
+    paxos_digest::MODEL.map(|(name, directory)| (name, root.join(directory)))
+}
+
+/// The compiler that the record names, if it is not that of `fingerprint`.
+pub(crate) fn other_compiler(root: &Path, fingerprint: &Fingerprint) -> Option<String> {
+    let recorded = read(root).ok()??.record.fingerprint.compiler;
+    (recorded != fingerprint.compiler).then_some(recorded)
 }
 
 /// Writes the record after the default `scopes` have passed.
 ///
 /// `larger` has the reports of the additional scopes of `--full`, or is `None` if they did not run.
-/// In that case their counts are copied from the old record if it has the same fingerprint, and
-/// dropped otherwise. An error is a one-line message.
+/// In that case the old record's counts are kept for those whose code is unchanged, and dropped for
+/// the others. An error is a one-line message.
 pub fn write(
     root: &Path,
     fingerprint: &Fingerprint,
@@ -140,12 +183,19 @@ pub(crate) fn write_with_names(
     larger: Option<&[ScopeReport]>,
     all_larger: Option<Vec<String>>,
 ) -> Result<(), String> {
+    let searched = Searched::of(root, &fingerprint.compiler)?;
     // An old record that cannot be read is replaced.
-    let old = read(root).ok().flatten().filter(|old| old.record.fingerprint == *fingerprint);
-    let (old_larger, old_names) = old.map(|old| (old.record.larger, old.all_larger)).unwrap_or_default();
-    let larger = larger.map_or(old_larger, counts);
+    let old = read(root).ok().flatten();
+    let is_current = |old: &Stored, scope: &RecordedScope| {
+        old.searched.digest_of(&scope.name) == searched.digest_of(&scope.name)
+            && all_larger.as_ref().is_none_or(|all| all.contains(&scope.name))
+    };
+    let kept = old.iter().flat_map(|old| old.record.larger.iter().filter(move |scope| is_current(old, scope)));
+    let larger = larger.map_or_else(|| kept.cloned().collect(), counts);
+    let old_names = old.filter(|old| old.record.fingerprint == *fingerprint).and_then(|old| old.all_larger);
     let record = Record { fingerprint: fingerprint.clone(), scopes: counts(scopes), larger };
-    store(root, &Stored { record, all_larger: all_larger.or(old_names) })
+    let crates = paxos_digest::protocol::crates(&model(root))?;
+    store(root, &Stored { record, all_larger: all_larger.or(old_names), crates, searched })
 }
 
 /// Adds the `larger` scopes, which have passed like the default `scopes`. Changes nothing if the
@@ -157,7 +207,8 @@ pub(crate) fn add(
     larger: &[ScopeReport],
     all_larger: Vec<String>,
 ) -> Result<(), String> {
-    let Some(Stored { mut record, .. }) = read(root)? else { return Ok(()) };
+    let Some(mut stored) = read(root)? else { return Ok(()) };
+    let record = &mut stored.record;
     let is_recorded = |scope: &ScopeReport| record.larger.iter().any(|recorded| recorded.name == scope.name);
     let (known, new): (Vec<_>, Vec<_>) = larger.iter().cloned().partition(is_recorded);
     if verify(root, fingerprint, scopes, Some(&known), false)? != Status::Matches {
@@ -166,7 +217,7 @@ pub(crate) fn add(
     record.larger.extend(counts(&new));
     // The file is the same in whichever order its scopes have passed.
     record.larger.sort_by_key(|scope| all_larger.iter().position(|name| *name == scope.name));
-    store(root, &Stored { record, all_larger: Some(all_larger) })
+    store(root, &Stored { all_larger: Some(all_larger), ..stored })
 }
 
 fn store(root: &Path, stored: &Stored) -> Result<(), String> {

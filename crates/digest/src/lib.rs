@@ -31,6 +31,9 @@ pub const MODEL: [Package; 2] = [("paxos-model", "model"), ("actor-step", "crate
 /// The inputs of a digest: byte strings by name.
 type Parts = BTreeMap<String, Vec<u8>>;
 
+/// Reduces a Rust source to what counts in a digest.
+type Code = fn(&str) -> Result<String, String>;
+
 /// The output of `rustc -Vv`, on one line. The error is one line.
 pub fn compiler(rustc: Option<OsString>) -> Result<String, String> {
     let rustc = rustc.unwrap_or_else(|| "rustc".into());
@@ -45,17 +48,42 @@ pub fn compiler(rustc: Option<OsString>) -> Result<String, String> {
 /// Returns a SHA-256 digest, in hexadecimal, of `packages` in the workspace at `root`. Source files
 /// whose paths begin with an entry of `left_out` are skipped. An error is a one-line message.
 pub fn digest(root: &Path, packages: &[Package], left_out: &[&str], compiler: &str) -> Result<String, String> {
+    digest_by(code::code, root, packages, left_out, compiler)
+}
+
+/// Like [`digest`], but the wording of messages does not count.
+#[doc(hidden)]
+pub fn digest_without_messages(
+    root: &Path,
+    packages: &[Package],
+    left_out: &[&str],
+    compiler: &str,
+) -> Result<String, String> {
+    digest_by(code::code_without_messages, root, packages, left_out, compiler)
+}
+
+fn digest_by(
+    code: Code,
+    root: &Path,
+    packages: &[Package],
+    left_out: &[&str],
+    compiler: &str,
+) -> Result<String, String> {
     let mut all: Vec<(String, String)> = packages.iter().map(|(name, path)| ((*name).into(), (*path).into())).collect();
     if let Some((_, model)) = packages.iter().find(|(name, _)| *name == MODEL[0].0) {
         let crates = model_crates(&toml_file(root, &format!("{model}/Cargo.toml"))?);
         all.extend(crates.into_iter().map(|folder| (format!("paxos-{folder}"), format!("{model}/{folder}"))));
     }
+    // A package that is left out whole takes its dependencies with it.
+    all.retain(|(_, directory)| !left_out.iter().any(|left_out| format!("{directory}/").starts_with(left_out)));
     let mut parts = Parts::new();
-    for (_, directory) in &all {
-        sources(root, &format!("{directory}/src"), left_out, &mut parts)?;
+    let mut manifests = Vec::new();
+    for (name, directory) in &all {
+        sources(code, root, &format!("{directory}/src"), left_out, &mut parts)?;
+        manifests.push((name.as_str(), toml_file(root, &format!("{directory}/Cargo.toml"))?));
     }
-    parts.insert("declared".into(), declared(root, &all)?.into_bytes());
-    parts.insert("resolved".into(), resolved(&toml_file(root, "Cargo.lock")?, packages)?.into_bytes());
+    parts.insert("declared".into(), declared(root, &manifests)?.into_bytes());
+    parts.insert("resolved".into(), used(&toml_file(root, "Cargo.lock")?, &manifests)?.into_bytes());
     parts.insert("compiler".into(), compiler.into());
     Ok(sha256(&parts))
 }
@@ -81,16 +109,16 @@ fn sha256(parts: &Parts) -> String {
 }
 
 /// Adds the code of all files below `directory` of `root`.
-fn sources(root: &Path, directory: &str, left_out: &[&str], parts: &mut Parts) -> Result<(), String> {
+fn sources(code: Code, root: &Path, directory: &str, left_out: &[&str], parts: &mut Parts) -> Result<(), String> {
     let failed = |what: &str, error| format!("cannot read {what}: {error}");
     for entry in fs::read_dir(root.join(directory)).map_err(|error| failed(directory, error))? {
         let entry = entry.map_err(|error| failed(directory, error))?;
         let path = format!("{directory}/{}", entry.file_name().to_string_lossy());
         if entry.path().is_dir() {
-            sources(root, &path, left_out, parts)?;
+            sources(code, root, &path, left_out, parts)?;
         } else if !left_out.iter().any(|left_out| path.starts_with(left_out)) {
             let content = fs::read(entry.path()).map_err(|error| failed(&path, error))?;
-            let content = if path.ends_with(".rs") { code_of(&path, content)? } else { content };
+            let content = if path.ends_with(".rs") { code_of(code, &path, content)? } else { content };
             parts.insert(path, content);
         }
     }
@@ -98,9 +126,9 @@ fn sources(root: &Path, directory: &str, left_out: &[&str], parts: &mut Parts) -
 }
 
 /// The bytes of the Rust source at `path` that count.
-fn code_of(path: &str, content: Vec<u8>) -> Result<Vec<u8>, String> {
+fn code_of(code: Code, path: &str, content: Vec<u8>) -> Result<Vec<u8>, String> {
     let text = String::from_utf8(content).map_err(|_| format!("{path} is not UTF-8"))?;
-    code::code(&text).map(String::into_bytes).map_err(|error| format!("{path}: {error}"))
+    code(&text).map(String::into_bytes).map_err(|error| format!("{path}: {error}"))
 }
 
 fn toml_file(root: &Path, file: &str) -> Result<Table, String> {
@@ -110,11 +138,10 @@ fn toml_file(root: &Path, file: &str) -> Result<Table, String> {
 
 /// Returns the dependencies, features and build profiles that the manifests declare, as the text of
 /// sorted TOML tables.
-fn declared(root: &Path, packages: &[(String, String)]) -> Result<String, String> {
+fn declared(root: &Path, manifests: &[(&str, Table)]) -> Result<String, String> {
     let mut found = Table::new();
     let mut names = BTreeSet::new();
-    for (package, directory) in packages {
-        let manifest = toml_file(root, &format!("{directory}/Cargo.toml"))?;
+    for (package, manifest) in manifests {
         for section in ["dependencies", "features", "target"] {
             if let Some(value) = manifest.get(section) {
                 names.extend(value.as_table().into_iter().flat_map(Table::keys).cloned());
@@ -124,7 +151,9 @@ fn declared(root: &Path, packages: &[(String, String)]) -> Result<String, String
     }
     let workspace = toml_file(root, "Cargo.toml")?;
     let shared = workspace.get("workspace").and_then(|table| table.get("dependencies")).and_then(Value::as_table);
-    for (name, value) in shared.into_iter().flatten().filter(|(name, _)| names.contains(*name)) {
+    // Our own packages count by their sources, not by their version.
+    let is_foreign = |(name, value): &(&String, &Value)| names.contains(*name) && value.get("path").is_none();
+    for (name, value) in shared.into_iter().flatten().filter(is_foreign) {
         found.insert(format!("workspace.{name}"), value.clone());
     }
     if let Some(profiles) = workspace.get("profile") {
@@ -135,25 +164,54 @@ fn declared(root: &Path, packages: &[(String, String)]) -> Result<String, String
 
 /// Every package that `packages` depend on, directly or indirectly, with its version and checksum.
 pub fn resolved(lock: &Table, packages: &[Package]) -> Result<String, String> {
-    let locked = lock.get("package").and_then(Value::as_array).ok_or("Cargo.lock lists no packages")?;
-    let text = |package: &Value, key: &str| package.get(key).and_then(Value::as_str).unwrap_or_default().to_string();
-    let mut waiting: Vec<String> = packages.iter().map(|(name, _)| (*name).to_string()).collect();
+    with_dependencies(lock, packages.iter().map(|(name, _)| *name).collect())
+}
+
+/// Like [`resolved`], for the foreign packages that `manifests` need to be built. The lock file
+/// also lists those that only tests need, and optional ones.
+fn used(lock: &Table, manifests: &[(&str, Table)]) -> Result<String, String> {
+    let mut direct = Vec::new();
+    for (name, manifest) in manifests {
+        for wanted in dependencies(locked(lock, name)?) {
+            let package = locked(lock, wanted)?;
+            let declared = manifest.get("dependencies").and_then(|table| table.get(text(package, "name")));
+            let is_own = package.get("checksum").or(package.get("source")).is_none();
+            if !is_own && declared.is_some_and(|declared| declared.get("optional").is_none()) {
+                direct.push(wanted);
+            }
+        }
+    }
+    with_dependencies(lock, direct)
+}
+
+fn with_dependencies<'a>(lock: &'a Table, mut waiting: Vec<&'a str>) -> Result<String, String> {
     let mut found = BTreeSet::new();
     while let Some(wanted) = waiting.pop() {
-        // `Cargo.lock` writes a dependency as `name`; as `name version` if several versions are in
-        // use; or as `name version (source)`.
-        let mut words = wanted.split(' ');
-        let (name, version) = (words.next().unwrap_or_default(), words.next());
-        let is_it =
-            |package: &&Value| text(package, "name") == name && version.is_none_or(|v| text(package, "version") == v);
-        let package = locked.iter().find(is_it).ok_or_else(|| format!("Cargo.lock lacks {wanted}: build first"))?;
-        let line = format!("{name} {} {}", text(package, "version"), text(package, "checksum"));
-        if found.insert(line) {
-            let dependencies = package.get("dependencies").and_then(Value::as_array).into_iter().flatten();
-            waiting.extend(dependencies.filter_map(Value::as_str).map(String::from));
+        let package = locked(lock, wanted)?;
+        if found.insert(["name", "version", "checksum"].map(|key| text(package, key)).join(" ")) {
+            waiting.extend(dependencies(package));
         }
     }
     Ok(found.into_iter().collect::<Vec<_>>().join("\n"))
+}
+
+/// The entry of the lock file for `wanted`. `Cargo.lock` writes a dependency as `name`; as
+/// `name version` if several versions are in use; or as `name version (source)`.
+fn locked<'a>(lock: &'a Table, wanted: &str) -> Result<&'a Value, String> {
+    let packages = lock.get("package").and_then(Value::as_array).ok_or("Cargo.lock lists no packages")?;
+    let mut words = wanted.split(' ');
+    let (name, version) = (words.next().unwrap_or_default(), words.next());
+    let is_it =
+        |package: &&Value| text(package, "name") == name && version.is_none_or(|v| text(package, "version") == v);
+    packages.iter().find(is_it).ok_or_else(|| format!("Cargo.lock lacks {wanted}: build first"))
+}
+
+fn dependencies(package: &Value) -> impl Iterator<Item = &str> {
+    package.get("dependencies").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str)
+}
+
+fn text<'a>(package: &'a Value, key: &str) -> &'a str {
+    package.get(key).and_then(Value::as_str).unwrap_or_default()
 }
 
 #[cfg(test)]

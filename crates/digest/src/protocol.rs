@@ -12,6 +12,7 @@
 //! they also vary between builds. Their only relevant setting is overflow checks, which the program
 //! detects by itself.
 
+use super::code::code;
 use super::{MODEL, Parts, compiler, model_crates, sha256, sources, toml_file};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -139,7 +140,7 @@ pub fn crates(packages: &[(&str, PathBuf)]) -> Result<BTreeMap<String, String>, 
     let mut digests = BTreeMap::new();
     for (name, directory) in with_model_crates(packages)? {
         let mut parts = Parts::new();
-        sources(&directory, "src", &[], &mut parts).map_err(|why| format!("{name}: {why}"))?;
+        sources(code, &directory, "src", &[], &mut parts).map_err(|why| format!("{name}: {why}"))?;
         parts.insert("declared".into(), declared(&directory).map_err(|why| format!("{name}: {why}"))?.into_bytes());
         digests.insert(name, sha256(&parts));
     }

@@ -65,6 +65,11 @@ pub(super) fn run(
     let every_default =
         catalogue.is_recorded() && defaults.peek().is_some() && defaults.all(|scope| chosen.contains(&scope));
     let comparison = Comparison::prepare(arguments, every_default, console.root)?;
+    if let Some(Comparison { before: Ok(present) }) = &comparison
+        && let Some(recorded) = record::other_compiler(console.root, present)
+    {
+        let _ = writeln!(console.err, "{}", compiler_note(&recorded, &present.compiler, arguments.record));
+    }
 
     let is_ordered = arguments.first && catalogue.is_recorded();
     let weights = if is_ordered { relevance::weights(console.root) } else { Default::default() };
@@ -157,10 +162,29 @@ fn context<'a>(
 }
 
 /// The option that keeps the record current: `--verify` if it is that of the sources at `root`, so
-/// that other counts are a failure, and otherwise `--record`.
-pub(super) fn renewal(root: &Path) -> &'static str {
-    let status = record::fingerprint(root).and_then(|fingerprint| record::status(root, &fingerprint));
-    if status == Ok(Status::Matches) { "--verify" } else { "--record" }
+/// that other counts are a failure, and otherwise `--record`. With another compiler than the
+/// record's there is none, since the record is shared with everybody who has that one.
+pub(super) fn renewal(root: &Path) -> Option<&'static str> {
+    let Ok(fingerprint) = record::fingerprint(root) else { return Some("--record") };
+    if record::other_compiler(root, &fingerprint).is_some() {
+        return None;
+    }
+    Some(if record::status(root, &fingerprint) == Ok(Status::Matches) { "--verify" } else { "--record" })
+}
+
+/// Tells the user that the record is of the compiler `recorded`, and what follows from that.
+fn compiler_note(recorded: &str, present: &str, is_written: bool) -> String {
+    // The version, and the host where only that differs.
+    let named = |compiler: &str| {
+        let host = compiler.split("; ").find_map(|part| part.strip_prefix("host: "));
+        format!("{} on {}", compiler.split("; ").next().unwrap_or_default(), host.unwrap_or("an unknown host"))
+    };
+    let consequence = if is_written {
+        "--record replaces it. Commit the new record only to move the project to your compiler."
+    } else {
+        "The check counts all the same, but the record stays as it is, and nodes that you build say NOT checked."
+    };
+    format!("note: {} was made with {}, and you have {}.\n{consequence}", record::FILE, named(recorded), named(present))
 }
 
 /// Says how much of the scopes was searched in a run that has found no violation.

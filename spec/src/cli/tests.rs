@@ -593,11 +593,27 @@ fn a_record_grows_by_the_larger_scopes_that_pass_on_its_sources() {
     let (status, out, _) = add();
     assert!(status == 1 && out.contains("differs in the counts") && out.contains("of two-slots-larger"), "{out}");
     assert_eq!(fs::read_to_string(&record).unwrap(), other_counts);
-    assert_eq!(super::check::renewal(root), "--verify", "other counts on the same sources are a failure");
+    assert_eq!(super::check::renewal(root), Some("--verify"), "other counts on the same sources are a failure");
 
     fs::write(root.join("model/src/new.rs"), "").unwrap();
-    assert_eq!((add().0, super::check::renewal(root)), (2, "--record"));
+    assert_eq!((add().0, super::check::renewal(root)), (2, Some("--record")));
     assert_eq!((check_in(root, &fake, &["--record"]).0, counted()), (0, Some((2, 3))));
+}
+
+#[test]
+fn the_record_of_another_compiler_is_replaced_only_on_request() {
+    let (copy, fake) = (manifests(), Fake::new());
+    let (root, record) = (copy.path(), copy.path().join("spec/record.json"));
+    assert_eq!(check_in(root, &fake, &["--record"]).0, 0);
+    let theirs = fs::read_to_string(&record).unwrap().replace("\"compiler\": \"rustc ", "\"compiler\": \"rustc 0.9 ");
+    fs::write(&record, &theirs).unwrap();
+    assert_eq!(super::check::renewal(root), None);
+    let (status, _, err) = check_in(root, &fake, &[]);
+    assert!(status == 0 && err.contains("made with rustc 0.9 ") && err.contains("stays as it is"), "{err}");
+    assert_eq!(fs::read_to_string(&record).unwrap(), theirs);
+    let (status, _, err) = check_in(root, &fake, &["--record"]);
+    assert!(status == 0 && err.contains("--record replaces it"), "{err}");
+    assert_eq!(super::check::renewal(root), Some("--verify"));
 }
 
 #[test]
