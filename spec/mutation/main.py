@@ -11,8 +11,8 @@ import fcntl
 import json
 import math
 import os
-import re
 import sys
+import tomllib
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict, dataclass, field
@@ -55,17 +55,24 @@ class Notes:
 
 
 def known_bugs(files: set[str]) -> Counter[str]:
-    """How many patches of `files` each scope refutes."""
-    patches = (patch.read_text() for patch in Path("spec/mutants").glob("*.patch"))
-    related = (patch for patch in patches if any(f"+++ b/model/src/{file}" in patch for file in files))
-    return Counter(scope for patch in related for scope in re.findall(r"^Scope: (.+)", patch, re.MULTILINE))
+    """How many written mutants of `files` each scope refutes."""
+    paths = [Path("spec/mutants", file).with_suffix(".toml") for file in files]
+    tables = [tomllib.loads(path.read_text(encoding="utf-8-sig")) for path in paths if path.exists()]
+    return Counter(entry["scope"] for table in tables for entry in table["mutant"])
 
 
 class Search:
-    def __init__(self, program: Program, notes: Notes, threads: int) -> None:
-        self.program, self.notes, self.threads = program, notes, threads
-        recorded = json.loads(Path("spec/record.json").read_text())["scopes"]
-        self._transitions: dict[str, int] = {scope["name"]: scope["generated_states"] for scope in recorded}
+    def __init__(self, program: Program, notes: Notes, threads: int, with_store: set[str]) -> None:
+        self.program, self.notes, self.threads, self.with_store = program, notes, threads, with_store
+        record = json.loads(Path("spec/record.json").read_text())
+        self._transitions: dict[str, int] = {scope["name"]: scope["generated_states"] for scope in record["scopes"]}
+        self._store_scopes = set(record["searched"]["store_scopes"])
+
+    def meets(self, name: str, scope: str) -> bool:
+        """Whether the mutant `name` is tried in `scope`."""
+        if name.startswith("store/"):
+            return scope in self._store_scopes
+        return scope not in self._store_scopes or name.partition(":")[0] in self.with_store
 
     def cost(self, scope: str) -> float:
         guess = self._transitions.get(scope, TRANSITIONS_UNRECORDED) / TRANSITIONS_A_SECOND
@@ -79,11 +86,14 @@ class Search:
         One search of a scope without a mutant tells which of them need a search of their own there.
         """
         notes, scopes, skipped = self.notes, self.program.scopes(), []
+        # The file may have lost its `+store` since the last run.
+        for name in [name for name in names if not self.meets(name, notes.refuted_in.get(name, ""))]:
+            notes.refuted_in.pop(name, None)
         for scope in scopes:
             self._search(scope, [name for name in names if notes.refuted_in.get(name) == scope])
         known = known_bugs({name.partition(":")[0] for name in names})
         for scope in sorted(scopes, key=lambda scope: self.cost(scope) / (1 + 4 * known[scope])):
-            alive = [name for name in names if not notes.refutation(name)]
+            alive = [name for name in names if not notes.refutation(name) and self.meets(name, scope)]
             if alive and self.cost(scope) > cost_max:
                 skipped.append(scope)
                 continue
@@ -125,13 +135,13 @@ def describe(name: str, notes: Notes) -> str:
 
 def main() -> int:
     parser = argparse.ArgumentParser("spec/mutation/run", description=__doc__)
-    parser.add_argument("files", nargs="*", metavar="FILE", help="below model/src [default: all in survivors.txt]")
+    parser.add_argument("files", nargs="*", metavar="FILE", help="of the model [default: all in survivors.txt]")
     parser.add_argument("--list", action="store_true", help="list the mutants, and run nothing")
     parser.add_argument("--threads", type=int, default=os.cpu_count(), metavar="N", help="searches at a time")
     parser.add_argument("--seconds", type=float, default=math.inf, metavar="S", help="skip scopes that take longer")
     arguments = parser.parse_args()
     listed = survivors.parse(Path(survivors.FILE).read_text())
-    files = [file.removeprefix("model/src/") for file in arguments.files] or listed.files
+    files = [file.removeprefix("model/").replace("/src/", "/", 1) for file in arguments.files] or listed.files
     # The binary has the mutants of all listed files, so that one build serves the job of each.
     program = Program(dict.fromkeys(listed.files + files))
     names = [name for name in program.mutants if name.partition(":")[0] in files]
@@ -149,7 +159,8 @@ def main() -> int:
         # The survivors of other files reach the large scopes, too. One probe of each serves them all.
         others = [name for name in listed.kinds if name in program.mutants]
         built = [name for name in names if name not in unviable]
-        skipped = Search(program, notes, max(1, arguments.threads)).run(built, others, arguments.seconds)
+        search = Search(program, notes, max(1, arguments.threads), listed.with_store)
+        skipped = search.run(built, others, arguments.seconds)
 
     report = DIRECTORY / "report.txt"
     lines = (f"{name} (line {program.mutants[name].line}): {describe(name, notes)}\n" for name in names)

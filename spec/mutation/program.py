@@ -17,7 +17,7 @@ from pathlib import Path
 from mutants import Mutant, mutants, numbered, steps, wrapped
 
 DIRECTORY = Path("target/mutation").absolute()
-MODEL = Path("model/src")
+CONSENSUS, STORE = Path("model/consensus/src"), Path("model/store/src")
 MEMORY_MIB = 4096
 
 
@@ -34,16 +34,22 @@ class Run:
     stderr: str
 
 
+def source(file: str) -> Path:
+    """`store/range.rs` is `model/store/src/range.rs`."""
+    crate, _, below = file.partition("/")
+    return Path("model", crate, "src", below)
+
+
 class Program:
-    """The mutants of `files`, which are below `MODEL`. A mutant is called `FILE: FUNCTION: CHANGE`."""
+    """The mutants of `files`, as `source` takes them. A mutant is called `FILE: FUNCTION: CHANGE`."""
 
     def __init__(self, files: Iterable[str]) -> None:
         self.mutants: dict[str, Mutant] = {}
         for file in files:
             try:
-                self.mutants |= {f"{file}: {one.name}": one for one in mutants((MODEL / file).read_bytes())}
+                self.mutants |= {f"{file}: {one.name}": one for one in mutants(source(file).read_bytes())}
             except (OSError, ValueError) as error:
-                raise Failed(f"{MODEL / file}: {error}") from None
+                raise Failed(f"{source(file)}: {error}") from None
         self._numbers = {name: number for number, name in enumerate(self.mutants)}
         self._check = DIRECTORY / "build/debug/check"
 
@@ -51,14 +57,17 @@ class Program:
         listed = subprocess.check_output(["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"])
         paths = map(Path, os.fsdecode(listed).split("\0"))
         sources = {path: path.read_bytes() for path in paths if path.is_file()}
-        wraps = {path: list(steps(sources[path])) for path in sources if path.match("*.rs") and MODEL in path.parents}
+        of_model = [path for path in sources if path.match("*.rs") and {CONSENSUS, STORE} & set(path.parents)]
+        wraps = {path: list(steps(sources[path])) for path in of_model}
         for name, mutant in self.mutants.items():
             if name not in left_out:
-                wraps[MODEL / name.partition(":")[0]].append(numbered(mutant.wrap, self._numbers[name]))
+                wraps[source(name.partition(":")[0])].append(numbered(mutant.wrap, self._numbers[name]))
         sources |= {path: wrapped(sources[path], of_file) for path, of_file in wraps.items()}
-        sources[MODEL / "switch.rs"] = Path(__file__).with_name("switch.rs").read_bytes()
-        root = b"#![allow(warnings, arithmetic_overflow, unconditional_panic)]\n%b\nmod switch;\n"
-        sources[MODEL / "lib.rs"] = root % sources[MODEL / "lib.rs"]
+        # Both crates share one switch, since a step of the replica contains steps of the store.
+        sources[CONSENSUS / "switch.rs"] = Path(__file__).with_name("switch.rs").read_bytes()
+        root = b"#![allow(warnings, arithmetic_overflow, unconditional_panic)]\n%b\n%b\n"
+        for crate, switch in (CONSENSUS, b"pub mod switch;"), (STORE, b"use paxos_consensus::switch;"):
+            sources[crate / "lib.rs"] = root % (sources[crate / "lib.rs"], switch)
         return sources
 
     def build(self, left_out: set[str]) -> str:

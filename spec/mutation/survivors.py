@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection
 from dataclasses import dataclass, field
 
@@ -13,6 +14,8 @@ KINDS = ("equivalent", "time", "text", "open", "unviable")
 class Survivors:
     # The files that are mutated.
     files: list[str] = field(default_factory=list)
+    # The files of consensus whose mutants also meet the scopes of the store.
+    with_store: set[str] = field(default_factory=set)
     # The kind of each mutant that is listed.
     kinds: dict[str, str] = field(default_factory=dict)
 
@@ -29,8 +32,9 @@ def parse(text: str) -> Survivors:
         head, _, reason = line.partition(": ")
         if not line.strip() or line.startswith("#"):
             continue
-        if line.startswith("[") and line.endswith("]"):
-            survivors.files.append(line[1:-1])
+        if file := re.fullmatch(r"\[(.+)\]( \+store)?", line):
+            survivors.files.append(file[1])
+            survivors.with_store |= {file[1]} if file[2] else set()
             kind = ""
         elif head in KINDS and reason and survivors.files:
             kind = head

@@ -1,4 +1,4 @@
-//! Selects a mutant at run time. `program.py` adds this module to a copy of the model.
+//! Selects a mutant at run time. `program.py` adds this module to a copy of the consensus crate.
 //!
 //! - `MUTANT=N` runs mutant N.
 //! - `PROBE=N,M,...` runs the original, and prints `differs N` once mutant N could make a
@@ -67,15 +67,15 @@ fn is_on(number: usize, matters: bool) -> bool {
     false
 }
 
-pub(crate) fn on(number: usize) -> bool {
+pub fn on(number: usize) -> bool {
     is_on(number, true)
 }
 
-pub(crate) fn force(number: usize, to: bool, value: bool) -> bool {
+pub fn force(number: usize, to: bool, value: bool) -> bool {
     if is_on(number, value != to) { to } else { value }
 }
 
-pub(crate) fn zero<T: Default + PartialEq>(number: usize, value: T) -> T {
+pub fn zero<T: Default + PartialEq>(number: usize, value: T) -> T {
     if is_on(number, value != T::default()) { T::default() } else { value }
 }
 
@@ -107,7 +107,7 @@ fn compared<R>(runs_max: u32, step: impl Fn() -> R, is_same: impl Fn(&R, &R) -> 
 }
 
 /// Takes a call of a method as a step. Returns `None` if the method must run as it is.
-pub(crate) fn method<T: Clone + PartialEq, R: PartialEq>(of: &T, call: impl Fn(&mut T) -> R) -> Option<(R, T)> {
+pub fn method<T: Clone + PartialEq, R: PartialEq>(of: &T, call: impl Fn(&mut T) -> R) -> Option<(R, T)> {
     let step = || {
         let mut after = of.clone();
         (call(&mut after), after)
@@ -116,7 +116,7 @@ pub(crate) fn method<T: Clone + PartialEq, R: PartialEq>(of: &T, call: impl Fn(&
 }
 
 /// Takes a call of an actor's handler as a step.
-pub(crate) fn handler<A: Actor>(
+pub fn handler<A: Actor>(
     state: &mut Cow<'_, A::State>,
     out: &mut Out<A>,
     handler: &dyn Fn(&mut Cow<'_, A::State>, &mut Out<A>),
