@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import astuple, dataclass, replace
 from pathlib import Path
 
-from inputs import PASSED, Tree, sha256
+from inputs import PASSED, Counts, Tree, sha256
 from shell import Failed, OutOfTime, Shell
 
 NONE = "-"
@@ -30,8 +30,7 @@ class Job:
     commands: tuple[str, ...]
     # Paths, as `Tree.files` takes them.
     inputs: tuple[str, ...]
-    # Whether comments and Markdown count among the inputs.
-    comments: bool = False
+    counts: Counts = Counts.CODE
     # What else the result depends on, such as the compiler.
     version: str = ""
     # Commands that several jobs need first. Each runs once, and is no part of the job's duration.
@@ -50,7 +49,8 @@ class Job:
         return self.name.partition(":")[0]
 
     def digest(self, tree: Tree) -> str:
-        return sha256([self.version, *self.commands, tree.digest(self.inputs, self.comments)])
+        with_tests = any("cargo test" in command for command in self.commands)
+        return sha256([self.version, *self.commands, tree.digest(self.inputs, self.counts, with_tests)])
 
 
 @dataclass(frozen=True)
@@ -86,10 +86,12 @@ def write(lines: dict[str, Line]) -> None:
 
 
 class Deep:
-    """The jobs that `catalogue` lists. It is asked again after each job, which may add others."""
+    """The jobs that `catalogue` lists. It is asked again after each job, which may add others.
+    Their results are written only if it `records`."""
 
-    def __init__(self, catalogue: Callable[[], list[Job]]) -> None:
+    def __init__(self, catalogue: Callable[[], list[Job]], records: bool = True) -> None:
         self.catalogue = catalogue
+        self.records = records
         self._prepared: set[str] = set()
 
     def stale(self) -> list[Job]:
@@ -135,13 +137,13 @@ class Deep:
             shell.run(jobs[0].for_group)
         except Failed:
             lines = read()
-            write({**lines, **{job.name: replace(_line(job, lines), inputs=NONE, date=NONE) for job in jobs}})
+            self._write({**lines, **{job.name: replace(_line(job, lines), inputs=NONE, date=NONE) for job in jobs}})
             raise
         tree, lines, date = Tree(), read(), time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime())
         for job, (inputs, subject) in zip(jobs, before):
             if job.digest(tree) == inputs:
                 lines[job.name] = replace(_line(job, lines), inputs=inputs, date=date, subject=subject)
-        write(lines)
+        self._write(lines)
 
     def run_until(self, jobs: list[Job], shell: Shell, deadline: float) -> list[Job]:
         """The share of a plain run: ends at the first failure. Returns the jobs that found no time.
@@ -160,7 +162,7 @@ class Deep:
         for job in jobs:
             if job.subject:
                 lines[job.name] = replace(_line(job, lines), subject=tree.digest(job.subject))
-        write(lines)
+        self._write(lines)
 
     def run_stalest(self, wanted: Callable[[Job], bool], shell: Shell, deadline: float | None) -> None:
         """Runs stale jobs until the deadline, except those that are expected to end after it. A
@@ -214,10 +216,14 @@ class Deep:
                 text += f"\n   {group:<13} {len(seconds):>2} of {size:<3} {', and '.join(times)}"
         return text
 
+    def _write(self, lines: dict[str, Line]) -> None:
+        if self.records:
+            write(lines)
+
     def _note(self, job: Job, change: Callable[[Line], Line]) -> None:
         names = {job.name for job in self.catalogue()}
         lines = {name: line for name, line in read().items() if name in names}
-        write({**lines, job.name: change(_line(job, lines))})
+        self._write({**lines, job.name: change(_line(job, lines))})
 
 
 def _line(job: Job, lines: dict[str, Line]) -> Line:

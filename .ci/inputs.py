@@ -1,18 +1,22 @@
 """Digests of the files that a job reads, as they are in the working tree.
 
-The digest of the record (crates/digest) ignores comments and layout too, but it takes a build.
-This one is there at once, so that every run can say what is stale.
+The digests of the record (crates/digest) ignore the same things, but they take a build. These are
+there at once, so that every run can say what is stale.
 """
 
 from __future__ import annotations
 
 import hashlib
+import json
 import os
 import re
 import subprocess
+import tomllib
 from collections.abc import Iterable
+from enum import Enum
 from functools import cache
 from pathlib import Path
+from typing import Any
 
 RECORD = "spec/record.json"
 PASSED = ".ci/passed.txt"
@@ -28,22 +32,39 @@ RUST_TOKEN = re.compile(
     """,
     re.VERBOSE | re.DOTALL,
 )
-# Descriptions, line numbers and lines of comment.
-IDLE_IN_PATCH = re.compile(r"^(Mutant: |From: |index |@@ |[-+ ] *//).*\n", re.MULTILINE)
-IDLE_IN_TOML = re.compile(r"^(#.*)?\n", re.MULTILINE)
+WORD = re.compile(r"[a-z]{2,}[,.:;]*")
+COMMENT_IN_TOML = re.compile(r"^(#.*)?\n", re.MULTILINE)
 
 
-def code(file: str, text: str) -> str:
-    """Returns what can change the behaviour of a program in the `text` of `file`."""
+class Counts(Enum):
+    """What of a file can change the result of a job."""
+
+    # Comments and Markdown, too.
+    TEXT = "text"
+    CODE = "code"
+    # The code, but not the wording of its messages.
+    LOGIC = "logic"
+
+
+def is_message(token: str) -> bool:
+    """Whether `token` is text for people. crates/digest/src/code.rs has the same rule."""
+    words = token[1:-1].strip(" ").split(" ") if token.startswith('"') else []
+    return len(words) > 1 and any(map(WORD.fullmatch, words))
+
+
+def code(file: str, text: str, counts: Counts = Counts.CODE) -> str:
+    """Returns what `counts` in the `text` of `file`."""
+    if counts == Counts.TEXT:
+        return text
     if file.endswith(".rs"):
-        tokens = list(RUST_TOKEN.finditer(text))
+        matches = list(RUST_TOKEN.finditer(text))
         # The pattern can't find the end of a nested comment, so such a file counts whole.
-        if not any(token[0].startswith("/*") and "/*" in token[0][2:] for token in tokens):
-            return " ".join(token["code"] for token in tokens if token["code"])
-    if file.endswith(".patch"):
-        return IDLE_IN_PATCH.sub("", text)
+        if not any(match[0].startswith("/*") and "/*" in match[0][2:] for match in matches):
+            tokens = [match["code"] for match in matches if match["code"]]
+            is_logic = counts == Counts.LOGIC
+            return " ".join('"a message"' if is_logic and is_message(token) else token for token in tokens)
     if file.endswith(".toml"):
-        return IDLE_IN_TOML.sub("", text)
+        return COMMENT_IN_TOML.sub("", text)
     return text
 
 
@@ -52,9 +73,48 @@ def sha256(parts: Iterable[str]) -> str:
 
 
 @cache
-def _of_content(file: str, content: bytes, comments: bool) -> str:
-    text = content.decode(errors="surrogateescape")
-    return sha256([text if comments else code(file, text)])
+def _of_content(file: str, content: bytes, counts: Counts) -> str:
+    return sha256([code(file, content.decode(errors="surrogateescape"), counts)])
+
+
+@cache
+def _parsed(text: str) -> dict[str, Any]:
+    return tomllib.loads(text)
+
+
+def toml(file: str | Path) -> dict[str, Any]:
+    try:
+        return _parsed(Path(file).read_text(encoding="utf-8-sig"))
+    except tomllib.TOMLDecodeError as error:
+        raise SystemExit(f"{file} is not TOML: {error}") from None
+
+
+def locked_packages(manifests: Iterable[str], with_tests: bool) -> list[str]:
+    """What the workspace's manifest and lock file say about the foreign packages that `manifests`
+    need. The other packages in these two files cannot change the result of a job."""
+    workspace, by_name = toml("Cargo.toml"), {}
+    for package in toml("Cargo.lock")["package"]:
+        # The lock file names a dependency in one of these three ways.
+        name, version = package["name"], f"{package['name']} {package['version']}"
+        by_name |= dict.fromkeys((name, version, f"{version} ({package.get('source')})"), package)
+    sections = ["dependencies", "build-dependencies", *(["dev-dependencies"] if with_tests else [])]
+    found, waiting = {json.dumps(workspace.get("profile"))}, []
+    for manifest in map(toml, manifests):
+        tables = [table.get(key, {}) for table in (manifest, *manifest.get("target", {}).values()) for key in sections]
+        declared = {name: how for table in tables for name, how in table.items()}
+        # The benchmark is not in this workspace, and has a lock file of its own.
+        for wanted in by_name.get(manifest["package"]["name"], {}).get("dependencies", []):
+            name, how = by_name[wanted]["name"], declared.get(by_name[wanted]["name"])
+            if how is not None and "source" in by_name[wanted] and not (isinstance(how, dict) and "optional" in how):
+                found.add(json.dumps([name, workspace["workspace"]["dependencies"].get(name)]))
+                waiting.append(by_name[wanted])
+    while waiting:
+        package = waiting.pop()
+        line = f"{package['name']} {package['version']} {package.get('checksum', package['source'])}"
+        if line not in found:
+            found.add(line)
+            waiting += [by_name[wanted] for wanted in package.get("dependencies", [])]
+    return sorted(found)
 
 
 class Tree:
@@ -65,20 +125,34 @@ class Tree:
         # The jobs write these two.
         files = set(os.fsdecode(listed).split("\0")) - {RECORD, PASSED}
         self._files = sorted(file for file in files if os.path.isfile(file))
-        self._digests: dict[tuple[str, bool], str] = {}
+        self._digests: dict[tuple[str, Counts], str] = {}
+        # Most jobs have the same inputs as others.
+        self._of_inputs: dict[tuple[tuple[str, ...], Counts, bool], str] = {}
 
     def files(self, paths: Iterable[str]) -> list[str]:
-        """The files at or below `paths`. A path after `!` is left out, and `.` is everything."""
-        prefixes = ["" if path == "." else f"{path}/" for path in paths]
-        wanted, unwanted = tuple(prefixes), tuple(prefix[1:] for prefix in prefixes if prefix.startswith("!"))
-        return [file for file in self._files if f"{file}/".startswith(wanted) and not f"{file}/".startswith(unwanted)]
+        """The files at or below `paths`. A path after `!` is left out, except for what a longer
+        path names below it. `.` is everything."""
+        named = {"" if path == "." else f"{path}/" for path in paths}
+        unwanted = tuple(prefix[1:] for prefix in named if prefix.startswith("!"))
+        wanted = tuple(prefix for prefix in named if not prefix.startswith("!"))
 
-    def digest(self, paths: Iterable[str], comments: bool = False) -> str:
-        """Without `comments`, Markdown files don't count, and of the others only their `code`."""
-        return sha256(self._of(file, comments) for file in self.files(paths) if comments or not file.endswith(".md"))
+        def longest(prefixes: tuple[str, ...], file: str) -> int:
+            return max((len(prefix) for prefix in prefixes if file.startswith(prefix)), default=-1)
 
-    def _of(self, file: str, comments: bool) -> str:
-        if (file, comments) not in self._digests:
-            content = _of_content(file, Path(file).read_bytes(), comments)
-            self._digests[file, comments] = f"{file} {os.access(file, os.X_OK)} {content}"
-        return self._digests[file, comments]
+        found = (f"{file}/" for file in self._files if f"{file}/".startswith(wanted))
+        return [f[:-1] for f in found if not f.startswith(unwanted) or longest(wanted, f) >= longest(unwanted, f)]
+
+    def digest(self, paths: tuple[str, ...], counts: Counts = Counts.CODE, with_tests: bool = False) -> str:
+        """A manifest among the files brings in the locked packages that it uses."""
+        if (paths, counts, with_tests) not in self._of_inputs:
+            files = [file for file in self.files(paths) if counts == Counts.TEXT or not file.endswith(".md")]
+            manifests = [file for file in files if os.path.basename(file) == "Cargo.toml"]
+            packages = locked_packages(manifests, with_tests) if manifests else []
+            self._of_inputs[paths, counts, with_tests] = sha256([*(self._of(f, counts) for f in files), *packages])
+        return self._of_inputs[paths, counts, with_tests]
+
+    def _of(self, file: str, counts: Counts) -> str:
+        if (file, counts) not in self._digests:
+            content = _of_content(file, Path(file).read_bytes(), counts)
+            self._digests[file, counts] = f"{file} {os.access(file, os.X_OK)} {content}"
+        return self._digests[file, counts]

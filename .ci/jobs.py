@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from deep import Job
-from inputs import RECORD
+from inputs import RECORD, Counts, toml
 
 
 def apt(is_installed: str, packages: str) -> tuple[str, ...]:
@@ -34,9 +34,6 @@ LINT_RUST = (CLIPPY.format(""),)
 # sources have changed, so that one search serves both.
 CHECK_AND_RENEW = "CHECK_RECORD=renew cargo run --bin check"
 TEST = "cargo test"
-# A changed line of the model may be one that a patch quotes.
-REFRESH_PATCHES = "cargo run --quiet --bin refresh-mutants"
-PATCHES = ("spec/mutants", "tests/fire/mutants")
 
 # The parts of a plain run that can be run by name.
 PARTS = {"tests": (CHECK_AND_RENEW, TEST), "lints": (FORMAT, *LINT_SCRIPTS, *LINT_RUST)}
@@ -44,10 +41,12 @@ PARTS = {"tests": (CHECK_AND_RENEW, TEST), "lints": (FORMAT, *LINT_SCRIPTS, *LIN
 # The gate runs after small edits, so it compiles incrementally. The model's tests are too short to
 # be worth optimising.
 INCREMENTAL = "--config profile.dev.incremental=true"
+MODEL_CRATES = ("paxos-consensus", "paxos-store", "paxos-model")
+UNOPTIMISED = " ".join(f"--config profile.dev.package.{name}.opt-level=0" for name in MODEL_CRATES)
 GATE = (
     FORMAT,
     CLIPPY.format(INCREMENTAL),
-    f"cargo test {INCREMENTAL} --config profile.dev.package.paxos-model.opt-level=0 -p paxos-model",
+    f"cargo test {INCREMENTAL} {UNOPTIMISED} {' '.join(f'-p {name}' for name in MODEL_CRATES)}",
     f"cargo run {INCREMENTAL} --bin check",
 )
 
@@ -80,14 +79,34 @@ CHEAP_SCOPES = (
 
 # ---- Inputs of deep jobs
 
-MANIFESTS = (".cargo", "Cargo.toml", "Cargo.lock")
-OF_MODEL = (*MANIFESTS, "model", "!model/tests", "!model/examples", "crates/step", "crates/flags")
-OF_SEARCH = (*OF_MODEL, "spec/engine", "spec/rules")
+# A package's manifest brings in the locked packages that it uses, and the profiles.
+CONSENSUS = (".cargo", "model/Cargo.toml", "model/src", "model/consensus", "crates/step", "crates/flags")
+STORE = ("model/store", "spec/rules/src/store")
+# What a scope runs that has only `Kv`, and what one runs that has the store.
+OF_CONSENSUS = (*CONSENSUS, "spec/engine", "spec/rules", "!spec/rules/src/store")
+OF_SEARCH = (*OF_CONSENSUS, *STORE)
+# The tools that start a search, and those that show or replay one.
+MUTANTS_TOOL = (
+    "crates/patch",
+    "spec/src/catalogues",
+    "spec/src/mutants.rs",
+    "spec/src/mutants",
+    "!spec/src/mutants/matrix.rs",
+    "!spec/src/mutants/tests.rs",
+)
+OF_REPLAY = (*OF_SEARCH, "spec/src/replay", "spec/src/cli/replay.rs")
 HELPERS = ("crates/digest", "crates/manual", "crates/patch", "crates/text-file")
-OF_CHECK = (*OF_SEARCH, *HELPERS, "spec/Cargo.toml", "spec/src", "spec/original")
-OF_NODE = (*OF_MODEL, "build.rs", "src", "crates", "clients/rust")
-OF_HARNESS = (*OF_CHECK, *OF_NODE, "tests/harness")
+OF_CHECK = (*OF_SEARCH, *HELPERS, "spec/Cargo.toml", "spec/src", "spec/original", "!spec/src/explorer/page")
+OF_EXPLORER = (*OF_CHECK, "spec/src/explorer/page")
+CONSOLE = "src/api/http/console"
+OF_NODE = (
+    *CONSENSUS,
+    *("model/store", "Cargo.toml", "build.rs", "src", "crates", "clients/rust"),
+    *("!crates/patch", f"!{CONSOLE}", f"{CONSOLE}/mod.rs"),
+)
+OF_HARNESS = (*OF_REPLAY, *OF_NODE, "tests/harness")
 OF_CONSOLE_TESTS = ("tests/console", "tests/etcd", "tests/launcher.py", "spec/tests/browser.py")
+NODE_MUTANTS = "tests/fire/mutants"
 
 # ---- Builds of deep jobs
 
@@ -110,31 +129,59 @@ BUILD_HARNESS = "cargo build --workspace --exclude work-queue --bins"
 
 
 @cache
-def compiler() -> str:
-    return subprocess.check_output(["rustc", "-V"], text=True)
+def installed_compiler() -> str:
+    """As the record names a compiler."""
+    return "; ".join(subprocess.check_output([os.environ.get("RUSTC", "rustc"), "-Vv"], text=True).splitlines())
 
 
-def rust(name: str, inputs: tuple[str, ...], *commands: str, **more: Any) -> Job:
-    return Job(name, commands, inputs, version=compiler(), **more)
+def recorded_compiler() -> str:
+    return str(record().get("compiler") or installed_compiler())
+
+
+def other_compiler() -> str:
+    """Names both compilers if the installed one is not the record's. Otherwise it is empty."""
+    both = recorded_compiler(), installed_compiler()
+    recorded, installed = (re.sub(r";.*; host: ([^;]*).*", r" on \1", compiler) for compiler in both)
+    return "" if both[0] == both[1] else f"{RECORD} was made with {recorded}, and you have {installed}"
+
+
+def rust(name: str, inputs: tuple[str, ...], *commands: str, version: str = "", **more: Any) -> Job:
+    return Job(name, commands, inputs, version=recorded_compiler() + version, **more)
+
+
+def search(name: str, inputs: tuple[str, ...], *commands: str, **more: Any) -> Job:
+    """A job that is judged by states and properties, whatever the messages say."""
+    return rust(name, inputs, *commands, counts=Counts.LOGIC, **more)
 
 
 def record() -> dict[str, Any]:
     """Empty if the record is missing or damaged: the check writes a new one then."""
     try:
-        return dict(json.loads(Path(RECORD).read_text()))
+        return _parsed(Path(RECORD).read_text())
     except (FileNotFoundError, ValueError):
         return {}
+
+
+@cache
+def _parsed(text: str) -> dict[str, Any]:
+    return dict(json.loads(text))
+
+
+def runs_store(scope: str) -> bool:
+    """If the record doesn't say, every scope may."""
+    return scope in record().get("searched", {}).get("store_scopes", [scope])
 
 
 def scopes() -> list[Job]:
     """Each larger scope. It is added to the record, or must have the counts that are there."""
     now = record()
     recorded = {scope["name"] for scope in now.get("larger", [])}
-    builds = (BUILD_CHECK, RENEW_RECORD)
-    return [
-        rust(f"scopes:{name}", OF_SEARCH, f"{CHECK} --record {name}", builds=builds, missing=name not in recorded)
-        for name in now.get("all_larger", [])
-    ]
+    builds, command = ((BUILD_CHECK,), CHECK) if other_compiler() else ((BUILD_CHECK, RENEW_RECORD), f"{CHECK} --record")
+    jobs = []
+    for name in now.get("all_larger", []):
+        inputs = OF_SEARCH if runs_store(name) else OF_CONSENSUS
+        jobs.append(search(f"scopes:{name}", inputs, f"{command} {name}", builds=builds, missing=name not in recorded))
+    return jobs
 
 
 def cheap_scopes(jobs: list[Job]) -> list[Job]:
@@ -142,44 +189,68 @@ def cheap_scopes(jobs: list[Job]) -> list[Job]:
     return [job for job in jobs if job.missing and job.name.removeprefix("scopes:") in CHEAP_SCOPES]
 
 
+def written(directory: str) -> list[tuple[str, str, dict[str, Any]]]:
+    """Each mutant in the tables below `directory`: the table, its source file, and the entry."""
+    tables = {str(path): toml(path) for path in sorted(Path(directory).rglob("*.toml"))}
+    try:
+        return [(path, table["file"], entry) for path, table in tables.items() for entry in table["mutant"]]
+    except KeyError as error:
+        raise SystemExit(f"a table in {directory} has no {error}: `cargo test -p mutant-patch` names it") from None
+
+
+def without_descriptions(entries: list[dict[str, Any]]) -> str:
+    return json.dumps([{key: entry[key] for key in sorted(entry.keys() - {"bug", "from"})} for entry in entries])
+
+
 def mutants() -> list[Job]:
-    """The known bugs of each file of the model, which the check must refute."""
-    by_file: dict[str, list[Path]] = {}
-    for patch in sorted(Path("spec/mutants").glob("*.patch")):
-        files = re.findall(r"^(?:--- a|\+\+\+ b)/(\S+)", patch.read_text(), re.MULTILINE)
-        if not files:
-            raise SystemExit(f"{patch} names no file: save the output of `git diff` below its header")
-        for file in set(files):
-            by_file.setdefault(file, []).append(patch)
-    jobs = []
-    for file, patches in sorted(by_file.items()):
-        subject = (file, *map(str, patches))
-        names = " ".join(patch.stem for patch in patches)
-        command = f'CARGO_BUILD_BUILD_DIR="$PWD/{MUTANTS_CACHE}" {CHECK} mutants'
-        name = f"mutants:{file.removeprefix('model/src/')}"
-        more = {"builds": (BUILD_CHECK, SEED_MUTANTS_CACHE), "subject": subject, "for_group": command}
-        jobs.append(rust(name, OF_CHECK + subject, f"{command} {names}", **more))
-    return jobs
+    """The known bugs of each file of the model, which the check must refute. Those of consensus
+    that need the store are a job of their own, so that a change of the store spares the others."""
+    groups: dict[tuple[str, str, bool], list[dict[str, Any]]] = {}
+    for table, file, entry in written("spec/mutants"):
+        needs_store = runs_store(entry["scope"]) or STORE[0] in file + without_descriptions([entry])
+        groups.setdefault((table, file, needs_store), []).append(entry)
+    command = f'CARGO_BUILD_BUILD_DIR="$PWD/{MUTANTS_CACHE}" {CHECK} mutants'
+    return [
+        search(
+            f"mutants:{short_name(file)}{'+store' if needs_store and not file.startswith(STORE[0]) else ''}",
+            (*(OF_SEARCH if needs_store else OF_CONSENSUS), *MUTANTS_TOOL),
+            f"{command} {' '.join(entry['name'] for entry in entries)}",
+            version=without_descriptions(entries),
+            builds=(BUILD_CHECK, SEED_MUTANTS_CACHE),
+            subject=(file, table),
+            for_group=command,
+        )
+        for (table, file, needs_store), entries in groups.items()
+    ]
+
+
+def short_name(file: str) -> str:
+    """`model/store/src/range.rs` is `store/range.rs`."""
+    return file.removeprefix("model/").replace("/src/", "/", 1)
 
 
 def mutation() -> list[Job]:
     """Every small change of a file of the model, which the check must refute unless it is listed."""
-    files = re.findall(r"^\[(.+)\]$", Path("spec/mutation/survivors.txt").read_text(), re.MULTILINE)
-    inputs, run = (*OF_CHECK, "spec/mutation"), "spec/mutation/run"
-    return [rust(f"mutation:{file}", inputs, f"{run} {file}", for_group=run) for file in files]
+    listed = re.findall(r"^\[(.+)\]( \+store)?$", Path("spec/mutation/survivors.txt").read_text(), re.MULTILINE)
+    run, jobs = "spec/mutation/run", []
+    for file, with_store in listed:
+        inputs = OF_SEARCH if with_store or file.startswith("store/") else OF_CONSENSUS
+        jobs.append(search(f"mutation:{file}", (*inputs, "spec/mutation"), f"{run} {file}", for_group=run))
+    return jobs
 
 
 def node_mutants() -> list[Job]:
     """Nodes with one known bug each, which fault injection must find."""
-    own = sorted(Path("tests/fire/mutants").glob("*.patch"))
-    builds, must_fail = (BUILD_HARNESS,), f"{BUILT}/must_fail"
+    inputs, builds, must_fail = (*OF_HARNESS, "crates/patch"), (BUILD_HARNESS,), f"{BUILT}/must_fail"
+    own = {entry["name"]: without_descriptions([entry]) for _, _, entry in written(NODE_MUTANTS)}
     jobs = [
-        rust(f"node_mutants:{patch.stem}", (*OF_HARNESS, str(patch)), f"{must_fail} {patch.stem}", builds=builds)
-        for patch in own
+        search(f"node_mutants:{name}", inputs, f"{must_fail} {name}", version=edits, builds=builds)
+        for name, edits in own.items()
     ]
     # Whatever else the tool lists: mutants of the check that show in real nodes too.
-    others = f"{must_fail} --list | grep -vxFf <(basename -s .patch tests/fire/mutants/*) | xargs {must_fail}"
-    return [*jobs, rust("node_mutants:others", (*OF_HARNESS, "spec/mutants"), others, builds=builds)]
+    others = f"{must_fail} --list | grep -vxE '{'|'.join(own)}' | xargs {must_fail}"
+    edits = without_descriptions([entry for _, _, entry in written("spec/mutants")])
+    return [*jobs, search("node_mutants:others", inputs, others, version=edits, builds=builds)]
 
 
 def upgrades() -> list[Job]:
@@ -209,7 +280,7 @@ def etcd() -> list[Job]:
     }
     jobs = []
     for name, command in commands.items():
-        replay = OF_CHECK if name.startswith("faults-") else ()
+        replay = OF_REPLAY if name.startswith("faults-") else ()
         inputs = (*OF_NODE, *replay, "tests/etcd", "tests/launcher.py")
         jobs.append(rust(f"etcd:{name}", inputs, command, builds=("cargo build --bins",)))
     return jobs
@@ -220,7 +291,7 @@ def tlc() -> list[Job]:
     shared = tuple(str(path) for path in sorted(Path("spec/tla").iterdir()) if path.is_file())
     java = apt("command -v java", "default-jre-headless")
     return [
-        Job(f"tlc:{scope.stem}", (f"spec/tla/run {scope.stem}",), (*shared, str(scope)), comments=True, installs=java)
+        Job(f"tlc:{scope.stem}", (f"spec/tla/run {scope.stem}",), (*shared, str(scope)), counts=Counts.TEXT, installs=java)
         for scope in sorted(Path("spec/tla/scopes").glob("*.cfg"))
     ]
 
@@ -233,7 +304,9 @@ def catalogue() -> list[Job]:
         "cargo test --lib --test spec --workspace --exclude paxos-rules --exclude paxos-engine "
         "--exclude paxos-harness --exclude work-queue --config profile.dev.package.paxos-spec.opt-level=1"
     )
-    harness = (BUILD_HARNESS,)
+    harness, packaging = (BUILD_HARNESS,), ("packaging/crates", "packaging/test-checked")
+    original = (*OF_CONSENSUS, "spec/original", *(f"spec/src/{tool}/original.rs" for tool in ("catalogues", "cli")))
+    removal = [entry for _, _, entry in written("spec/mutants") if entry["name"] == "no-promises-after-removal"]
     return [
         # They judge how soon nodes recover, so only two run at a time.
         rust(
@@ -248,15 +321,21 @@ def catalogue() -> list[Job]:
             "FUZZ_CASES=1000000 cargo test --tests etcd::tests",
             builds=("cargo test --tests --no-run",),
         ),
-        rust("original", OF_CHECK, f"{CHECK} original", builds=(BUILD_CHECK,)),
+        search("original", original, f"{CHECK} original", builds=(BUILD_CHECK,)),
         # The default scopes again, by stateright's own checker and with another salt.
-        rust("stateright", OF_SEARCH, f"{CHECK} --verify --salt 1 --breadth-first", builds=(BUILD_CHECK, RENEW_RECORD)),
+        search(
+            "stateright",
+            OF_SEARCH,
+            f"{CHECK} {'' if other_compiler() else '--verify '}--salt 1 --breadth-first",
+            builds=(BUILD_CHECK, RENEW_RECORD),
+        ),
         # Both have the same seed: a violation with the mutant counts only if there is none without it.
-        rust(
+        search(
             "combinations",
-            (*OF_CHECK, "spec/mutants/no-promises-after-removal.patch"),
+            (*OF_CONSENSUS, *MUTANTS_TOOL, "spec/src/cli/combinations.rs"),
             f"{CHECK} simulate --seconds 300",
             f'CARGO_BUILD_BUILD_DIR="$PWD/{MUTANTS_CACHE}" {CHECK} mutants --simulate no-promises-after-removal',
+            version=without_descriptions(removal),
             builds=(BUILD_CHECK, SEED_MUTANTS_CACHE),
         ),
         rust("fire:soak", OF_HARNESS, f"{BUILT}/soak --seconds 20 --nodes 5 --seed 1 --quiet", builds=harness),
@@ -269,7 +348,7 @@ def catalogue() -> list[Job]:
         *etcd(),
         rust(
             "slow_tests",
-            (*OF_CHECK, "spec/tests", "spec/tla"),
+            (*OF_EXPLORER, "spec/tests", "spec/tla"),
             f"{slow_tests} -- --ignored",
             builds=(f"{slow_tests} --no-run",),
         ),
@@ -282,7 +361,7 @@ def catalogue() -> list[Job]:
         ),
         rust(
             "browser",
-            (*OF_CHECK, "spec/tests/browser.py", "spec/tests/layout.js", "tests/data/released/06fb914.tar.xz"),
+            (*OF_EXPLORER, "spec/tests/browser.py", "spec/tests/layout.js", "tests/data/released/06fb914.tar.xz"),
             "spec/tests/browser.py",
             builds=(BUILD_CHECK,),
             installs=apt("command -v chromedriver", "chromium chromium-driver"),
@@ -290,7 +369,7 @@ def catalogue() -> list[Job]:
         *(
             rust(
                 f"console:{name}",
-                (*OF_NODE, *OF_CONSOLE_TESTS, "tests/harness/src/fire/shim.c"),
+                (*OF_NODE, CONSOLE, *OF_CONSOLE_TESTS, "tests/harness/src/fire/shim.c"),
                 f"tests/console/{name}.py",
                 builds=("cargo build --bins",),
                 installs=apt("command -v chromedriver", "chromium chromium-driver"),
@@ -300,11 +379,16 @@ def catalogue() -> list[Job]:
         Job("monitoring", ("packaging/monitoring/test",), ("packaging/monitoring",)),
         rust(
             "rustdoc",
-            (*OF_HARNESS, "examples/work_queue"),
+            (*OF_HARNESS, *OF_CHECK, "examples/work_queue"),
             "RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --locked",
-            comments=True,
+            counts=Counts.TEXT,
         ),
-        rust("packages", (".",), "packaging/test", comments=True, builds=("cargo build --bins",)),
+        rust("packages", (".",), "packaging/test", counts=Counts.TEXT, builds=("cargo build --bins",)),
+        rust(
+            "checked",
+            (*CONSENSUS, "model/build.rs", "model/store", "build.rs", "crates/digest", *packaging),
+            "packaging/test-checked",
+        ),
         # The benchmark is a workspace of its own, which nothing else compiles.
         rust(
             "benches",
@@ -313,13 +397,13 @@ def catalogue() -> list[Job]:
             "python3 benches/growth --help",
             "cargo fmt --manifest-path benches/Cargo.toml --check",
             "cd benches && cargo clippy --all-targets --locked -- -D warnings",
-            comments=True,
+            counts=Counts.TEXT,
             installs=apt(
                 "command -v protoc && [ -f /usr/include/google/protobuf/descriptor.proto ]",
                 "protobuf-compiler libprotobuf-dev",
             ),
         ),
-        Job("proof", ("spec/proof/run",), ("spec/proof", "spec/tla"), comments=True),
+        Job("proof", ("spec/proof/run",), ("spec/proof", "spec/tla"), counts=Counts.TEXT),
         *scopes(),
         *mutants(),
         *mutation(),

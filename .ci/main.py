@@ -15,7 +15,7 @@ import time
 
 import jobs
 from deep import Deep, Job
-from inputs import PASSED, RECORD, Tree
+from inputs import PASSED, RECORD
 from shell import Failed, Shell, beside
 
 # The time for the cheap larger scopes. The tests wait for them.
@@ -29,24 +29,20 @@ def run_all(commands: tuple[str, ...], shell: Shell) -> None:
         shell.run(command)
 
 
-def generated() -> dict[str, object]:
+def recorded_sources() -> list[object]:
     """What a plain run renews, and a commit must have. Further scopes in the record don't count."""
-    record = jobs.record()
-    return {
-        RECORD: [record.get(key) for key in ("digest", "protocol", "compiler")],
-        "the patches of mutants": Tree().digest(jobs.PATCHES, comments=True),
-    }
+    return [jobs.record().get(key) for key in ("digest", "protocol", "compiler")]
 
 
 def plain(deep: Deep, shell: Shell, began: float) -> None:
     """What a change must pass. The background uses the core that a build or a test leaves idle."""
-    before = generated()
+    before = recorded_sources()
     with beside(lambda background: run_all(jobs.LINT_SCRIPTS, background)):
         shell.run(jobs.FORMAT)
         shell.run(jobs.CHECK_AND_RENEW)
-        shell.run(jobs.REFRESH_PATCHES)
         # Each scope writes the record, and a node is built again after that. So they come first.
-        late = deep.run_until(jobs.cheap_scopes(deep.catalogue()), shell, time.monotonic() + SCOPES_SECONDS)
+        cheap = jobs.cheap_scopes(deep.catalogue()) if deep.records else []
+        late = deep.run_until(cheap, shell, time.monotonic() + SCOPES_SECONDS)
     mutants = deep.changed()
     # In the background, cargo would wait for the lock of the tests' build.
     for job in mutants:
@@ -56,9 +52,8 @@ def plain(deep: Deep, shell: Shell, began: float) -> None:
         run_all((jobs.TEST, *jobs.LINT_RUST), shell)
     if late:
         print(f"\n== no time was left for these, so they stay stale: {' '.join(job.name for job in late)}")
-    outdated = " and ".join(name for name, value in generated().items() if value != before[name])
-    if outdated and os.environ.get("CI") == "true":
-        raise Failed(f"{outdated}: not committed for these sources. Run .ci/run, and commit what it writes")
+    if recorded_sources() != before and os.environ.get("CI") == "true":
+        raise Failed(f"{RECORD}: not committed for these sources. Run .ci/run, and commit what it writes")
 
 
 def is_named(job: Job, names: list[str]) -> bool:
@@ -109,8 +104,14 @@ def parse(deep: Deep) -> argparse.Namespace:
 
 
 def main() -> int:
-    began, deep, shell = time.monotonic(), Deep(jobs.catalogue), Shell()
+    began, shell, note = time.monotonic(), Shell(), jobs.other_compiler()
+    deep = Deep(jobs.catalogue, records=not note)
     arguments = parse(deep)
+    if note and os.environ.get("CI") == "true":
+        raise Failed(f"{note}, so CI cannot tell whether the record is current. Install the record's compiler")
+    if note:
+        note = f"== {note}.\n== Everything runs, but {RECORD} and {PASSED} stay as they are: see CONTRIBUTING.md"
+        print(note)
 
     def wanted(job: Job) -> bool:
         return not arguments.names or is_named(job, arguments.names)
@@ -129,9 +130,9 @@ def main() -> int:
         else:
             plain(deep, shell, began)
     finally:
-        print(f"\n{deep.summary()}")
+        print(f"\n{deep.summary()}\n{note}".rstrip())
     status = ["git", "status", "--porcelain", "--"]
-    written = [path for path in (RECORD, PASSED, *jobs.PATCHES) if subprocess.check_output([*status, path])]
+    written = [path for path in (RECORD, PASSED) if subprocess.check_output([*status, path])]
     if written:
         print(f"== commit the changes in {', '.join(written)}")
     seconds = round(time.monotonic() - began)

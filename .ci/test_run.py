@@ -1,6 +1,8 @@
 """Tests of `.ci/run` itself, with commands that only write down that they ran."""
 
 import os
+import re
+import shutil
 import subprocess
 import tempfile
 import time
@@ -12,7 +14,7 @@ import deep
 import jobs
 import main
 from deep import Deep, Job
-from inputs import PASSED, RECORD, Tree, code
+from inputs import PASSED, RECORD, Counts, Tree, code
 from shell import Failed, OutOfTime, Shell, beside
 
 
@@ -150,7 +152,7 @@ class PlainRun(InRepository):
         super().setUp()
         # Like the check, this writes a record with a digest of the sources.
         check = f"""printf '{{"digest": "%s"}}' "$(cat src/*.rs | cksum)" >{RECORD}"""
-        fakes = {"FORMAT": "true", "REFRESH_PATCHES": "true", "TEST": "true", "LINT_SCRIPTS": (), "LINT_RUST": ()}
+        fakes = {"FORMAT": "true", "TEST": "true", "LINT_SCRIPTS": (), "LINT_RUST": ()}
         self.enter(mock.patch.multiple(jobs, CHECK_AND_RENEW=check, CHEAP_SCOPES=("cheap",), **fakes))
         put(RECORD, "{}")
         self.mutant = "true"
@@ -202,6 +204,22 @@ class PlainRun(InRepository):
         self.assertEqual(stale(self.catalogue())[-2:], ["mutants:a.rs", "mutants:b.rs"])
 
 
+class AnotherCompiler(InRepository):
+    def setUp(self):
+        super().setUp()
+        put(RECORD, '{"compiler": "rustc 1.0.0; binary: rustc; host: elsewhere; release: 1.0.0"}')
+        self.enter(mock.patch.object(jobs, "catalogue", lambda: [job("a")]))
+        self.enter(mock.patch("sys.argv", [".ci/run", "a"]))
+
+    def test_a_job_runs_and_nothing_is_written(self):
+        self.assertIn("made with rustc 1.0.0 on elsewhere, and you have rustc ", jobs.other_compiler())
+        self.assertEqual((main.main(), ran(), Path(PASSED).read_text()), (0, ["a"], ""))
+
+    def test_ci_fails(self):
+        os.environ["CI"] = "true"
+        self.assertRaisesRegex(Failed, "Install the record's compiler", main.main)
+
+
 class Commands(InRepository):
     # The child holds a lock for as long as it lives.
     PARENT = "flock target/lock sh -c 'touch target/began; sleep 120' & wait"
@@ -239,6 +257,71 @@ class Inputs(unittest.TestCase):
         for one, other in ("a b", "ab"), ("a && b", "a & &b"), ("(a,)", "(a)"), ('"a  b"', '"a b"'):
             self.assertNotEqual(code("x.rs", one), code("x.rs", other))
 
+    def test_the_wording_of_a_message_is_no_logic_and_other_strings_are(self):
+        def same(one, other):
+            return code("x.rs", one, Counts.LOGIC) == code("x.rs", other, Counts.LOGIC)
+
+        self.assertTrue(same('f("{node} is lost")', 'f("No answer: {node} fails.")'))
+        for string in '"key "', '"a b"', '"{key} {value}"', '"S: Value"', 'b"is key"', 'r"is key"':
+            self.assertFalse(same(string, re.sub("[kbV]", "c", string, count=1)), string)
+
+
+class WhatAnEditCosts(InRepository):
+    """Edits a copy of this repository, and looks at the jobs whose inputs change."""
+
+    def setUp(self):
+        root, files = os.getcwd(), [*Tree().files(["."]), RECORD]
+        super().setUp()
+        for file in files:
+            Path(file).parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy(Path(root, file), file)
+        self.before = self.digests()
+
+    def digests(self):
+        tree = Tree()
+        return {job.name: job.digest(tree) for job in jobs.catalogue()}
+
+    def stale_after(self, file, pattern, replacement):
+        text = Path(file).read_text()
+        edited = re.sub(pattern, replacement, text, count=1)
+        self.assertNotEqual(edited, text)
+        put(file, edited)
+        changed = {name for name, digest in self.digests().items() if digest != self.before[name]}
+        put(file, text)
+        return changed
+
+    def searches(self, names):
+        return {name for name in names if re.match("(scopes|mutants|mutation|node_mutants):", name)}
+
+    def test_an_edit_of_the_store_spares_the_jobs_of_consensus(self):
+        for file in "model/store/src/range.rs", "spec/rules/src/store/replicated/world.rs":
+            changed = self.stale_after(file, "fn ", "const fn ")
+            self.assertLessEqual({"scopes:watches-longer", "mutants:store/watch.rs", "mutation:store/range.rs"}, changed)
+            spared = {"scopes:five-replicas", "mutants:consensus/replica/acceptor.rs", "combinations", "original"}
+            self.assertLessEqual(spared | {"mutation:consensus/identity/runs.rs"}, self.before.keys() - changed)
+
+    def test_an_edit_of_consensus_spares_no_search(self):
+        changed = self.stale_after("model/consensus/src/replica/acceptor.rs", "fn ", "const fn ")
+        self.assertEqual(self.searches(changed), self.searches(self.before))
+
+    def test_pages_reports_and_wording_spare_every_search(self):
+        for file, pattern, replacement, job_of_it in (
+            ("spec/src/explorer/page/walk.css", "{", "{ color: red;", "browser"),
+            ("src/api/http/console/console.css", "{", "{ color: red;", "console:keys"),
+            ("spec/src/report/summary.rs", "fn ", "const fn ", "slow_tests"),
+            ("model/store/src/error.rs", "a key is empty", "the key has no bytes", "etcd:etcdctl"),
+        ):
+            changed = self.stale_after(file, pattern, replacement)
+            self.assertEqual((self.searches(changed), job_of_it in changed), (set(), True), file)
+
+    def test_a_job_depends_only_on_the_locked_packages_that_it_uses(self):
+        def updated(package):
+            return self.stale_after("Cargo.lock", rf'(name = "{package}"\n.*\n.*\nchecksum = ")', r"\g<1>0")
+
+        for package, scopes, nodes in ("imbl", True, True), ("h2", False, True), ("indicatif", False, False):
+            changed = updated(package)
+            self.assertEqual(("scopes:five-replicas" in changed, "fire:soak" in changed), (scopes, nodes), package)
+
 
 class Catalogue(unittest.TestCase):
     def test_every_input_exists(self):
@@ -249,7 +332,16 @@ class Catalogue(unittest.TestCase):
 
     def test_every_mutant_has_a_job(self):
         run = {word for job in jobs.mutants() for word in job.commands[0].split()}
-        self.assertLessEqual({patch.stem for patch in Path("spec/mutants").glob("*.patch")}, run)
+        tables = "".join(table.read_text() for table in Path("spec/mutants").rglob("*.toml"))
+        names = set(re.findall(r'^name = "(.+)"$', tables, re.MULTILINE))
+        self.assertTrue(names and names <= run)
+
+    def test_no_search_compares_a_message(self):
+        """Its wording would then decide a result, and no edit of it makes the search stale."""
+        compared = r'(?:= =|! =|contains \(|starts_with \(|ends_with \() "a message"|"a message" (?:= >|= =|\| )'
+        files = [file for file in Tree().files(jobs.OF_SEARCH) if file.endswith(".rs")]
+        logic = {file: code(file, Path(file).read_text(), Counts.LOGIC) for file in files}
+        self.assertEqual([file for file in files if re.search(compared, logic[file])], [])
 
     def test_every_cheap_scope_exists(self):
         table = Path("spec/tables/scopes.md").read_text().splitlines()

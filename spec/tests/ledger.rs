@@ -211,7 +211,8 @@ fn every_rule_of_a_replay_has_its_row() {
 
 #[test]
 fn every_name_in_backquotes_exists() {
-    let packages = set(["paxos-client", "paxos-digest", "paxos-model", "paxos-rules", "paxos-runtime", "paxos-spec"]);
+    let crates = ["client", "consensus", "digest", "model", "rules", "runtime", "spec", "store"];
+    let packages = set(crates.map(|name| format!("paxos-{name}")));
     let programs = set(["paxos-check", "paxos-kv", "paxos-logcat", "paxos-node"]);
     let values = set(["new-number", "no-op", "too-late"]);
     let known = [scope_names(), mutant_names(), properties(), packages, programs, values, set(replay::names())];
