@@ -33,6 +33,8 @@ RUST_TOKEN = re.compile(
     re.VERBOSE | re.DOTALL,
 )
 WORD = re.compile(r"[a-z]{2,}[,.:;]*")
+# Only a line that is one whole comment, so that nesting cannot hide code.
+COMMENT_IN_TLA = re.compile(r"^ *\(\*(?:(?!\(\*|\*\)).)*\*\)\n", re.MULTILINE)
 COMMENT_IN_TOML = re.compile(r"^(#.*)?\n", re.MULTILINE)
 
 
@@ -63,6 +65,8 @@ def code(file: str, text: str, counts: Counts = Counts.CODE) -> str:
             tokens = [match["code"] for match in matches if match["code"]]
             is_logic = counts == Counts.LOGIC
             return " ".join('"a message"' if is_logic and is_message(token) else token for token in tokens)
+    if file.endswith(".tla"):
+        return COMMENT_IN_TLA.sub("", text)
     if file.endswith(".toml"):
         return COMMENT_IN_TOML.sub("", text)
     return text

@@ -287,13 +287,15 @@ def etcd() -> list[Job]:
 
 
 def tlc() -> list[Job]:
-    """The abstract protocol in each configuration of TLC. The table in the README is an input."""
+    """The abstract protocol in each configuration of TLC. Its row in the README is an input."""
     shared = tuple(str(path) for path in sorted(Path("spec/tla").iterdir()) if path.is_file())
-    java = apt("command -v java", "default-jre-headless")
-    return [
-        Job(f"tlc:{scope.stem}", (f"spec/tla/run {scope.stem}",), (*shared, str(scope)), counts=Counts.TEXT, installs=java)
-        for scope in sorted(Path("spec/tla/scopes").glob("*.cfg"))
-    ]
+    java, readme = apt("command -v java", "default-jre-headless"), Path("spec/tla/README.md").read_text()
+    jobs = []
+    for scope in sorted(Path("spec/tla/scopes").glob("*.cfg")):
+        row = "".join(re.findall(rf"^\| {scope.stem} \|.*", readme, re.MULTILINE))
+        commands = (f"spec/tla/run {scope.stem}",)
+        jobs.append(Job(f"tlc:{scope.stem}", commands, (*shared, str(scope)), version=row, installs=java))
+    return jobs
 
 
 def catalogue() -> list[Job]:
@@ -403,7 +405,7 @@ def catalogue() -> list[Job]:
                 "protobuf-compiler libprotobuf-dev",
             ),
         ),
-        Job("proof", ("spec/proof/run",), ("spec/proof", "spec/tla"), counts=Counts.TEXT),
+        Job("proof", ("spec/proof/run",), ("spec/proof", "spec/tla")),
         *scopes(),
         *mutants(),
         *mutation(),

@@ -1,6 +1,6 @@
 ----------------------------- MODULE MultiPaxos -----------------------------
 (*************************************************************************)
-(* The protocol of model/consensus/src/replica/, without everything that only      *)
+(* The protocol of the replica in model/, without everything that only   *)
 (* makes it fast or keeps it live. Each slot of the log is an instance   *)
 (* of Paxos, and one promise covers all slots.                           *)
 (*                                                                       *)
