@@ -88,13 +88,40 @@ pub fn write_with_replay(
 ) -> Result<Vec<String>, String> {
     let json = serde_json::to_string_pretty(&Exact { example, replay })
         .map_err(|error| format!("cannot encode a counterexample: {error}"))?;
-    let forms =
-        [("txt", story::story(example)), ("json", json + "\n"), ("svg", svg::sequence_diagram(&[], &example.steps))];
+    let forms = [
+        ("txt", story::story(example)),
+        ("json", one_step_a_line(&json)),
+        ("svg", svg::sequence_diagram(&[], &example.steps)),
+    ];
     let name = |extension: &str| file(&example.scope, &example.property, extension);
     forms
         .into_iter()
         .map(|(extension, text)| write(&root.join(name(extension)), &text).map(|()| name(extension)))
         .collect()
+}
+
+/// Joins the lines of each element of the outermost arrays in `pretty` JSON. So a step is one line,
+/// which `grep` and `diff` show whole.
+fn one_step_a_line(pretty: &str) -> String {
+    let mut text = String::new();
+    // The indentation of the line that opened the outermost array, while that is open.
+    let mut array = None;
+    for line in pretty.lines() {
+        let content = line.trim_start();
+        let indentation = line.len() - content.len();
+        let is_inside_element = array
+            .is_some_and(|array| indentation > array + 2 || indentation > array && content.starts_with(['}', ']']));
+        if is_inside_element {
+            text.pop();
+        }
+        text.extend([if is_inside_element { content } else { line }, "\n"]);
+        match array {
+            None if line.ends_with('[') => array = Some(indentation),
+            Some(opened) if opened == indentation => array = None,
+            _ => {}
+        }
+    }
+    text
 }
 
 /// Writes the page with a counterexample. Returns its file, relative to `root`.
@@ -181,6 +208,11 @@ mod tests {
         let files = write_with_replay(root.path(), &example, None::<()>).unwrap();
         assert_eq!(files, ["txt", "json", "svg"].map(|e| format!("target/check/one-slot-value-recovered.{e}")));
         assert_eq!(fs::read_dir(root.path().join("target/check")).unwrap().count(), 3, "no temporary file stays");
+        let json = fs::read_to_string(root.path().join(&files[1])).unwrap();
+        let steps = json.lines().filter_map(|line| serde_json::from_str(line.trim_end_matches(',')).ok());
+        let steps: Vec<serde_json::Value> = steps.filter(serde_json::Value::is_object).collect();
+        assert!(!example.steps.is_empty() && steps.ends_with(serde_json::json!(example.steps).as_array().unwrap()));
+        assert_eq!(serde_json::from_str::<serde_json::Value>(&json).unwrap(), serde_json::json!(example));
 
         let mut scope = samples::report("one-slot");
         scope.properties[2].verdict = Verdict::Violated;
