@@ -140,7 +140,7 @@ class Deep:
             self._write({**lines, **{job.name: replace(_line(job, lines), inputs=NONE, date=NONE) for job in jobs}})
             raise
         tree, lines, date = Tree(), read(), time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime())
-        for job, (inputs, subject) in zip(jobs, before):
+        for job, (inputs, subject) in zip(jobs, before, strict=True):
             if job.digest(tree) == inputs:
                 lines[job.name] = replace(_line(job, lines), inputs=inputs, date=date, subject=subject)
         self._write(lines)

@@ -96,7 +96,8 @@ def toml(file: str | Path) -> dict[str, Any]:
 def locked_packages(manifests: Iterable[str], with_tests: bool) -> list[str]:
     """What the workspace's manifest and lock file say about the foreign packages that `manifests`
     need. The other packages in these two files cannot change the result of a job."""
-    workspace, by_name = toml("Cargo.toml"), {}
+    workspace = toml("Cargo.toml")
+    by_name: dict[str, dict[str, Any]] = {}
     for package in toml("Cargo.lock")["package"]:
         # The lock file names a dependency in one of these three ways.
         name, version = package["name"], f"{package['name']} {package['version']}"

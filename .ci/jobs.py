@@ -172,11 +172,15 @@ def runs_store(scope: str) -> bool:
     return scope in record().get("searched", {}).get("store_scopes", [scope])
 
 
+def build_and_record() -> tuple[str, ...]:
+    return (BUILD_CHECK,) if other_compiler() else (BUILD_CHECK, RENEW_RECORD)
+
+
 def scopes() -> list[Job]:
     """Each larger scope. It is added to the record, or must have the counts that are there."""
     now = record()
     recorded = {scope["name"] for scope in now.get("larger", [])}
-    builds, command = ((BUILD_CHECK,), CHECK) if other_compiler() else ((BUILD_CHECK, RENEW_RECORD), f"{CHECK} --record")
+    command, builds = CHECK if other_compiler() else f"{CHECK} --record", build_and_record()
     jobs = []
     for name in now.get("all_larger", []):
         inputs = OF_SEARCH if runs_store(name) else OF_CONSENSUS
@@ -329,7 +333,7 @@ def catalogue() -> list[Job]:
             "stateright",
             OF_SEARCH,
             f"{CHECK} {'' if other_compiler() else '--verify '}--salt 1 --breadth-first",
-            builds=(BUILD_CHECK, RENEW_RECORD),
+            builds=build_and_record(),
         ),
         # Both have the same seed: a violation with the mutant counts only if there is none without it.
         search(

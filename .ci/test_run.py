@@ -296,7 +296,8 @@ class WhatAnEditCosts(InRepository):
     def test_an_edit_of_the_store_spares_the_jobs_of_consensus(self):
         for file in "model/store/src/range.rs", "spec/rules/src/store/replicated/world.rs":
             changed = self.stale_after(file, "fn ", "const fn ")
-            self.assertLessEqual({"scopes:watches-longer", "mutants:store/watch.rs", "mutation:store/range.rs"}, changed)
+            of_store = {"scopes:watches-longer", "mutants:store/watch.rs", "mutation:store/range.rs"}
+            self.assertLessEqual(of_store, changed)
             spared = {"scopes:five-replicas", "mutants:consensus/replica/acceptor.rs", "combinations", "original"}
             self.assertLessEqual(spared | {"mutation:consensus/identity/runs.rs"}, self.before.keys() - changed)
 
