@@ -103,7 +103,7 @@ def locked_packages(manifests: Iterable[str], with_tests: bool) -> list[str]:
         name, version = package["name"], f"{package['name']} {package['version']}"
         by_name |= dict.fromkeys((name, version, f"{version} ({package.get('source')})"), package)
     sections = ["dependencies", "build-dependencies", *(["dev-dependencies"] if with_tests else [])]
-    found, waiting = {json.dumps(workspace.get("profile"))}, []
+    found, waiting = {json.dumps([workspace.get("profile"), workspace["workspace"]["package"]["edition"]])}, []
     for manifest in map(toml, manifests):
         tables = [table.get(key, {}) for table in (manifest, *manifest.get("target", {}).values()) for key in sections]
         declared = {name: how for table in tables for name, how in table.items()}
