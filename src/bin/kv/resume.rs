@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
 use std::sync::Arc;
 
-/// A restore at feature level 2 begins by raising the revision at least this far above the backup's.
+/// A restore at feature level 2 begins by raising the revision at least this far.
 const RAISED_REVISION: Revision = 1 << 30;
 
 /// Where the input comes from.
@@ -40,20 +40,13 @@ struct Keys<R, F> {
     /// Makes the failure for a backup that cannot be read.
     unreadable: F,
     leases: BTreeSet<LeaseId>,
-    user_names: BTreeSet<Arc<str>>,
     token_hashes: BTreeSet<Arc<str>>,
 }
 
 impl<R: BufRead, F: Fn(String) -> Failure> Keys<R, F> {
     fn new(input: R, unreadable: F) -> Result<Self, Failure> {
         let reader = Reader::new(input).map_err(&unreadable)?;
-        Ok(Keys {
-            reader,
-            unreadable,
-            leases: BTreeSet::new(),
-            user_names: BTreeSet::new(),
-            token_hashes: BTreeSet::new(),
-        })
+        Ok(Keys { reader, unreadable, leases: BTreeSet::new(), token_hashes: BTreeSet::new() })
     }
 
     /// `None` in format 1.
@@ -72,11 +65,7 @@ impl<R: BufRead, F: Fn(String) -> Failure> Keys<R, F> {
                     return Ok(Some(Record { key, value, ver: entry.ver, version, ..Record::default() }));
                 }
                 Line::Lease(lease) => drop(self.leases.insert(<(LeaseId, i64)>::from(lease).0)),
-                Line::User(user) => {
-                    let Account { name, tokens, .. } = user.into();
-                    self.user_names.insert(name);
-                    self.token_hashes.extend(tokens);
-                }
+                Line::User(user) => self.token_hashes.extend(Account::from(user).tokens),
                 _ => {}
             }
         }
@@ -101,14 +90,10 @@ pub(super) fn check(
     let revision = input.revision();
     let refusal = |record: &Record| refusal(origin, revision, record);
     let has_revisions = revision.and(cluster.revision()).is_some();
-    // Equal keys prove no restore: the cluster from which the backup was taken has them, too.
-    let never_begun =
-        revision.zip(cluster.revision()).is_some_and(|(backup, now)| now.saturating_sub(backup) < RAISED_REVISION);
     let may_have_ended_leases = origin == Origin::Etcd && cluster.revision() >= Some(RAISED_REVISION);
     // The first value without a lease that the cluster lacks, and its keys that the input lacks.
     let (mut lacking, mut leased_extras) = (None, Vec::<Record>::new());
     let (mut keys, mut next_present) = (0, cluster.next()?);
-    let (has_keys, mut has_all_keys) = (next_present.is_some(), true);
     loop {
         let wanted = input.next()?;
         while let Some(extra) = next_present.take_if(|it| wanted.as_ref().is_none_or(|wanted| it.key < wanted.key)) {
@@ -126,19 +111,13 @@ pub(super) fn check(
             Some(present) if is_restored(&wanted, &present, has_revisions) => next_present = cluster.next()?,
             Some(present) if origin == Origin::File && present.ver >= wanted.ver => return Err(conflict(&present)),
             Some(present) => return Err(refusal(&present)),
-            None => {
-                has_all_keys = false;
-                lacking = lacking.or(Some(wanted).filter(|wanted| wanted.exists() && wanted.lease == 0));
-            }
+            None if wanted.exists() && wanted.lease == 0 => lacking = lacking.or(Some(wanted)),
+            None => {}
         }
     }
     // If its lease has ended in etcd, it will end here, too.
     if let Some(extra) = leased_extras.iter().find(|extra| input.leases.contains(&extra.lease)) {
         return Err(refusal(extra));
-    }
-    if never_begun && has_keys {
-        let why = "the cluster has keys, and no restore of this data was begun there. Use an empty cluster";
-        return Err(Failure::Refused(format!("nothing was written: {why}")));
     }
     let floor = cluster.reader.head.floor;
     let has_users = !input.token_hashes.is_disjoint(&cluster.token_hashes);
@@ -147,15 +126,6 @@ pub(super) fn check(
         // users. So a client has deleted the key, and the cluster has collected its tombstone.
         Some(lacking) if floor > 0 || has_users => Err(refusal(&lacking)),
         None if has_users => Ok(Earlier::Complete { keys, floor }),
-        // The restore may have been complete, and the administrator has changed the users since.
-        None if !never_begun && (has_all_keys || floor > 0) && !cluster.user_names.is_empty() => {
-            input.user_names.difference(&cluster.user_names).next().map_or(Ok(Earlier::Resumable), |name| {
-                Err(Failure::Refused(format!(
-                    "nothing was written: the cluster has the backup's keys, but not its user {name:?}, who may \
-                     have been removed since the restore. Add the users with `kv user`, or use an empty cluster"
-                )))
-            })
-        }
         _ => Ok(Earlier::Resumable),
     }
 }

@@ -114,17 +114,6 @@ fn a_resume_of_a_complete_restore_brings_back_no_user_and_no_setting() {
     admin.done("DELETE", "/users/former", Value::Null);
     admin.done("PUT", "/config", json!({"window": 7}));
     assert_changes_nothing(&admin, &file_of(&from), 0);
-    // Now no token of the backup is left that would show the restore to be complete.
-    let rotated = admin.done("PUT", "/users/admin", json!({"rights": ["admin"], "token": "new"}));
-    let said = assert_changes_nothing(&Caller(&to, rotated["token"].as_str().unwrap()), &file_of(&from), 1);
-    assert!(said.contains("its user \"former\""), "{said}");
-}
-
-#[test]
-fn a_resume_is_refused_by_the_cluster_from_which_the_backup_was_taken() {
-    let (from, _) = backed_up(2);
-    let said = assert_changes_nothing(&Caller(&from, ""), &file_of(&from), 1);
-    assert!(said.contains("no restore of this data was begun"), "{said}");
 }
 
 #[test]
