@@ -29,6 +29,8 @@ pub(crate) enum System {
     OursLevel1,
     /// With all connections encrypted.
     OursTls,
+    /// Another binary of our node, such as that of a release.
+    Baseline,
     Etcd,
     /// With all connections encrypted.
     EtcdTls,
@@ -42,7 +44,7 @@ impl System {
     }
 
     pub(crate) fn is_ours(self) -> bool {
-        matches!(self, System::Ours | System::OursLevel1 | System::OursTls)
+        matches!(self, System::Ours | System::OursLevel1 | System::OursTls | System::Baseline)
     }
 
     /// The system's name in the report.
@@ -51,6 +53,7 @@ impl System {
             System::Ours => "ours",
             System::OursLevel1 => "ours, level 1",
             System::OursTls => "ours, TLS",
+            System::Baseline => "baseline",
             System::Etcd => "etcd",
             System::EtcdTls => "etcd, TLS",
             System::Empty => "empty server",
@@ -62,6 +65,7 @@ impl System {
 #[derive(Clone, Debug)]
 pub(crate) struct Paths {
     pub(crate) node: PathBuf,
+    pub(crate) baseline: Option<PathBuf>,
     pub(crate) etcd: PathBuf,
     pub(crate) directory: PathBuf,
 }
@@ -88,6 +92,9 @@ impl Cluster {
         let commands = match system {
             System::Ours | System::OursLevel1 | System::OursTls => {
                 ours(&paths.node, &launcher, &peers, &clients, system)?
+            }
+            System::Baseline => {
+                ours(paths.baseline.as_ref().context("no --baseline")?, &launcher, &peers, &clients, system)?
             }
             System::Etcd | System::EtcdTls => etcd(&paths.etcd, &launcher, &peers, &clients, system.encrypts())?,
             System::Empty => vec![empty(&clients[0], bytes)],

@@ -129,8 +129,8 @@ impl Plan {
         let chosen = |target| self.targets.contains(&target);
         match (api.system, api.protocol) {
             (System::Etcd | System::EtcdTls, Protocol::Grpc) => true,
-            (System::Ours | System::OursTls, Protocol::Grpc) => chosen(Target::Grpc),
-            (System::Ours | System::OursTls | System::OursLevel1, Protocol::Http) => {
+            (System::Ours | System::OursTls | System::Baseline, Protocol::Grpc) => chosen(Target::Grpc),
+            (System::Ours | System::OursTls | System::OursLevel1 | System::Baseline, Protocol::Http) => {
                 chosen(Target::Http)
                     && !case.tail
                     && matches!(case.kind, Kind::Puts | Kind::Reads | Kind::Local | Kind::Keys)

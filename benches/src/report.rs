@@ -156,7 +156,13 @@ impl Report {
             writeln!(text, "- the leader changed under load {} times", self.leader_changes)?;
         }
         self.write_loads(text)?;
-        self.write_levels(text)?;
+        self.write_ratios(
+            text,
+            "Feature level 2 divided by level 1, through our HTTP API",
+            Api::http(System::OursLevel1),
+        )?;
+        self.write_ratios(text, "Ours divided by the baseline, over gRPC", Api::grpc(System::Baseline))?;
+        self.write_ratios(text, "Ours divided by the baseline, through our HTTP API", Api::http(System::Baseline))?;
         self.write_threads(text)?;
         let milliseconds = |system| {
             let all = self.failovers.iter().filter(|(of, _)| *of == system).map(|(_, time)| time.as_millis());
@@ -167,7 +173,7 @@ impl Report {
         if !self.failovers.is_empty() {
             writeln!(text, "\nFailover, from kill -9 of the leader to the first acknowledged write:\n")?;
             writeln!(text, "| | median, ms | all, ms |\n|---|---|---|")?;
-            for system in [System::Ours, System::OursLevel1, System::OursTls, System::Etcd, System::EtcdTls] {
+            for system in self.plan.systems.iter().copied() {
                 let (name, all) = (system.name(), milliseconds(system));
                 if let Some(median) = all.get(all.len() / 2) {
                     writeln!(text, "| {name} | {median} | {all:?} |")?;
@@ -248,13 +254,13 @@ impl Report {
         Ok(())
     }
 
-    /// Writes a table that compares feature level 2 with level 1, if that was measured.
-    fn write_levels(&self, text: &mut String) -> std::fmt::Result {
-        let of = |case, system| self.total(case, Api::http(system));
-        let both = |case| Some((case, of(case, System::Ours)?, of(case, System::OursLevel1)?));
+    /// Writes a table that compares our nodes with `other`, if that was measured.
+    fn write_ratios(&self, text: &mut String, title: &str, other: Api) -> std::fmt::Result {
+        let ours = Api { system: System::Ours, ..other };
+        let both = |case| Some((case, self.total(case, ours)?, self.total(case, other)?));
         for (at, (case, new, old)) in self.cases().into_iter().filter_map(both).enumerate() {
             if at == 0 {
-                writeln!(text, "\nFeature level 2 divided by level 1, through our HTTP API:\n")?;
+                writeln!(text, "\n{title}:\n")?;
                 writeln!(text, "| load | per second | CPU µs each, nodes |\n|---|---|---|")?;
             }
             let (rate, cost) = (new.rate() / old.rate(), new.cost_us() / old.cost_us());

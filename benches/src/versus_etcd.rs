@@ -108,6 +108,9 @@ struct Arguments {
     /// The binary of our node, built for release.
     #[arg(long, default_value = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/release/node"))]
     node: PathBuf,
+    /// Measure also this binary of our node, such as that of a release, and compare the two.
+    #[arg(long)]
+    baseline: Option<PathBuf>,
     /// The binary of etcd, version 3.5 or later.
     #[arg(long, default_value_os_t = cached_etcd())]
     etcd: PathBuf,
@@ -174,6 +177,10 @@ impl Arguments {
             systems.extend((!self.without_etcd).then_some(System::EtcdTls));
         }
         systems.extend(self.level_1.then_some(System::OursLevel1));
+        if let Some(baseline) = &self.baseline {
+            needed.push((baseline, "--baseline takes the absolute path of a node"));
+            systems.push(System::Baseline);
+        }
         if let Some((program, what)) = needed.into_iter().find(|(program, _)| !program.is_file()) {
             bail!("there is no {}: {what}", program.display());
         }
@@ -183,7 +190,8 @@ impl Arguments {
         let mut targets = self.apis.clone();
         targets.extend(self.level_1.then_some(Target::Http));
         let directory = self.directory.canonicalize().with_context(|| self.directory.display().to_string())?;
-        let paths = Paths { node: self.node.canonicalize()?, etcd: self.etcd.clone(), directory };
+        let baseline = self.baseline.as_ref().map(|it| it.canonicalize()).transpose()?;
+        let paths = Paths { node: self.node.canonicalize()?, baseline, etcd: self.etcd.clone(), directory };
         if self.tls {
             Credentials::make(&paths.node)?;
         }
