@@ -134,6 +134,12 @@ impl Mvcc {
         }
     }
 
+    /// Whether a restore has begun in this store while it had no keys, and has not ended.
+    #[doc(hidden)]
+    pub fn is_restoring(&self) -> bool {
+        self.head.is_restoring
+    }
+
     pub(super) fn restore(&mut self, part: &Restore) -> Result<Response, Error> {
         match part {
             Restore::Begin { revision, clock } => {

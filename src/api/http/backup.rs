@@ -75,6 +75,12 @@ pub(super) async fn backup(service: &Service, request: &HttpRequest, _: &str) ->
     Ok(response::stream(stream::iter(parts)))
 }
 
+/// `GET /restore/status`: whether a restore is unfinished.
+pub(super) async fn restore_status(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+    request.allow_parameters(&[])?;
+    Ok(json_of(200, &json!({"unfinished": service.backups.is_restoring(&request.context()).await?})))
+}
+
 /// `POST /restore`: writes one part of a backup.
 pub(super) async fn restore(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&[])?;

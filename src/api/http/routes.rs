@@ -92,6 +92,7 @@ pub const ROUTES: &[Route] = &[
     route("/diagnosis", &["GET"], "operator", Access::Health, boxed!(operator::diagnosis)),
     route("/", &["GET"], "operator", Access::Public, boxed!(console::page)),
     route("/console/{name}", &["GET"], "operator", Access::Public, boxed!(console::file)),
+    route("/restore/status", &["GET"], "restore", Access::ReadAll, boxed!(backup::restore_status)),
 ];
 
 const fn route(

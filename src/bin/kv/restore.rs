@@ -95,7 +95,12 @@ pub(super) fn load(
     };
     let summary = earlier.and_then(|earlier| match earlier {
         Earlier::Resumable => write(client, &mut input, &contents, progress),
-        Earlier::Complete { keys, floor } => Ok(summary(&contents, (0, keys), floor)),
+        Earlier::Complete { keys, floor } => {
+            if contents.state.as_ref().is_some_and(|state| state.users == Users::Enforced) {
+                warn_if_open(client, "this run has restored no users");
+            }
+            Ok(summary(&contents, (0, keys), floor))
+        }
     });
     let summary = summary.map_err(|failure| match failure {
         Failure::Usage(why) => Failure::Usage(why + &about_users(client, &contents)),

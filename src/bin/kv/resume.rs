@@ -1,10 +1,10 @@
 //! Decides whether `--resume` may go on, by comparing a backup of the cluster with the input.
 //!
-//! The cluster keeps no record of which backup it was restoring. So it must hold nothing that the
-//! restore of this input would not have left there: then a resume overwrites no client's write, and
-//! ends in the same state as a restore that was never interrupted.
+//! The cluster knows whether a restore is unfinished, but not of which backup. So it must hold
+//! nothing that the restore of this input would not have left there: then a resume overwrites no
+//! client's write, and ends in the same state as a restore that was never interrupted.
 
-use super::backup;
+use super::{backup, output};
 use paxos::backup::format2::{Line, Reader};
 use paxos::model::mvcc::{Account, LeaseId, Record, Revision};
 use paxos_client::answer::Failure;
@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
 use std::sync::Arc;
 
-/// A restore at feature level 2 begins by raising the revision at least this far.
+/// A restore at feature level 2 first raises the revision at least this far above the backup's.
 const RAISED_REVISION: Revision = 1 << 30;
 
 /// Where the input comes from.
@@ -29,8 +29,8 @@ pub(super) enum Origin {
 pub(super) enum Earlier {
     /// It was interrupted, or only repeats itself if it goes on.
     Resumable,
-    /// It has restored the users, which come last. Going on would undo later changes of users,
-    /// settings and leases.
+    /// It has ended. Going on would undo later changes of users, settings and leases, and compact
+    /// the history.
     Complete { keys: u64, floor: u64 },
 }
 
@@ -90,10 +90,13 @@ pub(super) fn check(
     let revision = input.revision();
     let refusal = |record: &Record| refusal(origin, revision, record);
     let has_revisions = revision.and(cluster.revision()).is_some();
-    let may_have_ended_leases = origin == Origin::Etcd && cluster.revision() >= Some(RAISED_REVISION);
+    let is_raised = cluster.revision() >= Some(RAISED_REVISION);
+    let may_have_ended_leases = origin == Origin::Etcd && is_raised;
     // The first value without a lease that the cluster lacks, and its keys that the input lacks.
     let (mut lacking, mut leased_extras) = (None, Vec::<Record>::new());
     let (mut keys, mut next_present) = (0, cluster.next()?);
+    let floor = cluster.reader.head.floor;
+    let (is_empty, mut has_all) = (next_present.is_none() && floor == 0, floor >= input.reader.head.floor);
     loop {
         let wanted = input.next()?;
         while let Some(extra) = next_present.take_if(|it| wanted.as_ref().is_none_or(|wanted| it.key < wanted.key)) {
@@ -112,22 +115,52 @@ pub(super) fn check(
             Some(present) if origin == Origin::File && present.ver >= wanted.ver => return Err(conflict(&present)),
             Some(present) => return Err(refusal(&present)),
             None if wanted.exists() && wanted.lease == 0 => lacking = lacking.or(Some(wanted)),
-            None => {}
+            // The cluster may have collected a tombstone.
+            None => has_all &= !wanted.exists() && wanted.ver <= floor,
         }
     }
     // If its lease has ended in etcd, it will end here, too.
     if let Some(extra) = leased_extras.iter().find(|extra| input.leases.contains(&extra.lease)) {
         return Err(refusal(extra));
     }
-    let floor = cluster.reader.head.floor;
+    // Equal keys prove no restore: the cluster from which the backup was taken has them, too.
+    let never_begun =
+        revision.zip(cluster.revision()).is_some_and(|(backup, now)| now.saturating_sub(backup) < RAISED_REVISION);
     let has_users = !input.token_hashes.is_disjoint(&cluster.token_hashes);
+    // Without keys in the backup, an empty cluster may be its source.
+    if never_begun && (!is_empty || has_users || keys == 0) {
+        let is_new = is_empty && cluster.token_hashes.is_empty() && cluster.leases.is_empty();
+        let remedy = if is_new { "To begin one, leave out --resume" } else { "Use an empty cluster" };
+        let why = format!("no restore of this data was begun in this cluster. {remedy}");
+        return Err(Failure::Refused(format!("nothing was written: {why}")));
+    }
+    // An import brings no users and no settings, so it may go on with keys that etcd has gained.
+    let is_idle = origin == Origin::File && cluster.revision().is_some() && is_unfinished(client)? == Some(false);
+    let has_ended = has_users || is_idle && has_revisions && !never_begun;
     match lacking {
-        // A restore writes these values before anything that raises the floor, and before the
-        // users. So a client has deleted the key, and the cluster has collected its tombstone.
-        Some(lacking) if floor > 0 || has_users => Err(refusal(&lacking)),
-        None if has_users => Ok(Earlier::Complete { keys, floor }),
+        // A restore writes these values before anything that raises the floor, and before it ends.
+        // So a client has deleted the key, or the cluster has restored another backup.
+        Some(lacking) if floor > 0 || has_ended => Err(refusal(&lacking)),
+        None if has_ended => {
+            if !has_all || !has_users && !input.token_hashes.is_empty() {
+                output::note(
+                    "warning: nothing was written, since a restore has ended here. The cluster lacks tokens or keys of \
+                     this backup: they were removed since, or that restore was of another backup",
+                );
+            }
+            Ok(Earlier::Complete { keys, floor })
+        }
+        // A restore of format 1 may have begun below feature level 2, where nothing records it.
+        None if is_idle && has_all && (is_raised || !is_empty) => Ok(Earlier::Complete { keys, floor }),
         _ => Ok(Earlier::Resumable),
     }
+}
+
+/// Whether the cluster has an unfinished restore. `None` from a node of version 0.2, which lacks
+/// the route.
+fn is_unfinished(client: &Client) -> Result<Option<bool>, Failure> {
+    let request = client.request("GET", "/restore/status", |body| body["unfinished"].is_boolean());
+    Ok(client.read_or_error(request, &["not_found"])?["unfinished"].as_bool())
 }
 
 /// Whether the cluster's record `present` is what a restore of `wanted` leaves.

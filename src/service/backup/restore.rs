@@ -39,6 +39,14 @@ fn end_batch(audited: Audited, result: Result<Restored, Error>) -> Result<Restor
 }
 
 impl Backups {
+    /// Whether a restore into the empty cluster has begun, and has not ended.
+    pub(crate) async fn is_restoring(&self, context: &Context<'_>) -> Result<bool, Error> {
+        let state =
+            self.auth.authorized_state(context, &Required::Read(KeyRange::all()), Consistency::Linearizable).await?;
+        require_revisions_in(&state.machine)?;
+        Ok(state.machine.is_restoring())
+    }
+
     /// Raises the revision beyond all that the old cluster can have had, of which `revision` is the
     /// last one known. Returns the new revision.
     pub(crate) async fn begin_restore(&self, context: &Context<'_>, revision: Revision) -> Result<Revision, Error> {

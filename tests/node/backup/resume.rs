@@ -114,6 +114,55 @@ fn a_resume_of_a_complete_restore_brings_back_no_user_and_no_setting() {
     admin.done("DELETE", "/users/former", Value::Null);
     admin.done("PUT", "/config", json!({"window": 7}));
     assert_changes_nothing(&admin, &file_of(&from), 0);
+    // Now no token of the backup is left that would show the restore to be complete.
+    let rotated = admin.done("PUT", "/users/admin", json!({"rights": ["admin"], "token": "new"}));
+    let admin = Caller(&to, rotated["token"].as_str().unwrap());
+    assert_changes_nothing(&admin, &file_of(&from), 0);
+    Caller(&from, &token).done("PUT", "/kvstore/b", json!({"val": "only in a later backup"}));
+    Caller(&from, &token).backup();
+    assert_changes_nothing(&admin, &file_of(&from), 1);
+}
+
+#[test]
+fn a_resume_is_refused_by_the_cluster_from_which_the_backup_was_taken() {
+    let (from, _) = backed_up(2);
+    let said = assert_changes_nothing(&Caller(&from, ""), &file_of(&from), 1);
+    assert!(said.contains("no restore of this data was begun"), "{said}");
+}
+
+#[test]
+fn a_backup_without_keys_is_neither_resumed_in_its_source_nor_taken_for_another() {
+    let (from, to) = (at_level(2), at_level(2));
+    Caller(&from, "").backup();
+    assert_changes_nothing(&Caller(&from, ""), &file_of(&from), 1);
+    Caller(&to, "").kv(&["restore", &file_of(&from)], 0);
+    Caller(&from, &first_token(&from, &[])).backup();
+    let said = assert_changes_nothing(&Caller(&to, ""), &file_of(&from), 0);
+    assert!(said.contains("another backup") && said.contains("open to everybody"), "{said}");
+}
+
+#[test]
+fn a_collected_tombstone_does_not_make_a_restore_of_format_1_unfinished() {
+    let (from, _) = backed_up(1);
+    put(&from, "b", "");
+    let to = interrupted(2, &Caller(&from, "").backup());
+    for part in [json!({"floor": 6}), json!({"end": {"users": [], "enforced": false}})] {
+        Caller(&to, "").done("POST", "/restore", part);
+    }
+    assert_changes_nothing(&Caller(&to, ""), &file_of(&from), 0);
+}
+
+#[test]
+fn a_restore_is_unfinished_until_its_end_and_then_a_resume_compacts_nothing() {
+    for level in [1, 2] {
+        let (from, lines) = backed_up(level);
+        let to = interrupted(2, &lines);
+        let caller = Caller(&to, "");
+        assert_eq!(caller.done("GET", "/restore/status", Value::Null), json!({"unfinished": true}));
+        caller.kv(&["restore", "--resume", &file_of(&from)], 0);
+        assert_eq!(caller.done("GET", "/restore/status", Value::Null), json!({"unfinished": false}));
+        assert_changes_nothing(&caller, &file_of(&from), 0);
+    }
 }
 
 #[test]

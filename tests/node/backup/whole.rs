@@ -141,14 +141,25 @@ fn a_cluster_with_keys_takes_users_only_from_its_administrator() {
     let old = first_token(&from, &["--prepare"]);
     let shop = Caller(&from, &old).add_user("shop", "write:");
     Caller(&from, &old).done("PUT", "/kvstore/own", json!({"val": "1"}));
-    assert_eq!(Caller(&from, &old).backup()[1]["users"], "prepared");
-    let file = file_of(&from);
-    // The cluster has the backup's key, and no restore has brought it.
-    Caller(&to, "").done("PUT", "/kvstore/own", json!({"val": "1"}));
-    let said = Caller(&to, "").kv(&["restore", "--resume", &file], 4);
+    let lines = Caller(&from, &old).backup();
+    assert_eq!(lines[1]["users"], "prepared");
+    let (file, begin) = (file_of(&from), json!({"begin": {"revision": lines[1]["revision"]}}));
+    let (users, keys): (Vec<_>, Vec<_>) = lines[2..lines.len() - 1].iter().partition(|line| line["key"].is_null());
+
+    let used = at_level(2);
+    Caller(&used, "").done("PUT", "/kvstore/own", json!({"val": "1"}));
+    Caller(&used, "").done("POST", "/restore", begin.clone());
+    let end = json!({"end": {"users": users, "enforced": true}});
+    assert_eq!(Caller(&used, "").ask("POST", "/restore", end).status, 403);
+
+    // This cluster gets its first user while a restore is unfinished.
+    Caller(&to, "").done("POST", "/restore", begin);
+    Caller(&to, "").done("POST", "/restore", json!({"records": keys}));
+    let new = first_token(&to, &[]);
+    let writer = Caller(&to, &new).add_user("writer", "write:");
+    let said = Caller(&to, &writer).kv(&["restore", "--resume", &file], 4);
     assert!(said.contains("only the users are refused") && said.contains("node token"), "{said}");
 
-    let new = first_token(&to, &[]);
     let said = Caller(&to, &new).kv(&["restore", "--resume", &file], 0);
     assert!(said.contains("\"admin\" keeps") && !said.contains("shop"), "{said}");
     for (token, status) in [(&new[..], 200), (&shop, 200), (&old, 401), ("", 401)] {
