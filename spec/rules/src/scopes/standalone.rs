@@ -21,7 +21,11 @@ pub const ALL: [Alone; 7] = [
 /// All scopes of this kind.
 pub fn all() -> Vec<Alone> {
     let cases = [replica_cases::SCOPE, identity_cases::SCOPE];
-    ALL.into_iter().chain(membership::SCOPES).chain(cases).chain(crate::store::standalone::SCOPES).collect()
+    ALL.into_iter()
+        .chain(membership::SCOPES)
+        .chain(cases)
+        .chain(crate::store::standalone::SCOPES.iter().copied())
+        .collect()
 }
 
 /// The scope called `name`.

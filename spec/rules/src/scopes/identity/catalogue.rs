@@ -23,6 +23,8 @@ pub fn scopes() -> Vec<IdentityScope> {
         replaced_at_level_0(),
         replaced_under_a_leader(),
         replaced_at_level_1(),
+        replaced_again("replaced-twice", "The successor of a lost disk is lost, too, and the first disk returns.", 1),
+        replaced_again("two-replaced-in-turn", "A new store helps to replace a second lost disk.", 2),
         replaced_store_returns(),
         declared_lost_in_error(),
         leader_declared_lost(),
@@ -251,6 +253,20 @@ fn replaced_at_level_1() -> IdentityScope {
         recovering: g("012"),
         witnesses: vec![NEW_STORE_VOTES],
         ..scope("replaced-at-level-1", description, Seat::cluster(3, 3, false), &[&raised("012"), &script])
+    }
+}
+
+/// Host 1 was replaced, and its first disk waits at host 3. Then host `next` loses its disk.
+fn replaced_again(name: &'static str, description: &'static str, next: usize) -> IdentityScope {
+    let first = [Empty(1, Implicit), Restore(1, 3), Replace(0, 1), Chores(g("021")), write("12")];
+    let script: [&[Action]; 3] = [&raised("012"), &first, &[Empty(next, RequireInit)]];
+    IdentityScope {
+        moves: vec![
+            (3, vec![Replace(0, next), Chore(g("012")), Chores(g("012"))]),
+            (2, vec![Restart(0), Read(next, vec![next, 0]), write("30")]),
+        ],
+        witnesses: vec![NEW_STORE_FENCED, NEW_STORE_VOTES, OLD_STORE_FENCED],
+        ..scope(name, description, with_twin(Seat::cluster(3, 3, false)), &script)
     }
 }
 

@@ -4,7 +4,7 @@
 //! of that cluster. It goes on judging the rest.
 
 use super::action::Founding;
-use super::past::{Lineage, Past};
+use super::past::{Lineage, Past, registered_store};
 use super::seen::Event;
 use super::world::World;
 use crate::properties::participants::Msg;
@@ -271,7 +271,7 @@ impl World {
                     site.removed.entry(node).or_insert(settings.complete_at());
                 }
                 let has_voted = site.settings.as_ref().is_some_and(|old| old.latest().is_voter(node));
-                let store = settings.registration(node).and_then(|known| u64::from_str_radix(&known.store, 16).ok());
+                let store = registered_store(settings, node);
                 let is_demoted = has_voted && settings.latest().members.get(&node) == Some(&Role::Learner);
                 if let Some(store) = store.filter(|_| is_demoted) {
                     site.demoted.insert(node, (store, settings.configurations.latest().0));
@@ -307,6 +307,18 @@ impl World {
             self.findings.require(NO_WRITE_LOST, lost.is_none(), || {
                 format!("a read at host {host} does not show write {}, which was answered", lost.unwrap_or_default())
             });
+        }
+    }
+
+    /// `host` has started, and has not looked at its replica yet. Supervisors restart a fenced
+    /// node, and the witness of a lost disk may restart at any time.
+    pub(super) fn judge_start(&mut self, host: usize) {
+        let (saved, now) = (&self.hosts[host].disk().record, self.hosts[host].process().identity.record());
+        let mut kept = now.clone();
+        kept.runs = saved.runs.clone();
+        if saved.fence.is_some() || kept != *saved {
+            let why = || format!("host {host} has saved {saved:?}, and starts with {now:?}");
+            self.findings.require(LOST_VOTER_STAYS_OUT, kept == *saved, why);
         }
     }
 

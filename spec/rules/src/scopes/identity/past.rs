@@ -15,6 +15,21 @@ use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+/// Stands for the random number that a node draws. Results differ, use all bits, and are in no order.
+pub(super) fn scrambled(number: u64) -> u64 {
+    number.wrapping_mul(0x9e37_79b9_7f4a_7c15)
+}
+
+/// The disk ID of the store with this [`Past::store`], which is its lower half.
+pub(super) fn disk_id(store: u64) -> StoreNumber {
+    StoreNumber::from(scrambled(store)) << 64 | StoreNumber::from(store)
+}
+
+/// The [`Past::store`] of the disk that `settings` register for `node`.
+pub(super) fn registered_store(settings: &Settings, node: Id) -> Option<u64> {
+    StoreNumber::from_str_radix(&settings.registration(node)?.store, 16).ok().map(|id| id as u64)
+}
+
 /// The log that a store takes part in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Lineage {
@@ -222,7 +237,7 @@ impl World {
 
     pub(super) fn registered(&self, host: usize, node: Id) -> Option<u64> {
         let settings = self.hosts[host].state().executor.settings.as_ref()?;
-        StoreNumber::from_str_radix(&settings.registration(node)?.store, 16).ok()?.try_into().ok()
+        registered_store(settings, node)
     }
 
     /// Whether `host` has met or applied another store under the number of `peer`, and not this

@@ -3,7 +3,7 @@
 use super::action::{Action, Founding};
 use super::judge::Findings;
 use super::meeting::{Held, Meeting};
-use super::past::{Judge, Past};
+use super::past::{Judge, Past, disk_id, scrambled};
 use crate::properties::audit::{Audit, Tagged};
 use crate::properties::effect::digest;
 use paxos_model::identity::{
@@ -220,7 +220,7 @@ impl World {
         let (is_release, joins) = (self.hosts[host].is_release, seat.file == 0);
         let is_marked = seat.is_marked && !is_release && !joins;
         let past = self.note_new_store(host, founding);
-        let (store, created) = (past.store.into(), past.store);
+        let (store, created) = (disk_id(past.store), past.store);
         let durable = if is_marked { Durable::of_founder(created << 40) } else { Durable::of_new_store(created << 40) };
         // An earlier release keeps only pins. Any other node begins with the record of no store.
         let mut record = Record::new(if is_release { store } else { 0 }, Origin::Existing, false, 0);
@@ -247,13 +247,14 @@ impl World {
         }
         self.held.retain(|held| held.to != host);
         self.hosts[host].starts += 1;
-        let run = 1000 * host as u64 + self.hosts[host].starts;
+        let run = scrambled(1000 * host as u64 + self.hosts[host].starts);
         self.note_start(host, run);
         let state = self.replica_from_disk(host);
         let calling = self.start_calling(host, &state);
         let (node, at) = (self.node(host), &mut self.hosts[host]);
         let identity = Identity::start(node, at.disk().record.clone(), (!at.is_release).then_some(run));
         at.process = Some(Process { state: Some(state), identity, calling, barriers: BTreeMap::new() });
+        self.judge_start(host);
         let view = self.view(host);
         self.hosts[host].process_mut().identity.observe(&view);
     }
@@ -329,7 +330,7 @@ impl World {
         let Some(&host) = group.first().filter(|host| self.is_up(**host) && self.seat(**host).file > 0) else { return };
         let (seat, replica) = &self.seats[host];
         let of_file = Settings::of_file(replica.configurations.at(0), &replica.options);
-        let settings = Settings { cluster_id: self.hosts[host].disk().past.store, horizon: 1, ..of_file };
+        let settings = Settings { cluster_id: scrambled(self.hosts[host].disk().past.store), horizon: 1, ..of_file };
         // A node of an earlier release would not support the level.
         let site = seat.site;
         if (0..self.hosts.len()).all(|other| self.seat(other).site != site || !self.hosts[other].is_release) {

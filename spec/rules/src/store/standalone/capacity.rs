@@ -120,6 +120,8 @@ fn many_keys() -> Check {
     store.apply(&Maintenance::Expire(expiries).into());
     let found = (store.revision(), store.keys_of(1).len(), store.keys_of(2).len());
     same!(found, (revision + 1, 0, 1), "the revision and the keys of both leases after one command of expiries");
+    let batch = store.poll(&Caller::Anonymous, &store.watch(KeyRange::all(), revision + 1), 0);
+    same!(batch.map(|batch| batch.events.len()), Ok(KEYS_MAX), "the number of events of the largest revision");
     Ok(())
 }
 

@@ -5,7 +5,8 @@ use super::requests::{
     txn, write,
 };
 use super::{
-    Commands, Pair, Questions, Step, capacity, cases, released, run_cases, seeded_runs, snapshot, timers, waiting,
+    Commands, Pair, Questions, Step, bulk, capacity, cases, random, released, run_cases, seeded_runs, several,
+    snapshot, timers, waiting,
 };
 use crate::scopes::standalone::{Alone, Found};
 use paxos_model::kv::{Entry, FLOOR_MAX, Kv, VERSION_MAX};
@@ -22,7 +23,7 @@ const fn scope(name: &'static str, description: &'static str, bounds: &'static s
 }
 
 /// The scopes.
-pub(crate) const SCOPES: [Alone; 15] = [
+pub(crate) const SCOPES: &[Alone] = &[
     scope(
         "store-ranges",
         "Ranges filter, sort, limit and count as those of a naive store do.",
@@ -78,6 +79,48 @@ pub(crate) const SCOPES: [Alone; 15] = [
         restore,
     ),
     scope(
+        "store-three-compares",
+        "Each of several compares, operations and listed versions counts, wherever it stands.",
+        "no replicas; 3 keys, up to 3 writes; then every list of 3 of 6 compares, 7 operations or 3 versions",
+        several::compares,
+    ),
+    scope(
+        "store-three-leases",
+        "Leases with similar or chosen IDs stay apart, and a chosen ID never returns.",
+        "no replicas; 3 keys, 3 named leases and chosen ones, serial numbers around 2^32; up to 3 commands",
+        several::leases,
+    ),
+    scope(
+        "store-three-ranges",
+        "Each range and lease of a request is authorized, whatever it shares with the others.",
+        "no replicas; 1 user with 3 permissions in each order, 3 leases; every pair of 27 accesses, every 3 of 5",
+        several::ranges,
+    ),
+    scope(
+        "store-similar-users",
+        "Users whose names, tokens or idempotency keys are nearly equal stay apart.",
+        "no replicas; 4 users, 3 idempotency keys, first tokens of 3 nodes; up to 2 commands",
+        several::users,
+    ),
+    scope(
+        "store-unswept",
+        "Commands and restarts meet a history that is compacted and not yet swept.",
+        "no replicas; 3 keys with 3 to 5 records, revisions around 2^31 and 2^32; up to 3 commands",
+        several::unswept,
+    ),
+    scope(
+        "store-seeded-wide",
+        "As store-seeded, with restarts, similar names, longer lists, and numbers beyond 32 bits.",
+        "no replicas; up to 200 keys, 5 users; not every sequence, but 16 seeded ones of 300 commands",
+        || random::wide_runs(0..16),
+    ),
+    scope(
+        "store-bulk",
+        "No element of a long list is left out: of compares, permissions, revisions, watches or leases.",
+        "no replicas; fixed cases with lists at their limits, and 12,000 revisions, watches and leases",
+        || run_cases(&bulk::CASES),
+    ),
+    scope(
         "store-seeded",
         "Long runs that mix all commands act as in a naive store.",
         "no replicas; up to 200 keys; not every sequence, but 16 seeded ones of 300 commands",
@@ -98,7 +141,7 @@ pub(crate) const SCOPES: [Alone; 15] = [
     scope(
         "store-timers",
         "An expiry is due exactly when the TTL has passed with a quorum, also if the applied state goes back.",
-        "no replicas; 2 leases, 6 states of the store; up to 5 of 9 kinds of ticks",
+        "no replicas; 3 leases, 8 states of the store; up to 5 of 11 kinds of ticks",
         timers::explore,
     ),
     scope(
@@ -119,7 +162,7 @@ pub(crate) const SCOPES: [Alone; 15] = [
 ];
 
 /// Searches from each of `starts`. Their released commands come before the raise of the level.
-fn explore(starts: &[Vec<Command>], commands: &Commands, questions: &Questions) -> Found {
+pub(super) fn explore(starts: &[Vec<Command>], commands: &Commands, questions: &Questions) -> Found {
     let start = |script: &Vec<Command>| {
         let (early, late): (Vec<_>, Vec<_>) = script.iter().partition(|command| command.released().is_some());
         let mut base = Kv::default();
@@ -141,8 +184,9 @@ fn explore(starts: &[Vec<Command>], commands: &Commands, questions: &Questions) 
             return Found { unique: 1, broken: Some((vec![command.tell()], why)), ..Found::default() };
         }
     }
-    let apply = |pair: &mut Pair, command: &Command| pair.apply(command).map(drop);
-    commands.search(starts.iter().map(start).collect(), apply, |before, pair| pair.inspect(before, questions))
+    commands.search(starts.iter().map(start).collect(), Pair::apply_beside_restart, |before, pair| {
+        pair.inspect(before, questions)
+    })
 }
 
 /// A value and a tombstone from feature level 1.

@@ -25,14 +25,17 @@ macro_rules! same {
     };
 }
 
+mod bulk;
 mod capacity;
 mod cases;
 mod catalogue;
+pub mod fields;
 mod pair;
 mod random;
 mod reference;
 mod released;
 pub mod requests;
+mod several;
 mod snapshot;
 mod timers;
 mod waiting;

@@ -1,13 +1,14 @@
 //! Compares the machine with the reference store.
 
 use super::reference::{Reference, adds_data, has, sizes, weight};
-use super::{Check, brief, snapshot};
+use super::{Check, brief, fields, snapshot};
 use paxos_model::kv::Kv;
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{
-    self, Answer, Caller, Command, Error, Item, ItemKey, KeyRange, Maintenance, Mvcc, Query, Range, Read, Record,
-    Reply, Request, Required, Response, Returned, Revision, TableItem, Users, Waiting,
+    self, Answer, Caller, Command, Cursor, Error, Item, ItemKey, KeyRange, Maintenance, Mvcc, Query, Range, Read,
+    Record, Reply, Request, Required, Response, Returned, Revision, TableItem, Users, Waiting,
 };
+use serde_json::json;
 
 /// No budget, one that ends after the second small record, and one that never ends.
 const BUDGETS: [usize; 3] = [0, 150, usize::MAX];
@@ -69,8 +70,8 @@ impl Pair {
     pub fn apply(&mut self, command: &Command) -> Result<Reply, String> {
         let before = self.machine.clone();
         let reply = self.machine.apply(command);
-        let new_lease = self.machine.leases().map(|(id, _)| id).find(|id| before.lease(*id).is_none());
-        let wanted = self.reference.apply(command, new_lease.unwrap_or(0));
+        let wanted = self.reference.apply(command);
+        fields::note("Command", || command);
         let mut is_done = reply != Reply::Outdated;
         if let (Command::Call(call), Reply::Returned(found), Reply::Returned(wanted)) = (command, &reply, &wanted) {
             same!(self.normal(&call.caller, found), self.normal(&call.caller, wanted), "the reply");
@@ -103,6 +104,14 @@ impl Pair {
         Ok(reply)
     }
 
+    /// Like [`Pair::apply`]. A node that has just restarted from a snapshot must do the same.
+    pub(super) fn apply_beside_restart(&mut self, command: &Command) -> Check {
+        let mut restarted = snapshot::reloaded(&self.machine);
+        same!(restarted.apply(command), self.apply(command)?, "after a restart, the reply");
+        ensure!(restarted == self.machine, "after a restart, the command leaves another state");
+        Ok(())
+    }
+
     /// The order of the required permissions is free, and so is which lacking one a refusal names.
     fn normal(&self, caller: &Caller, returned: &Returned) -> Returned {
         let mut returned = returned.clone();
@@ -120,6 +129,8 @@ impl Pair {
         same!(machine.revision(), reference.revision, "the revision");
         same!(machine.compacted(), reference.compacted, "the compacted revision");
         same!(machine.history_bytes_max(), reference.history_bytes_max, "the limit of the history");
+        same!(machine.last_serial(), reference.last_serial, "the last serial number");
+        same!(machine.is_restoring(), reference.is_restoring, "whether a restore is unfinished");
         same!(machine.floor(), reference.floor, "the floor");
         same!(machine.tombstones(), reference.deleted.len(), "the number of tombstones");
         same!(machine.oldest_remembered(), reference.oldest_remembered(), "the oldest idempotency key");
@@ -153,7 +164,7 @@ impl Pair {
                 }
             }
             questions.reads.iter().try_for_each(|read| self.compare_read(caller, read))?;
-            for required in [Required::Health, Required::WriteAny, Required::Admin] {
+            for required in [Required::Health, Required::WriteAny, Required::Admin, Required::ReadLease(1)] {
                 let wanted = reference.authorize(caller, std::slice::from_ref(&required));
                 same!(machine.authorize(caller, &required), wanted, "the refusal of {required:?} to {caller:?}");
             }
@@ -171,6 +182,7 @@ impl Pair {
     /// Compares the answers to a read.
     pub fn compare_read(&self, caller: &Caller, read: &Read) -> Check {
         let (found, wanted) = (self.machine.read(caller, read), self.reference.read(caller, read));
+        fields::note("Read", || read);
         compare_size(&found)?;
         if found != wanted {
             let (found, wanted) = (self.normal(caller, &found), self.normal(caller, &wanted));
@@ -181,18 +193,30 @@ impl Pair {
 
     /// Checks one batch. The next one is that of another `start`, so this covers whole watches.
     fn compare_watch(&self, caller: &Caller, keys: &KeyRange, start: Revision, budget: usize) -> Check {
-        let Reference { revision, compacted, .. } = self.reference;
-        let watch = || format!("a watch of {keys} from revision {start} with a budget of {budget} bytes");
+        let mut cursor = self.machine.watch(keys.clone(), start);
+        ensure!(cursor.keys == *keys && cursor.wants_previous, "a new watch of {keys} has {cursor:?}");
+        self.compare_batch(caller, &cursor, start, budget)?;
+        cursor.wants_previous = false;
+        self.compare_batch(caller, &cursor, start, budget)
+    }
+
+    fn compare_batch(&self, caller: &Caller, cursor: &Cursor, start: Revision, budget: usize) -> Check {
+        let (&Reference { revision, compacted, .. }, Cursor { keys, wants_previous, .. }) = (&self.reference, cursor);
+        fields::note("Watch", || json!({"keys": keys, "start": start, "budget": budget, "previous": wants_previous}));
+        let kind = if *wants_previous { "a watch" } else { "a watch without previous records" };
+        let watch = || format!("{kind} of {keys} from revision {start} with a budget of {budget} bytes");
         let first = if start > 0 { start } else { revision + 1 };
         let allowed = self.reference.authorize(caller, &[Required::Read(keys.clone())]);
         let refusal = allowed.err().or((first < compacted).then_some(Error::Compacted(compacted)));
-        let batch = self.machine.poll(caller, &self.machine.watch(keys.clone(), start), budget);
+        let batch = self.machine.poll(caller, cursor, budget);
         same!(batch.as_ref().err(), refusal.as_ref(), "the refusal of {}", watch());
         let Ok(batch) = batch else { return Ok(()) };
         let (next, end) = (batch.cursor.next, first.max(revision + 1));
         let least = if budget == usize::MAX { end } else { end.min(first.saturating_add(1)) };
         ensure!(batch.cursor.keys == *keys && (least..=end).contains(&next), "{} goes on at {next}", watch());
         let wanted = self.reference.events(first).filter(|(new, _)| new.mod_revision < next && has(keys, &new.key));
+        let wanted = wanted.map(|(new, old)| (new, old.filter(|_| *wants_previous)));
+        same!(batch.cursor.wants_previous, *wants_previous, "whether {} goes on with previous records", watch());
         let events = Vec::from_iter(batch.events.iter().map(|event| (&event.record, event.previous.as_ref())));
         same!(events, Vec::from_iter(wanted), "the events below revision {next} of {}", watch());
         same!(batch.progress, (next == revision + 1).then_some(revision), "the progress of {}", watch());

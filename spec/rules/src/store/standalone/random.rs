@@ -1,8 +1,8 @@
 //! Long seeded runs against the reference store. They mix all commands, on more keys than a search
 //! of every sequence can have.
 
-use super::requests::{change, first_token, put, set_user, txn};
-use super::{Check, Found, Pair, Questions, Step, time_is_up};
+use super::requests::{call, change, first_token, put, set_user, txn};
+use super::{Check, Found, Pair, Questions, Step, snapshot, time_is_up};
 use paxos_model::kv::{self, Entry, FLOOR_MAX, Kv, VERSION_MAX};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::{JUMP_MAX, TTL_MAX};
@@ -14,12 +14,16 @@ use paxos_model::mvcc::{
 use std::collections::BTreeSet;
 
 const STEPS: usize = 300;
+/// In a wide run, the machine is loaded from its snapshot after so many commands.
+const RESTART_EVERY: usize = 16;
 
 /// Makes commands that mostly fit the state of `machine`.
 struct Random {
     seed: u64,
     /// How many numbered keys there are beside the few odd ones.
     keys: u64,
+    /// Whether lists are longer, and numbers and names have doubles that differ only in a part.
+    is_wide: bool,
     machine: Mvcc,
 }
 
@@ -41,11 +45,24 @@ impl Random {
     }
 
     fn some<T>(&mut self, most: u64, mut make: impl FnMut(&mut Random) -> T) -> Vec<T> {
+        let most = if self.is_wide && self.one_in(4) { most + 3 } else { most };
         (0..self.below(most + 1)).map(|_| make(self)).collect()
+    }
+
+    /// Mostly 0. In a wide run, also a number that a narrow integer takes for 0.
+    fn high_bit(&mut self) -> u64 {
+        if self.is_wide && self.one_in(6) { 1 << 32 } else { 0 }
+    }
+
+    /// `name`, or in a wide run a similar one.
+    fn similar(&mut self, name: &str) -> String {
+        let all = [name.into(), name.to_uppercase(), name.repeat(2), format!("{name} ")];
+        if self.is_wide && self.one_in(2) { self.pick(&all) } else { name.into() }
     }
 
     /// Mostly `usual`, and otherwise an extreme number.
     fn or_extreme(&mut self, usual: i64) -> i64 {
+        let usual = usual + self.high_bit() as i64;
         if self.one_in(12) { self.pick(&[i64::MIN, -2, -1, 0, TTL_MAX, JUMP_MAX, i64::MAX]) } else { usual }
     }
 
@@ -69,6 +86,7 @@ impl Random {
 
     fn key(&mut self) -> Bytes {
         match self.below(200) {
+            180.. if self.is_wide => ("a".repeat(600) + &self.similar("b")).as_str().into(),
             0 => Bytes::default(),
             1..20 => self.pick(&[&b"\0"[..], b"a\xff", b"\xff", b"\xc3"]).into(),
             _ => self.text_key().as_str().into(),
@@ -80,7 +98,7 @@ impl Random {
     }
 
     fn ver(&mut self, key: &Bytes) -> u64 {
-        let usual = self.machine.get(key).ver + self.below(3);
+        let usual = self.machine.get(key).ver + self.below(3) + self.high_bit();
         if self.one_in(30) { self.pick(&[0, FLOOR_MAX + 1, VERSION_MAX, u64::MAX]) } else { usual }
     }
 
@@ -176,7 +194,8 @@ impl Random {
         }
         let usual = self.machine.compacted() - self.below(6) as i64;
         let (mod_revision, lease) = (self.or_extreme(usual), if self.one_in(3) { self.lease() } else { 0 });
-        Record { value: self.value(), create_revision: 1, mod_revision, version: 2, lease, ..deleted }
+        let (create_revision, version) = (1 + self.high_bit() as i64, 2 + self.high_bit() as i64);
+        Record { value: self.value(), create_revision, mod_revision, version, lease, ..deleted }
     }
 
     fn restore(&mut self) -> Restore {
@@ -203,29 +222,36 @@ impl Random {
 
     fn users(&mut self) -> Request {
         let hash = self.pick(&["t", "t2"]);
-        let tokens = [TokenChange::KeepOr, TokenChange::Replace, TokenChange::Add].map(|make| make(hash.into()));
+        let (hash, name) = (self.similar(hash), self.similar("u"));
+        let tokens = [TokenChange::KeepOr, TokenChange::Replace, TokenChange::Add].map(|make| make((*hash).into()));
         let token = self.pick(&[&tokens[..], &[TokenChange::DropOld, TokenChange::None]].concat());
         let all = ["read:", "read:a", "write:a", "write:a1", "write:b", "write:é", "health", "admin"];
         match self.below(10) {
             0 => change(UserChange::RemoveAll),
-            1 => change(UserChange::Remove("u".into())),
+            1 => change(UserChange::Remove(name.into())),
             2 | 3 => change(UserChange::Enforce(self.one_in(2))),
-            _ => set_user("u", &self.some(3, |random| random.pick(&all)), token),
+            _ => set_user(&name, &self.some(3, |random| random.pick(&all)), token),
         }
     }
 
     fn caller(&mut self) -> Caller {
         match self.below(20) {
             0 => self.pick(&[Caller::Anonymous, Caller::Node]),
-            1..4 => Caller::Certificate("u".into()),
-            4..7 => Caller::Token(self.pick(&["t", "t2"]).into()),
+            1..4 => Caller::Certificate(self.similar("u").into()),
+            4..7 => {
+                let hash = self.pick(&["t", "t2"]);
+                Caller::Token(self.similar(hash).into())
+            }
             _ => Caller::Token("r".into()),
         }
     }
 
     fn expiry(&mut self) -> Expiry {
         let lease = self.lease();
-        Expiry { lease, serial: self.machine.lease(lease).map_or(1, |lease| lease.serial) - self.below(2) }
+        Expiry {
+            lease,
+            serial: self.machine.lease(lease).map_or(1, |lease| lease.serial) - self.below(2) + self.high_bit(),
+        }
     }
 
     fn command(&mut self) -> Command {
@@ -248,7 +274,8 @@ impl Random {
         };
         // Equal checksums promise equal requests.
         let checksum = format!("{request:?}").bytes().fold(0_u32, |sum, byte| sum.wrapping_mul(31) ^ u32::from(byte));
-        let idempotency_key = self.one_in(5).then(|| IdempotencyKey { name: (self.below(12), 0), checksum });
+        let idempotency_key =
+            self.one_in(5).then(|| IdempotencyKey { name: (self.below(12), self.high_bit()), checksum });
         Call { caller: self.caller(), attempt: self.pick(&[0, u64::MAX]), idempotency_key, request }.into()
     }
 
@@ -263,10 +290,10 @@ impl Random {
 }
 
 /// One run. Adds its commands to `commands`, and the kinds of their results to `seen`.
-fn run(seed: u64, commands: &mut Vec<Command>, seen: &mut BTreeSet<String>) -> Check {
+fn run(seed: u64, is_wide: bool, commands: &mut Vec<Command>, seen: &mut BTreeSet<String>) -> Check {
     // With many keys, the machine's trees have several nodes.
     let keys = if seed.is_multiple_of(8) { 200 } else { 4 };
-    let (mut random, mut base) = (Random { seed, keys, machine: Mvcc::default() }, Kv::default());
+    let (mut random, mut base) = (Random { seed, keys, is_wide, machine: Mvcc::default() }, Kv::default());
     let puts = random.some(2 * keys, |random| kv::Put {
         key: random.text_key().into(),
         val: random.pick(&["", "x", "y"]).into(),
@@ -275,8 +302,18 @@ fn run(seed: u64, commands: &mut Vec<Command>, seen: &mut BTreeSet<String>) -> C
     base.apply(&kv::Command::Write { puts, atomic: false });
     let mut pair = Pair::raised(&base)?;
     pair.apply(&txn(Vec::from_iter((0..keys / 2).map(|n| put(&format!("a{}", 2 * n), "x")))))?;
+    if is_wide {
+        // Revisions and serial numbers pass this bit during the run.
+        let clock = (1 << random.pick(&[31, 32, 33, 51])) - 20;
+        let jump = call(Request::Restore(Restore::Begin { revision: 0, clock }));
+        commands.push(jump.clone());
+        pair.apply(&jump)?;
+    }
     let (mut before, mut command) = (pair.clone(), Maintenance::Sweep.into());
     for _ in 0..STEPS {
+        if is_wide && commands.len().is_multiple_of(RESTART_EVERY) {
+            pair.machine = snapshot::reloaded(&pair.machine);
+        }
         random.machine = pair.machine.clone();
         if !random.one_in(12) {
             command = random.command();
@@ -297,16 +334,27 @@ fn run(seed: u64, commands: &mut Vec<Command>, seen: &mut BTreeSet<String>) -> C
 
 /// Makes a run of 300 commands with each seed. A few runs together must see every usual result.
 pub fn seeded_runs(seeds: std::ops::Range<u64>) -> Found {
+    runs(seeds, false)
+}
+
+/// Like [`seeded_runs`], with restarts, similar names, longer lists and larger numbers.
+pub(super) fn wide_runs(seeds: std::ops::Range<u64>) -> Found {
+    runs(seeds, true)
+}
+
+fn runs(seeds: std::ops::Range<u64>, is_wide: bool) -> Found {
     let (mut found, mut seen) = (Found { depth: STEPS, ..Found::default() }, BTreeSet::new());
     for seed in seeds {
         if time_is_up() {
             return found;
         }
         let mut commands = Vec::new();
-        let result = run(seed, &mut commands, &mut seen);
+        let result = run(seed, is_wide, &mut commands, &mut seen);
         (found.unique, found.generated) = (found.unique + commands.len() + 1, found.generated + commands.len());
         if let Err(why) = result {
-            let story = [format!("the keys of seed {seed} are written, and the level is raised to 2")];
+            let restarts =
+                if is_wide { format!("; a restart follows every {RESTART_EVERY} commands") } else { "".into() };
+            let story = [format!("the keys of seed {seed} are written, and the level is raised to 2{restarts}")];
             return Found {
                 broken: Some((story.into_iter().chain(commands.iter().map(Step::tell)).collect(), why)),
                 ..found

@@ -1,8 +1,8 @@
 //! Checks that a store survives snapshots and that its values survive messages.
 
-use super::{Check, brief};
+use super::{Check, brief, fields};
 use paxos_model::machine::{StateMachine, Value};
-use paxos_model::mvcc::{Caller, Item, ItemKey, KeyRange, Mvcc, Record};
+use paxos_model::mvcc::{Caller, Item, ItemKey, KeyRange, Maintenance, Mvcc, Record};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks that `value` comes back from postcard and from JSON, and takes `size` bytes at most.
@@ -23,6 +23,17 @@ fn restored<'a>(items: impl Iterator<Item = &'a (ItemKey, Item)>) -> Mvcc {
     machine
 }
 
+/// `machine` as a node has it after a restart.
+pub(super) fn reloaded(machine: &Mvcc) -> Mvcc {
+    restored(Vec::from_iter(machine.items(None)).iter())
+}
+
+/// `machine` after a sweep of its whole history, which follows every link between records.
+fn swept(mut machine: Mvcc) -> Mvcc {
+    machine.apply(&Maintenance::Trim(i64::MAX).into());
+    machine
+}
+
 fn all_events(machine: &Mvcc) -> Vec<(Record, Option<Record>)> {
     let cursor = machine.watch(KeyRange::all(), machine.compacted().max(1));
     let events = machine.poll(&Caller::Anonymous, &cursor, usize::MAX).into_iter().flat_map(|batch| batch.events);
@@ -34,10 +45,12 @@ pub(super) fn check(before: &Mvcc, machine: &Mvcc) -> Check {
     let items: Vec<_> = machine.items(None).collect();
     ensure!(items.is_sorted_by(|a, b| a.0 < b.0), "the items are out of order: `{}`", brief(&items));
     let interleaved = items.iter().step_by(2).chain(items.iter().skip(1).step_by(2));
+    let without_history = swept(machine.clone());
     for copy in [restored(items.iter()), restored(items.iter().rev()), restored(interleaved)] {
         ensure!(copy == *machine, "the machine differs from the one restored from its items `{}`", brief(&items));
         // Equality leaves out the links between the records of a key, which events follow.
         same!(all_events(&copy), all_events(machine), "the events of the machine that is restored from its items");
+        ensure!(swept(copy) == without_history, "a sweep frees other records after a restart from `{}`", brief(&items));
     }
     let (old, new): (BTreeMap<_, _>, BTreeMap<_, _>) = (before.items(None).collect(), items.iter().cloned().collect());
     let places: BTreeSet<&ItemKey> = old.keys().chain(new.keys()).collect();
@@ -52,6 +65,8 @@ pub(super) fn check(before: &Mvcc, machine: &Mvcc) -> Check {
     same!(machine.changes(before).collect::<Vec<_>>(), changes, "the changed items");
     for (place, item) in changes {
         if let Some(item) = item {
+            fields::note("ItemKey", || &place);
+            fields::note("Item", || &item);
             let size = Mvcc::item_size(&place, &item);
             travels(&(place, item), size)?;
         }

@@ -7,9 +7,12 @@ use paxos_model::mvcc::{Expiry, Lease, LeaseId, LeaseTimers, Mvcc, Request};
 use std::collections::BTreeMap;
 
 /// What the log has. A node may show its timers the store after any number of these.
-fn log() -> [Request; 5] {
+fn log() -> [Request; 7] {
     use Request::{Grant, Renew, Revoke};
-    [Grant { id: 1, ttl: 2 }, Grant { id: 2, ttl: 3 }, Renew(vec![1]), Revoke(1), Grant { id: 1, ttl: 2 }]
+    // In 32 bits, this lease would have the ID 1, and a TTL of 2 s.
+    let (id, ttl) = ((1 << 32) + 1, (1 << 32) + 2);
+    let first = || Grant { id: 1, ttl: 2 };
+    [first(), Grant { id: 2, ttl: 3 }, Renew(vec![1]), Grant { id, ttl }, Renew(vec![2, id, 1]), Revoke(1), first()]
 }
 
 #[derive(Clone, Copy)]
@@ -69,6 +72,8 @@ impl Node {
 
 pub(super) fn explore() -> Found {
     let mut stores = vec![raised()];
+    // The serial numbers pass 2^32.
+    stores[0].leave_revisions_behind(0, (1 << 32) - 3);
     for request in log() {
         let mut next = stores[stores.len() - 1].clone();
         next.apply(&call(request));

@@ -1,10 +1,11 @@
 //! A naive store of feature level 2. It keeps a full copy of all keys for each revision, has no
 //! index, and undoes a refused request by going back to a copy of itself.
 //!
-//! It shares only the types of requests and replies, and the limits, with [`Mvcc`]. Where the
-//! specification leaves a choice, [`Reference::adopt`] checks the machine's choice and takes it
-//! over. It knows no limit that takes thousands of keys or leases to reach: [`super::capacity`] has
-//! those.
+//! It shares only the types of requests and replies, and the limits, with [`Mvcc`]. It computes
+//! lease IDs and serial numbers itself, since nodes of all releases must agree on them. Two choices
+//! are left to the machine, and [`Reference::adopt`] checks them.
+//!
+//! It knows no limit that takes thousands of keys or leases to reach: see [`super::capacity`].
 
 mod keys;
 mod restore;
@@ -25,9 +26,6 @@ use paxos_model::mvcc::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-
-/// Stands for a serial number until the machine has chosen it.
-const UNCHOSEN: u64 = u64::MAX;
 
 /// The keys that exist.
 type Keys = BTreeMap<Bytes, Record>;
@@ -68,9 +66,9 @@ pub(super) struct Reference {
     past: BTreeMap<Revision, Arc<Past>>,
     /// The writes of the running request.
     pending: Past,
-    last_serial: u64,
+    pub(super) last_serial: u64,
     done: Vec<Done>,
-    is_restoring: bool,
+    pub(super) is_restoring: bool,
 }
 
 /// What a record counts towards the size of the history.
@@ -216,8 +214,7 @@ impl Reference {
         }))
     }
 
-    /// Applies `command`. If it lets the store choose the ID of a lease, that is `new_lease`.
-    pub(super) fn apply(&mut self, command: &Command, new_lease: LeaseId) -> Reply {
+    pub(super) fn apply(&mut self, command: &Command) -> Reply {
         let before = self.clone();
         let returned = match command {
             Command::Write { .. } | Command::RaiseFloor { .. } => return Reply::Outdated,
@@ -225,7 +222,7 @@ impl Reference {
             Command::Call(call) => {
                 let required = users::required(&call.request);
                 let allowed = self.authorize(&call.caller, &required);
-                let result = allowed.and_then(|()| validate(&call.request)).and_then(|()| self.call(call, new_lease));
+                let result = allowed.and_then(|()| validate(&call.request)).and_then(|()| self.call(call));
                 let returned = result.unwrap_or_else(|error| before.returned(Err(error)));
                 Returned {
                     attempt: call.attempt,
@@ -245,7 +242,7 @@ impl Reference {
         Reply::Returned(Arc::new(returned))
     }
 
-    fn call(&mut self, call: &Call, new_lease: LeaseId) -> Result<Returned, Error> {
+    fn call(&mut self, call: &Call) -> Result<Returned, Error> {
         let user = self.users.number_of(&call.caller);
         if let Some(key) = call.idempotency_key {
             let own = self.done.iter().find(|done| done.user == user && done.key.name == key.name);
@@ -255,7 +252,7 @@ impl Reference {
                 return Ok(Returned { revision: done.revision, repeated: true, ..first });
             }
         }
-        let response = self.perform(&call.caller, &call.request, new_lease)?;
+        let response = self.perform(&call.caller, &call.request)?;
         self.commit();
         let is_large = sizes::response(&response) > REMEMBERED_BYTES_MAX;
         let kept = match &response {
@@ -265,23 +262,24 @@ impl Reference {
             _ => Some(if is_large { Response::Done } else { response.clone() }),
         };
         if let Some((key, response)) = call.idempotency_key.zip(kept) {
-            self.done.push(Done { user, key, serial: UNCHOSEN, revision: self.revision, response });
+            self.last_serial += 1;
+            self.done.push(Done { user, key, serial: self.last_serial, revision: self.revision, response });
         }
         Ok(self.returned(Ok(response)))
     }
 
-    fn perform(&mut self, caller: &Caller, request: &Request, new_lease: LeaseId) -> Result<Response, Error> {
+    fn perform(&mut self, caller: &Caller, request: &Request) -> Result<Response, Error> {
         match request {
-            Request::Write(write) => return self.write(write, new_lease),
+            Request::Write(write) => return self.write(write),
             Request::Txn(txn) => return self.txn(txn).map(Response::Txn),
             Request::Grant { id, ttl } => {
-                let id = if *id == 0 { new_lease } else { *id };
-                return self.grant(id, *ttl).map(|ttl| Response::Granted { id, ttl });
+                return self.grant(*id, *ttl).map(|id| Response::Granted { id, ttl: self.leases[&id].ttl });
             }
             Request::Renew(ids) => {
                 let renew = |id| {
                     let lease = self.leases.get_mut(id)?;
-                    lease.serial = UNCHOSEN;
+                    self.last_serial += 1;
+                    lease.serial = self.last_serial;
                     Some(lease.ttl)
                 };
                 return Ok(Response::Renewed(ids.iter().map(renew).collect()));
@@ -307,7 +305,7 @@ impl Reference {
         Ok(Response::Done)
     }
 
-    fn write(&mut self, write: &Write, new_lease: LeaseId) -> Result<Response, Error> {
+    fn write(&mut self, write: &Write) -> Result<Response, Error> {
         let old = self.get(&write.key);
         let matches = |versions: &Versions| match versions {
             _ if old.value.is_empty() => false,
@@ -327,7 +325,7 @@ impl Reference {
         } else {
             let lease = match write.lease {
                 WithLease::Existing(id) => self.check_lease(id).map(|()| id)?,
-                WithLease::New(ttl) => self.grant(new_lease, ttl).map(|_| new_lease)?,
+                WithLease::New(ttl) => self.grant(0, ttl)?,
                 _ => 0,
             };
             self.set(&write.key, Some(write.value.clone()), lease, ver);
@@ -340,11 +338,17 @@ impl Reference {
         refuse_if(id != 0 && !self.leases.contains_key(&id), Error::LeaseNotFound)
     }
 
-    fn grant(&mut self, id: LeaseId, ttl: i64) -> Result<i64, Error> {
+    /// Returns the ID. A chosen one comes from a serial number, so it is never chosen again.
+    fn grant(&mut self, mut id: LeaseId, ttl: i64) -> Result<LeaseId, Error> {
         refuse_if(ttl > TTL_MAX, Error::TtlTooLarge)?;
         refuse_if(self.leases.contains_key(&id), Error::LeaseExists)?;
-        self.leases.insert(id, Lease { ttl: ttl.max(TTL_MIN), serial: UNCHOSEN });
-        Ok(self.leases[&id].ttl)
+        self.last_serial += 1;
+        if id == 0 {
+            let mut candidates = (self.last_serial + 1..).map(|serial| (serial, (1 << 40) + serial as LeaseId));
+            (self.last_serial, id) = candidates.find(|(_, id)| !self.leases.contains_key(id)).expect("one is free");
+        }
+        self.leases.insert(id, Lease { ttl: ttl.max(TTL_MIN), serial: self.last_serial });
+        Ok(id)
     }
 
     fn revoke(&mut self, id: LeaseId) {
@@ -385,22 +389,9 @@ impl Reference {
         Ok(())
     }
 
-    /// Checks and takes over what `machine` has chosen in the last command: serial numbers, the
-    /// owners of new users, and how far it has compacted by itself.
+    /// Checks and takes over what `machine` has chosen in the last command: how far it has
+    /// compacted by itself, and the owners of new users.
     pub(super) fn adopt(&mut self, machine: &Mvcc) -> Check {
-        let (used, last) = (self.last_serial, machine.last_serial());
-        ensure!(last >= used, "the last serial number is {last}, although {used} may have been used");
-        let mut given = BTreeSet::new();
-        let mut is_new = |serial| serial > used && serial <= last && given.insert(serial);
-        for (id, lease) in self.leases.iter_mut().filter(|(_, lease)| lease.serial == UNCHOSEN) {
-            lease.serial = machine.lease(*id).map_or(0, |lease| lease.serial);
-            ensure!(*id != 0 && is_new(lease.serial), "lease {id} has no new serial number");
-        }
-        for done in self.done.iter_mut().filter(|done| done.serial == UNCHOSEN) {
-            done.serial = last;
-            ensure!(is_new(last), "an idempotency key has no new serial number");
-        }
-        self.last_serial = last;
         let compacted = machine.compacted();
         if compacted > self.compacted {
             ensure!(compacted <= self.revision, "the machine has compacted its newest revision");

@@ -56,9 +56,9 @@ impl Reference {
                 self.last_serial = self.last_serial.max(to.max(0) as u64);
             }
             Restore::Leases(leases) => {
-                for (id, ttl) in leases.iter().rev() {
-                    if !self.leases.contains_key(id) {
-                        self.grant(*id, *ttl)?;
+                for (id, ttl) in BTreeMap::from_iter(leases.iter().copied()) {
+                    if !self.leases.contains_key(&id) {
+                        self.grant(id, ttl)?;
                     }
                 }
             }
