@@ -149,7 +149,7 @@ impl Gate {
             reply = self.node.apply(context, command.clone()).await.map_err(Error::or_unknown)?;
         }
         let kept = match reply {
-            Reply::Returned(returned) if returned.attempt == attempt => return succeeded(returned),
+            Reply::Returned(returned) if !returned.is_kept(attempt) => return succeeded(returned),
             Reply::Returned(kept) => kept,
             kept => kept_before_raise(kept)?,
         };

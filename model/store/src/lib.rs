@@ -19,6 +19,8 @@
 
 mod bytes;
 mod command;
+#[doc(hidden)]
+pub mod dispatcher;
 mod draft;
 mod error;
 mod idempotency;
@@ -27,6 +29,8 @@ mod keyspace;
 mod lease;
 mod lease_timers;
 pub mod limits;
+#[doc(hidden)]
+pub mod lock;
 mod permission;
 mod range;
 mod record;

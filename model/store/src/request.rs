@@ -288,6 +288,13 @@ impl Response {
 }
 
 impl Returned {
+    /// Whether a session has kept this reply from another call than the one with this
+    /// [`Call::attempt`]. Then [`super::Mvcc::may_show`] decides whether it is shown.
+    #[doc(hidden)]
+    pub fn is_kept(&self, attempt: u64) -> bool {
+        self.attempt != attempt
+    }
+
     pub(super) fn size(&self) -> usize {
         let result = match &self.result {
             Ok(response) => response.size(),

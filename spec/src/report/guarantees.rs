@@ -67,7 +67,13 @@ pub(crate) const GUARANTEES: &[Guarantee] = &[
         topic: "watches",
         sentence: "A watch shows each change once and in order, wherever it resumes.",
         property: "watches-show-history",
-        supporting: &["watch-progress-is-true"],
+        supporting: &["watch-progress-is-true", "stream-progress-is-true"],
+    },
+    Guarantee {
+        topic: "locks",
+        sentence: "A lock has one holder, until it is released or its lease ends.",
+        property: "lock-has-one-holder",
+        supporting: &["fencing-tokens-rise"],
     },
     Guarantee {
         topic: "permissions",

@@ -1,5 +1,4 @@
-//! The services Lock and Election. Both are the recipe that etcd's clients also follow themselves:
-//! each contender puts `NAME/LEASE`, and the key that was created first holds.
+//! The services Lock and Election. They run the transactions of [`mvcc::lock`].
 
 use super::call::Call;
 use super::inbox::Inbox;
@@ -11,10 +10,8 @@ use super::messages::{
 use super::outbox::Outbox;
 use super::status::{Code, OUTCOME_UNKNOWN, Status};
 use crate::service::{Consistency, Error};
-use paxos_model::mvcc::{
-    self, Bytes, Compare, Delete, KeyRange, Operation, OperationResponse, Put, Range, Record, Relation, Revision,
-    SortOrder, SortTarget, Target, Txn,
-};
+use paxos_model::mvcc::lock::{self, Turn};
+use paxos_model::mvcc::{self, Bytes, KeyRange, Range, Record, Revision};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
@@ -26,32 +23,6 @@ const WITHDRAWALS_MAX: usize = 12;
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(100);
 const NO_LEADER_KEY: Status = Code::Unknown.of("\"leader\" field must be provided");
-
-fn contenders(name: &[u8]) -> KeyRange {
-    KeyRange::prefix(&[name, b"/"].concat())
-}
-
-/// Reads the contender that was created first, or last.
-fn one_of(name: &[u8], sort_order: SortOrder) -> Range {
-    Range { limit: 1, sort_order, sort_target: SortTarget::Create, ..Range::of(contenders(name)) }
-}
-
-fn when(key: &Bytes, target: Target, success: Vec<Operation>) -> Txn {
-    let compare = Compare { keys: KeyRange::one(key.clone()), relation: Relation::Equal, target };
-    Txn { compares: vec![compare], ..Txn::of(success) }
-}
-
-fn delete(key: &Bytes) -> Vec<Operation> {
-    vec![Operation::Delete(Delete { keys: KeyRange::one(key.clone()), previous: false })]
-}
-
-/// The first record of the last operation.
-fn last_found(mut response: mvcc::TxnResponse) -> Option<Record> {
-    match response.responses.pop()? {
-        OperationResponse::Range(range) => range.records.into_iter().next(),
-        _ => None,
-    }
-}
 
 /// Waits until one of `keys` changes after `revision`, or a compaction hides whether one has.
 async fn until_changed(call: &Call, keys: KeyRange, revision: Revision) -> Result<(), Status> {
@@ -66,16 +37,15 @@ async fn until_changed(call: &Call, keys: KeyRange, revision: Revision) -> Resul
 /// Waits until `own` is the oldest contender. Returns a revision at which it was.
 async fn until_first(call: &Call, name: &[u8], own: &Record) -> Result<Revision, Status> {
     loop {
-        let before = Range { max_create_revision: own.create_revision - 1, ..one_of(name, SortOrder::Descend) };
-        let look = when(&own.key, Target::Create(own.create_revision), vec![Operation::Range(before.into())]);
-        let seen = transact(call, look).await?;
-        if !seen.value.succeeded {
-            return Err(Code::Unknown.of("mutex: session is expired"));
-        }
-        let Some(before) = last_found(seen.value) else { return Ok(seen.revision) };
+        let seen = transact(call, lock::look(name, own)).await?;
+        let [one, other] = match lock::turn(own, seen.value) {
+            Turn::Won => return Ok(seen.revision),
+            Turn::Lost => return Err(Code::Unknown.of("mutex: session is expired")),
+            Turn::Wait(keys) => keys.map(KeyRange::one),
+        };
         tokio::select! {
-            changed = until_changed(call, KeyRange::one(before.key), seen.revision) => changed?,
-            changed = until_changed(call, KeyRange::one(own.key.clone()), seen.revision) => changed?,
+            changed = until_changed(call, one, seen.revision) => changed?,
+            changed = until_changed(call, other, seen.revision) => changed?,
         }
     }
 }
@@ -120,29 +90,18 @@ async fn contend(call: Call, request: CampaignRequest, mut answer: oneshot::Send
     }
 }
 
-/// Puts the contender's key, and returns it. A key that exists keeps its place in the queue.
+/// Puts the contender's key, and returns it.
 async fn enter(call: &Call, request: &CampaignRequest) -> Result<Record, Status> {
     let lease = match request.lease {
         0 => call.service().store.grant_lease(&call.context(), (0, OWN_TTL), None).await?.value.0,
         lease => lease,
     };
-    let sign = if lease < 0 { "-" } else { "" };
-    let key = Bytes::from([&request.name, format!("/{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat());
-    let put = Operation::Put(Put { key: key.clone(), value: request.value[..].into(), lease, ..Put::default() });
-    let get = Operation::Range(Range::of(KeyRange::one(key)).into());
-    last_found(transact(call, Txn::of(vec![put, get])).await?.value).ok_or(OUTCOME_UNKNOWN)
+    let entered = transact(call, lock::enter(&request.name, lease, request.value[..].into())).await?;
+    lock::found(entered.value).ok_or(OUTCOME_UNKNOWN)
 }
 
-/// Deletes the key of a call that has failed. It stays if a later call with the same lease has put
-/// it again, or if an earlier one may have won with it: either would hold a lock without its key.
 async fn withdraw(call: &Call, name: &[u8], own: &Record) {
-    let mut txn = when(&own.key, Target::Mod(own.mod_revision), delete(&own.key));
-    if own.version > 1 {
-        let target = Target::Create(own.create_revision - 1);
-        let is_first = Compare { keys: contenders(name), relation: Relation::Greater, target };
-        let unless_first = Txn { compares: vec![is_first], success: Vec::new(), failure: txn.success };
-        txn.success = vec![Operation::Txn(unless_first.into())];
-    }
+    let txn = lock::withdraw(name, own);
     // If this fails, the key goes with its lease.
     let attempt = || async {
         Ok(call
@@ -182,8 +141,7 @@ pub(super) async fn campaign(call: &Call, request: CampaignRequest) -> Result<Ca
 pub(super) async fn proclaim(call: &Call, request: ProclaimRequest) -> Result<HeaderResponse, Status> {
     let leader = request.leader.ok_or(NO_LEADER_KEY)?;
     let key = Bytes::from(&leader.key[..]);
-    let put = Put { key: key.clone(), value: request.value[..].into(), lease: leader.lease, ..Put::default() };
-    let done = transact(call, when(&key, Target::Create(leader.rev), vec![Operation::Put(put)])).await?;
+    let done = transact(call, lock::proclaim(&key, leader.rev, leader.lease, request.value[..].into())).await?;
     let response = HeaderResponse { header: call.header(done.revision) };
     if done.value.succeeded { Ok(response) } else { Err(Code::Unknown.of("election: not leader")) }
 }
@@ -191,13 +149,13 @@ pub(super) async fn proclaim(call: &Call, request: ProclaimRequest) -> Result<He
 pub(super) async fn resign(call: &Call, request: ProclaimRequest) -> Result<HeaderResponse, Status> {
     let leader = request.leader.ok_or(NO_LEADER_KEY)?;
     let key = Bytes::from(&leader.key[..]);
-    let done = transact(call, when(&key, Target::Create(leader.rev), delete(&key))).await?;
+    let done = transact(call, lock::resign(&key, leader.rev)).await?;
     Ok(HeaderResponse { header: call.header(done.revision) })
 }
 
 /// The leader at `revision`, or with 0 now, and the present revision.
 async fn leader_at(call: &Call, name: &[u8], revision: Revision) -> Result<(Option<Record>, Revision), Status> {
-    let first = Range { revision, ..one_of(name, SortOrder::Ascend) };
+    let first = Range { revision, ..lock::holder(name) };
     let mut found = call.service().store.range(&call.context(), first, Consistency::Linearizable).await?;
     Ok((found.value.records.pop(), found.revision))
 }
@@ -213,7 +171,7 @@ pub(super) async fn observe(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> 
     let LeaderRequest { name } = inbox.only().await?;
     let (mut leader, mut revision) = leader_at(call, &name, 0).await?;
     let mut group = call.service().watches.group();
-    group.add(&call.context(), contenders(&name), revision + 1, false).await?;
+    group.add(&call.context(), lock::contenders(&name), revision + 1, false).await?;
     outbox.open()?;
     let (mut events, mut shown) = (Vec::new().into_iter(), None);
     loop {

@@ -3,6 +3,7 @@
 use super::streams::{Notifier, Watcher};
 use super::watches::Watches;
 use crate::service::request::{AtRevision, Context, Error};
+use paxos_model::mvcc::dispatcher::stream_progress;
 use paxos_model::mvcc::{Batch, KeyRange, Revision};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -66,20 +67,21 @@ impl WatchGroup {
         loop {
             consume_budget().await;
             self.last_polled = self.notifier.next_after(self.last_polled).await;
-            let poll = match self.watchers.get_mut(&self.last_polled).map(Watcher::poll_shared) {
-                Some(Ok(poll)) if !poll.batch.events.is_empty() => poll,
-                Some(Err(error)) => return (vec![self.last_polled], Err(error)),
-                _ => continue,
+            let Some(watcher) = self.watchers.get_mut(&self.last_polled) else { continue };
+            let (batch, poll) = match watcher.resume().and_then(|poll| Ok((watcher.run(&poll)?, poll))) {
+                Ok((batch, _)) if batch.events.is_empty() => continue,
+                Ok(polled) => polled,
+                Err(error) => return (vec![self.last_polled], Err(error)),
             };
             let mut numbers = vec![self.last_polled];
             while numbers.len() < SHARERS_MAX
                 && let Some(number) = self.notifier.notified_after(self.last_polled)
-                && self.watchers.get_mut(&number).is_some_and(|watcher| watcher.share(&poll))
+                && self.watchers.get_mut(&number).is_some_and(|watcher| watcher.share(&poll, &batch))
             {
                 self.last_polled = number;
                 numbers.push(number);
             }
-            return (numbers, Ok(poll.batch));
+            return (numbers, Ok(batch));
         }
     }
 
@@ -90,24 +92,23 @@ impl WatchGroup {
         }
     }
 
-    /// Polls all watches in one state, and returns the batches with events and the errors. If each
-    /// watch has made progress up to that state, also returns its revision. No watch has come
-    /// further then, so a client may resume all of them from there.
+    /// Polls all watches in one state, and returns the batches with events and the errors. Also
+    /// returns the progress of the stream, if it has any.
     pub(crate) fn poll_all(&mut self) -> (Vec<Polled>, Option<Revision>) {
         let resumed = self.watches.streams.resume_all(self.watchers.values_mut());
         let (mut news, mut events, mut progress) = (Vec::new(), 0, Vec::new());
-        for ((number, watcher), state) in self.watchers.iter_mut().zip(resumed) {
+        for ((number, watcher), poll) in self.watchers.iter_mut().zip(resumed) {
             if events >= EVENTS_MAX {
                 self.notifier.notify(*number);
                 progress.push(None);
                 continue;
             }
-            let polled = state.and_then(|state| watcher.poll_in(&state.machine));
+            let polled = poll.and_then(|poll| watcher.run(&poll));
             events += polled.as_ref().map_or(0, |batch| batch.events.len());
             progress.push(polled.as_ref().ok().and_then(|batch| batch.progress));
             news.extend(has_news(&polled).then_some((*number, polled)));
         }
-        (news, progress.into_iter().reduce(|all, one| all.filter(|_| all == one)).flatten())
+        (news, stream_progress(progress))
     }
 }
 

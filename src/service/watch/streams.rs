@@ -2,18 +2,18 @@
 //!
 //! A [`Watcher`] has a cursor, and polls the newest state when its client takes more. One
 //! dispatcher keeps that state up to date, and wakes the watchers whose keys have changed. The
-//! model decides what a watcher is shown ([`Mvcc::poll`]) and whom a change wakes ([`Waiting`]).
+//! model decides what a watcher is shown ([`Poll`]) and whom a change wakes ([`Dispatcher`]).
 //!
 //! # Invariants
 //!
-//! - The state that watchers poll never goes back, although the node's may. It is at least as new
-//!   as the linearizable read with which each watch began.
+//! - A watcher polls no state that is older than the linearizable read with which it began.
 //! - Every batch, also one without events, comes from a poll, which authorizes the caller.
 //! - Between two batches a watcher holds no state and no events, and nobody waits for it.
 
 use crate::service::node::State;
 use crate::service::request::{Caller, Error, Unavailable};
-use paxos_model::mvcc::{self, Batch, Cursor, Mvcc, Revision, Waiting};
+use paxos_model::mvcc::dispatcher::{Dispatcher, Poll};
+use paxos_model::mvcc::{self, Batch, Cursor, Revision};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
@@ -33,9 +33,8 @@ pub(super) struct Streams {
 
 #[derive(Default)]
 struct Registry {
-    /// The newest state, while there are watchers.
-    newest: Option<State>,
-    waiting: Waiting,
+    /// It holds a state only while there are watchers.
+    dispatcher: Dispatcher,
     watchers: BTreeMap<u64, Mailbox>,
     last_number: u64,
 }
@@ -76,47 +75,32 @@ impl Notifier {
 /// What the dispatcher has for one watcher.
 #[derive(Default)]
 struct Mailbox {
-    /// The cursor with which its wait has ended.
-    woken: Option<Cursor>,
     /// Why the watch is over.
     ended: Option<Error>,
     notifier: Arc<Notifier>,
 }
 
 impl Registry {
-    /// Moves on to `state` unless it is older than the newest state, and wakes the watchers
-    /// whose keys have changed. Returns the state that is left over, to be freed outside the lock.
-    fn advance(&mut self, state: State) -> Option<State> {
-        if self.watchers.is_empty() || self.newest.as_ref().is_some_and(|newest| newest.applied >= state.applied) {
-            return Some(state);
+    /// Notifies the watchers that `state` wakes. Returns the previous state, to be freed outside
+    /// the lock.
+    fn advance(&mut self, state: &State) -> Option<State> {
+        if self.watchers.is_empty() {
+            return None;
         }
-        let mut woken = self.waiting.advance(&state.machine);
-        if self.has_other_users_than(&state.machine) {
-            woken.extend(self.waiting.remove_all());
-        }
-        for (number, cursor) in woken {
-            if let Some(mailbox) = self.watchers.get_mut(&number) {
-                mailbox.woken = Some(cursor);
+        let previous = self.dispatcher.newest().cloned();
+        for number in self.dispatcher.advance(state) {
+            if let Some(mailbox) = self.watchers.get(&number) {
                 mailbox.notifier.notify(number);
             }
         }
-        self.newest.replace(state)
+        previous
     }
 
-    /// Ends the wait of a watcher, and moves its `cursor` past the revisions that it has waited
-    /// through. Returns the state to poll.
-    fn resume(&mut self, number: u64, cursor: &mut Cursor) -> Result<State, Error> {
-        let (Some(state), Some(mailbox)) = (&self.newest, self.watchers.get_mut(&number)) else {
-            return Err(Error::Internal("a watch has no state".into()));
-        };
-        if let Some(moved) = self.waiting.remove(number).or(mailbox.woken.take()) {
-            cursor.next = moved.next;
+    fn resume(&mut self, number: u64, caller: mvcc::Caller, cursor: &mut Cursor) -> Result<Poll, Error> {
+        match self.dispatcher.resume(number, caller, cursor).zip(self.watchers.get(&number)) {
+            Some((poll, mailbox)) => mailbox.ended.clone().map_or(Ok(poll), Err),
+            None => Err(Error::Internal("a watch has no state".into())),
         }
-        mailbox.ended.clone().map_or_else(|| Ok(state.clone()), Err)
-    }
-
-    fn has_other_users_than(&self, store: &Mvcc) -> bool {
-        self.newest.as_ref().is_some_and(|newest| newest.machine.users().version() != store.users().version())
     }
 }
 
@@ -136,7 +120,7 @@ impl Streams {
         registry.last_number += 1;
         let number = registry.last_number;
         registry.watchers.insert(number, Mailbox { notifier, ..Mailbox::default() });
-        let _left_over = registry.advance(state);
+        let _left_over = registry.advance(&state);
         if registry.watchers.len() == 1 {
             self.are_open.send_replace(true);
         }
@@ -146,7 +130,7 @@ impl Streams {
 
     fn remove(&self, number: u64) {
         let mut registry = self.registry();
-        registry.waiting.remove(number);
+        registry.dispatcher.remove(number);
         registry.watchers.remove(&number);
         if registry.watchers.is_empty() {
             self.are_open.send_replace(false);
@@ -159,22 +143,23 @@ impl Streams {
 
     /// Hands an applied state to the watchers.
     pub(super) fn advance(&self, state: State) {
-        let left_over = self.registry().advance(state);
+        let left_over = self.registry().advance(&state);
         drop(left_over);
     }
 
     /// Resumes several watchers at once, so that all get the same state.
-    pub(super) fn resume_all<'a>(&self, all: impl Iterator<Item = &'a mut Watcher>) -> Vec<Result<State, Error>> {
+    pub(super) fn resume_all<'a>(&self, all: impl Iterator<Item = &'a mut Watcher>) -> Vec<Result<Poll, Error>> {
+        let all: Vec<_> = all.map(|watcher| (watcher.caller.for_store(), watcher)).collect();
         let mut registry = self.registry();
-        all.map(|watcher| registry.resume(watcher.number, &mut watcher.cursor)).collect()
+        all.into_iter().map(|(caller, watcher)| registry.resume(watcher.number, caller, &mut watcher.cursor)).collect()
     }
 
-    /// Lets a watcher wait that has polled `store`. Returns false if it must poll again instead.
-    fn wait(&self, number: u64, cursor: &Cursor, store: &Mvcc) -> bool {
+    /// Lets a watcher wait after `poll`. Returns false if it must poll again instead.
+    fn wait(&self, number: u64, poll: &Poll, cursor: &Cursor) -> bool {
         let mut registry = self.registry();
         // The notification of its end may have been taken since it was resumed.
         let has_ended = registry.watchers.get(&number).is_some_and(|mailbox| mailbox.ended.is_some());
-        !has_ended && !registry.has_other_users_than(store) && registry.waiting.insert(number, cursor.clone()).is_ok()
+        !has_ended && registry.dispatcher.wait(number, poll, cursor)
     }
 
     pub(super) fn end_all(&self, why: &Error) {
@@ -245,57 +230,39 @@ impl Watcher {
 
     /// Polls the newest state.
     pub(super) fn poll(&mut self) -> Result<Batch, Error> {
-        let state = self.resume()?;
-        self.poll_in(&state.machine)
+        let poll = self.resume()?;
+        self.run(&poll)
     }
 
-    fn resume(&mut self) -> Result<State, Error> {
-        self.streams.registry().resume(self.number, &mut self.cursor)
+    pub(super) fn resume(&mut self) -> Result<Poll, Error> {
+        let caller = self.caller.for_store();
+        self.streams.registry().resume(self.number, caller, &mut self.cursor)
     }
 
-    /// Polls the state with which it was resumed. It is notified when there is more to poll.
-    pub(super) fn poll_in(&mut self, store: &Mvcc) -> Result<Batch, Error> {
-        let batch = store.poll(&self.caller.for_store(), &self.cursor, BATCH_BYTES)?;
-        self.pass(&batch, store);
+    /// Runs the poll with which it was resumed. It is notified when there is more to poll.
+    pub(super) fn run(&mut self, poll: &Poll) -> Result<Batch, Error> {
+        let batch = poll.run(BATCH_BYTES)?;
+        self.pass(poll, &batch);
         Ok(batch)
     }
 
-    /// Like [`Watcher::poll`], for other watchers to share.
-    pub(super) fn poll_shared(&mut self) -> Result<SharedPoll, Error> {
-        let (state, caller, cursor) = (self.resume()?, self.caller.for_store(), self.cursor.clone());
-        let batch = state.machine.poll(&caller, &cursor, BATCH_BYTES)?;
-        self.pass(&batch, &state.machine);
-        Ok(SharedPoll { state, caller, cursor, batch })
-    }
-
-    /// Takes the batch of `poll` as its own if it would poll with the same arguments. Otherwise it
-    /// returns false. It must have been notified.
-    pub(super) fn share(&mut self, poll: &SharedPoll) -> bool {
-        let is_same = self.cursor.keys == poll.cursor.keys
-            && self.resume().is_ok_and(|state| Arc::ptr_eq(&state, &poll.state))
-            && self.cursor == poll.cursor
-            && self.caller.for_store() == poll.caller;
+    /// Takes the `batch` of another watcher's `poll` as its own, or returns false. It must have
+    /// been notified.
+    pub(super) fn share(&mut self, poll: &Poll, batch: &Batch) -> bool {
+        let is_same = self.cursor.keys == poll.cursor.keys && self.resume().is_ok_and(|own| own.may_share(poll));
         if is_same {
             self.notifier.notified.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.number);
-            self.pass(&poll.batch, &poll.state.machine);
+            self.pass(poll, batch);
         }
         is_same
     }
 
-    fn pass(&mut self, batch: &Batch, store: &Mvcc) {
+    fn pass(&mut self, poll: &Poll, batch: &Batch) {
         self.cursor.next = batch.cursor.next;
-        if !self.streams.wait(self.number, &self.cursor, store) {
+        if !self.streams.wait(self.number, poll, &self.cursor) {
             self.notifier.notify(self.number);
         }
     }
-}
-
-/// The arguments of a call of [`Mvcc::poll`], and its result.
-pub(super) struct SharedPoll {
-    state: State,
-    caller: mvcc::Caller,
-    cursor: Cursor,
-    pub(super) batch: Batch,
 }
 
 impl Drop for Watcher {
@@ -309,7 +276,7 @@ mod tests {
     use super::*;
     use futures_util::FutureExt;
     use paxos_model::machine::StateMachine;
-    use paxos_model::mvcc::{Call, KeyRange, LEVEL, Request, Write};
+    use paxos_model::mvcc::{Call, KeyRange, LEVEL, Mvcc, Request, Write};
     use paxos_model::replica::executor::Executor;
 
     /// The state after a write of each of `keys`, one in each slot.
@@ -324,28 +291,23 @@ mod tests {
     }
 
     #[test]
-    fn a_change_wakes_only_its_watchers_and_the_state_never_goes_back() {
+    fn a_change_notifies_only_its_watchers() {
         let (streams, empty) = (Streams::default(), after(&[]));
-        let [(a, mut at_a, notifier_a), (b, mut at_b, notifier_b)] = ["a", "b"].map(|key| {
+        let [(a, notifier_a), (b, notifier_b)] = ["a", "b"].map(|key| {
             let notifier = Arc::<Notifier>::default();
             let number = streams.add(empty.clone(), notifier.clone());
-            let cursor = empty.machine.watch(KeyRange::one(key.into()), 0);
-            assert!(streams.wait(number, &cursor, &empty.machine));
-            (number, cursor, notifier)
+            let mut cursor = empty.machine.watch(KeyRange::one(key.into()), 0);
+            let poll = streams.registry().resume(number, mvcc::Caller::Anonymous, &mut cursor).unwrap();
+            assert!(streams.wait(number, &poll, &cursor));
+            (number, notifier)
         });
-        streams.registry().advance(after(&["a", "c"]));
+        streams.advance(after(&["a", "c"]));
         assert_eq!(
             [&notifier_a, &notifier_b].map(|notifier| notifier.next_after(0).now_or_never().is_some()),
             [true, false]
         );
-        streams.registry().advance(after(&["a"]));
-        for (number, cursor, next) in [(a, &mut at_a, 2), (b, &mut at_b, 4)] {
-            assert_eq!(streams.registry().resume(number, cursor).map(|state| state.machine.revision()), Ok(3));
-            assert_eq!(cursor.next, next);
-        }
-        assert!(!streams.wait(a, &at_a, &empty.machine), "it has an event to fetch");
         streams.remove(a);
         streams.remove(b);
-        assert!(streams.registry().newest.is_none(), "no state is kept without watchers");
+        assert!(streams.registry().dispatcher.newest().is_none(), "no state is kept without watchers");
     }
 }

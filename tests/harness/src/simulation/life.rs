@@ -258,7 +258,7 @@ impl Life {
         let gate =
             node.record.clone().map(|record| Gate::new(Identity::start(id.into(), record, Some(seed)), self.now));
         let (order, report, turn) = (None, None, None);
-        let (expirer, streams, process) = (Expirer::new(now), Default::default(), node.processes);
+        let (expirer, dispatcher, process) = (Expirer::new(now), Default::default(), node.processes);
         node.up = Some(Up {
             driver,
             router,
@@ -271,7 +271,7 @@ impl Life {
             turn,
             gate,
             expirer,
-            streams,
+            dispatcher,
         });
         if self.plan.revisions.is_some() {
             self.push(self.now, Event::Tick(id, process));
@@ -453,7 +453,9 @@ impl Life {
             self.record.count(if is_founded { level_2::FOUNDED } else { level_2::RAISED });
         }
         self.auditor.look(id, &up.driver.applied().machine, self.now);
-        up.streams.advance(&up.driver.applied().machine);
+        if up.dispatcher.newest().is_some() {
+            up.dispatcher.advance(&up.driver.applied().clone().into());
+        }
         for (dst, message) in sent {
             self.watch.sent(id, &message)?;
             match message {

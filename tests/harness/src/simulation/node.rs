@@ -3,12 +3,12 @@
 use super::disk::Disk;
 use super::gate::Gate;
 use super::level_2::Expirer;
-use super::scripts::watchers::Streams;
 use super::{Msg, Time};
 use crate::outbox::Outbox;
 use paxos::node::{NumberedRequest, Order, OutputRouter, ReplicaDriver, Report};
 use paxos_model::identity::Record;
 use paxos_model::mvcc::Mvcc;
+use paxos_model::mvcc::dispatcher::Dispatcher;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::message::Message;
 use stateright::actor::Id;
@@ -33,7 +33,7 @@ pub(super) struct Up {
     /// `None` in a run without identities.
     pub(super) gate: Option<Gate>,
     pub(super) expirer: Expirer,
-    pub(super) streams: Streams,
+    pub(super) dispatcher: Dispatcher,
 }
 
 impl Up {

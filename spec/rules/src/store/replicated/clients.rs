@@ -238,7 +238,8 @@ impl World {
         match (pending.awaited.clone(), outcome) {
             (Awaited::Act, Outcome::Done(Done::Opened(session))) => self.clients.session = Some(session),
             (Awaited::Reply(sequence), Outcome::Done(Done::Applied(Reply::Returned(kept))))
-                if kept.attempt != 0 && kept.attempt != number =>
+                if matches!(self.clients.command(sequence).0, Command::Call(_) | Command::Write { .. })
+                    && kept.is_kept(number) =>
             {
                 let awaited = Awaited::Confirmation(sequence, kept);
                 self.send_pending(Pending { awaited, ..pending }, Request::Read(range()));

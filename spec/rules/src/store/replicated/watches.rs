@@ -1,9 +1,10 @@
-//! Two watchers, served as the service serves them, and the judgment of what they get.
+//! Two watchers, served by the model's dispatcher, and the judgment of what they get.
 
 use super::clients::user;
 use super::judge::{WATCH_AHEAD, WATCH_COMPACTED, WATCH_CUT, WATCH_DENIED, WATCH_PROGRESS, WATCH_WOKEN, WATCHES};
 use super::serial::{Row, row, told};
 use super::world::World;
+use paxos_model::mvcc::dispatcher::Poll;
 use paxos_model::mvcc::{Batch, Cursor, Error, KeyRange, Revision};
 use paxos_model::replica::ballot::Slot;
 use std::ops::Range;
@@ -15,8 +16,8 @@ pub(super) struct Watcher {
     /// The revision at which the client would resume.
     next: Revision,
     host: Option<usize>,
-    /// Its cursor at the host; `None` while it waits.
-    cursor: Option<Cursor>,
+    /// Its cursor at the host, and whether it waits there.
+    cursor: Option<(Cursor, bool)>,
     /// The first slot that no host had applied when its request began; 0 if that was not confirmed.
     pub(super) began: Slot,
 }
@@ -40,9 +41,9 @@ impl World {
         for number in 0..self.watchers.len() {
             let Watcher { keys, next, host: former, .. } = self.watchers[number].clone();
             if let Some(former) = former {
-                self.hosts[former].waiting.remove(number as u64);
+                self.hosts[former].dispatcher.remove(number as u64);
             }
-            let cursor = Some(self.store(host).watch(keys.clone(), next));
+            let cursor = Some((self.store(host).watch(keys.clone(), next), false));
             self.watchers[number] = Watcher { keys, next, host: Some(host), cursor, began: 0 };
         }
         self.poll(false);
@@ -51,28 +52,28 @@ impl World {
     /// See [`super::Action::Poll`] and [`super::Action::PollAll`].
     pub(super) fn poll(&mut self, all: bool) {
         let Some(host) = self.watchers.iter().find_map(|watcher| watcher.host) else { return };
-        let store = self.store(host).clone();
-        let waiting = &mut self.hosts[host].waiting;
-        for (number, cursor) in if all { waiting.remove_all() } else { waiting.advance(&store) } {
-            self.witness(WATCH_WOKEN, !all);
-            self.watchers[number as usize].cursor = Some(cursor);
-        }
+        let state = self.state(host).executor.clone().into();
+        let woken = self.hosts[host].dispatcher.advance(&state);
+        self.witness(WATCH_WOKEN, !woken.is_empty());
         for number in 0..self.watchers.len() {
-            let Watcher { host: Some(_), next, began, .. } = self.watchers[number] else { continue };
-            let Some(cursor) = self.watchers[number].cursor.take() else {
-                let missed = self.events(number, next..store.revision() + 1);
+            let Watcher { cursor: Some((mut cursor, waits)), next, began, .. } = self.watchers[number].clone() else {
+                continue;
+            };
+            if waits && !all && !woken.contains(&(number as u64)) {
+                let missed = self.events(number, next..state.machine.revision() + 1);
                 let why = || format!("watcher {number} waits at host {host}, which has {} for it", told(&missed));
                 self.findings.require(WATCHES, missed.is_empty(), why);
                 continue;
-            };
-            self.witness(WATCH_AHEAD, next > store.revision() + 1);
+            }
+            let poll = self.hosts[host].dispatcher.resume(number as u64, user(), &mut cursor).expect("it has a state");
+            self.witness(WATCH_AHEAD, next > poll.state.machine.revision() + 1);
             // With the smallest budget, a batch has one revision.
-            let polled = store.poll(&user(), &cursor, 1);
+            let polled = poll.run(1);
             let is_denied = matches!(polled, Err(Error::Denied(..) | Error::UnknownCaller));
             self.judge_permission(began, is_denied);
             match polled {
-                Ok(batch) => self.take_batch(number, host, batch),
-                Err(error) => self.end_watch(number, host, &error),
+                Ok(batch) => self.take_batch(number, host, &poll, batch),
+                Err(error) => self.end_watch(number, host, &poll, &error),
             }
         }
     }
@@ -85,7 +86,7 @@ impl World {
         self.judge.latest().events.iter().filter(is_wanted).cloned().collect()
     }
 
-    fn take_batch(&mut self, number: usize, host: usize, Batch { events, cursor, progress, .. }: Batch) {
+    fn take_batch(&mut self, number: usize, host: usize, poll: &Poll, Batch { events, cursor, progress, .. }: Batch) {
         let (from, next, newest) = (self.watchers[number].next, cursor.next, self.judge.latest().revision);
         let shown: Vec<Row> = events.iter().map(|event| row(&event.record)).collect();
         let expected = self.events(number, from..next);
@@ -94,7 +95,7 @@ impl World {
             format!("watcher {number} moves from revision {from} to {next} with {shown}; the store has {expected}")
         });
         if !shown.is_empty() {
-            self.judge_permission(self.applied(host), false);
+            self.judge_permission(poll.state.applied, false);
         }
         if let Some(progress) = progress {
             let is_true = (next - 1..=newest).contains(&progress) && self.events(number, next..progress + 1).is_empty();
@@ -103,14 +104,13 @@ impl World {
             self.findings.require(WATCH_PROGRESS, is_true, why);
         }
         self.findings.answers.push(format!("watcher {number} gets {}, and goes on at revision {next}", told(&shown)));
-        let is_behind = next <= self.store(host).revision();
-        self.witness(WATCH_CUT, is_behind);
-        let awake = if is_behind { Some(cursor) } else { self.hosts[host].waiting.insert(number as u64, cursor).err() };
-        (self.watchers[number].next, self.watchers[number].cursor) = (next, awake);
+        self.witness(WATCH_CUT, next <= poll.state.machine.revision());
+        let waits = self.hosts[host].dispatcher.wait(number as u64, poll, &cursor);
+        (self.watchers[number].next, self.watchers[number].cursor) = (next, Some((cursor, waits)));
     }
 
-    fn end_watch(&mut self, number: usize, host: usize, error: &Error) {
-        let (next, serial) = (self.watchers[number].next, self.judge.at(self.applied(host)));
+    fn end_watch(&mut self, number: usize, host: usize, poll: &Poll, error: &Error) {
+        let (next, serial) = (self.watchers[number].next, self.judge.at(poll.state.applied));
         let (witness, has_cause) = match error {
             Error::Compacted(_) => (WATCH_COMPACTED, next < serial.compacted),
             _ => (WATCH_DENIED, !serial.is_allowed),

@@ -8,7 +8,8 @@ use super::watches::Watcher;
 use crate::properties::effect::digest;
 use crate::scopes::coarse::Coarse;
 use crate::scopes::identity::{Event, Findings};
-use paxos_model::mvcc::{self, Mvcc, Waiting};
+use paxos_model::mvcc::dispatcher::Dispatcher;
+use paxos_model::mvcc::{self, Mvcc};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
@@ -46,7 +47,7 @@ pub(super) struct Host {
     saved: Arc<Durable<Mvcc>>,
     /// `None` only while a handler runs.
     state: Option<Arc<State<Mvcc>>>,
-    pub(super) waiting: Waiting,
+    pub(super) dispatcher: Dispatcher,
     pub(super) clock: Clock,
 }
 
@@ -89,7 +90,13 @@ impl Coarse for World {
                 0 => Durable::of_new_store(number << 40),
                 level => Durable::of_founder_at(number << 40, level),
             });
-            Host { supports: seat.supports, saved, state: None, waiting: Waiting::default(), clock: Clock::default() }
+            Host {
+                supports: seat.supports,
+                saved,
+                state: None,
+                dispatcher: Dispatcher::default(),
+                clock: Clock::default(),
+            }
         };
         let mut world = World {
             seats: seats.into(),
@@ -163,7 +170,7 @@ impl World {
     }
 
     fn restart(&mut self, host: usize) {
-        (self.hosts[host].waiting, self.hosts[host].clock) = Default::default();
+        (self.hosts[host].dispatcher, self.hosts[host].clock) = Default::default();
         self.watchers.iter_mut().for_each(|watcher| watcher.disconnect(host));
         self.reload(host);
     }

@@ -5,8 +5,8 @@ use super::requests::{
     txn, write,
 };
 use super::{
-    Commands, Pair, Questions, Step, bulk, capacity, cases, random, released, run_cases, seeded_runs, several,
-    snapshot, timers, waiting,
+    Commands, Pair, Questions, Step, bulk, capacity, cases, locks, random, released, run_cases, seeded_runs, several,
+    snapshot, streams, timers, waiting,
 };
 use crate::scopes::standalone::{Alone, Found};
 use paxos_model::kv::{Entry, FLOOR_MAX, Kv, VERSION_MAX};
@@ -21,6 +21,8 @@ use paxos_model::mvcc::{
 const fn scope(name: &'static str, description: &'static str, bounds: &'static str, explore: fn() -> Found) -> Alone {
     Alone { name, description, bounds, default: true, property: "store-as-specified", explore }
 }
+
+const LOCKS: &str = "no replicas; 1 lock, 3 calls with 1 to 3 leases; their transactions in every order";
 
 /// The scopes.
 pub(crate) const SCOPES: &[Alone] = &[
@@ -150,6 +152,33 @@ pub(crate) const SCOPES: &[Alone] = &[
         "no replicas; 2 watches of 4 ranges, 5 revisions in any order",
         waiting::explore,
     ),
+    Alone {
+        property: "stream-progress-is-true",
+        ..scope(
+            "store-streams",
+            "The watches of one stream resume, poll, share and wait while the node's state moves.",
+            "no replicas; 3 watches, 2 users; 6 states in any order, with a denial and a compaction",
+            streams::explore,
+        )
+    },
+    Alone {
+        property: "lock-has-one-holder",
+        ..scope(
+            "store-locks",
+            "Calls contend for a lock, give up, resign and lose their leases.",
+            LOCKS,
+            locks::one_holder,
+        )
+    },
+    Alone {
+        property: "fencing-tokens-rise",
+        ..scope(
+            "store-fencing-tokens",
+            "As store-locks, for the tokens of successive holders.",
+            LOCKS,
+            locks::tokens_rise,
+        )
+    },
     Alone {
         property: "same-as-released",
         ..scope(

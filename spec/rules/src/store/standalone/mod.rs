@@ -30,6 +30,7 @@ mod capacity;
 mod cases;
 mod catalogue;
 pub mod fields;
+mod locks;
 mod pair;
 mod random;
 mod reference;
@@ -37,6 +38,7 @@ mod released;
 pub mod requests;
 mod several;
 mod snapshot;
+mod streams;
 mod timers;
 mod waiting;
 

@@ -1,8 +1,8 @@
 //! The script that watches keys and resumes at one node after the other, and the auditor, whose
 //! watch gives the judge the order of all changes.
 //!
-//! A watch begins with a linearizable read, as in a real node. Then it polls the node's applied
-//! state, also when that goes back, from which a real node shields its watches.
+//! A watch begins with a linearizable read, as in a real node. Then the model's dispatcher
+//! serves it.
 
 use super::transactions::some_keys;
 use super::{Own, PREFIX, Step, count_if, forms};
@@ -11,31 +11,14 @@ use crate::simulation::Time;
 use crate::simulation::node::Node;
 use crate::simulation::plan::MS;
 use crate::simulation::record::Record;
-use paxos_model::mvcc::{Cursor, Error, Mvcc, Waiting};
-use std::collections::BTreeMap;
+use paxos_model::mvcc::{Cursor, Error, Mvcc};
+use std::sync::Arc;
 
 pub(crate) const CUT: &str = "batches cut by their budget";
 pub(crate) const AHEAD: &str = "polls of a state behind the cursor";
 pub(crate) const MOVED: &str = "cursors moved while they wait";
 pub(crate) const COMPACTED: &str = "watches ended as compacted";
 pub(crate) const DENIED: &str = "watches ended by a removed permission";
-
-/// The watches that wait at a process, by the numbers of their clients.
-#[derive(Default)]
-pub(crate) struct Streams {
-    waiting: Waiting,
-    woken: BTreeMap<u64, Cursor>,
-}
-
-impl Streams {
-    pub(crate) fn advance(&mut self, store: &Mvcc) {
-        self.woken.extend(self.waiting.advance(store));
-    }
-
-    fn end_wait(&mut self, number: u64) -> Option<Cursor> {
-        self.waiting.remove(number).or(self.woken.remove(&number))
-    }
-}
 
 #[derive(Default)]
 pub(super) struct Watcher {
@@ -89,7 +72,8 @@ impl Watcher {
         if store.revision() < *revision {
             return;
         }
-        up.streams.end_wait(own.number);
+        up.dispatcher.remove(own.number);
+        up.dispatcher.advance(&Arc::new(up.driver.applied().clone()));
         let cursor = store.watch(forms::range(&keys), start);
         let batches =
             Vec::from_iter((start == 0).then(|| Batch { at: own.now, events: Vec::new(), next: cursor.next }));
@@ -101,12 +85,11 @@ impl Watcher {
     /// Takes one batch. Returns whether the watch has shown all that the node has.
     fn poll(&mut self, own: &mut Own, node: &mut Node, mut cursor: Cursor, record: &mut Record) -> bool {
         let (Some(up), Some(watch)) = (&mut node.up, own.history.watches.last_mut()) else { return false };
-        if let Some(moved) = up.streams.end_wait(own.number) {
-            count_if(record, moved.next > cursor.next, MOVED);
-            cursor = moved;
-        }
-        let store = &up.driver.applied().machine;
-        let polled = store.poll(&forms::caller(own.user), &cursor, *own.random.pick(&[0, 100, 1000, 32 << 10]));
+        let before = cursor.next;
+        let poll =
+            up.dispatcher.resume(own.number, forms::caller(own.user), &mut cursor).expect("it began with a state");
+        count_if(record, cursor.next > before, MOVED);
+        let (store, polled) = (&poll.state.machine, poll.run(*own.random.pick(&[0, 100, 1000, 32 << 10])));
         let next = polled.as_ref().ok().map(|batch| (batch.events.len(), batch.cursor.next));
         record.event(own.now, ("poll", own.number, next), || format!("client {} polls {polled:?}", own.number));
         let batch = match polled {
@@ -130,10 +113,7 @@ impl Watcher {
         watch.batches.push(Batch { at: own.now, events: forms::events(&batch), next });
         self.resume = Some((watch.keys.clone(), next));
         if own.random.percent(93) {
-            // In a state that has gone back, a guest would see progress from after its ban.
-            if own.user.is_none() {
-                let _ = up.streams.waiting.insert(own.number, batch.cursor.clone());
-            }
+            up.dispatcher.wait(own.number, &poll, &batch.cursor);
             self.open = Some((node.processes, batch.cursor));
         }
         !is_cut

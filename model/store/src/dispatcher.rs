@@ -1,0 +1,97 @@
+//! Decides which state the watches of a node poll, when they may wait, and what progress a stream
+//! of several watches reports.
+//!
+//! A watch repeats three steps: [`Dispatcher::resume`], [`Poll::run`] and [`Dispatcher::wait`]. The
+//! node may call [`Dispatcher::advance`] between any two. It supplies the lock and the tasks.
+//!
+//! # Invariants
+//!
+//! - The state that watches poll never goes back, although the node's applied state may.
+//! - A watch waits only while a poll of the newest state would give it no event and no error.
+
+use super::{Batch, Caller, Cursor, Error, Mvcc, Revision, Waiting};
+use paxos_consensus::replica::executor::Executor;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// An applied state. Two states with the same slot are equal.
+pub type State = Arc<Executor<Mvcc>>;
+
+/// The watches of a node, by numbers that the caller gives them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Dispatcher {
+    newest: Option<State>,
+    waiting: Waiting,
+    /// For each watch that was woken and has not resumed yet, the revision at which it goes on.
+    woken: BTreeMap<u64, Revision>,
+}
+
+/// The arguments of one poll.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Poll {
+    pub state: State,
+    pub caller: Caller,
+    pub cursor: Cursor,
+}
+
+impl Dispatcher {
+    /// The state that watches poll. `None` before the first [`Dispatcher::advance`].
+    pub fn newest(&self) -> Option<&State> {
+        self.newest.as_ref()
+    }
+
+    /// Moves on to `state` if it is newer. Returns the watches that must resume.
+    pub fn advance(&mut self, state: &State) -> Vec<u64> {
+        if self.newest.as_ref().is_some_and(|newest| newest.applied >= state.applied) {
+            return Vec::new();
+        }
+        let mut woken = self.waiting.advance(&state.machine);
+        if self.has_other_users_than(state) {
+            woken.extend(self.waiting.remove_all());
+        }
+        self.newest = Some(state.clone());
+        self.woken.extend(woken.iter().map(|(number, cursor)| (*number, cursor.next)));
+        woken.into_iter().map(|(number, _)| number).collect()
+    }
+
+    /// Ends the wait of a watch, and moves its `cursor` past the revisions that it has waited
+    /// through. Returns what to poll, unless there is no state yet.
+    pub fn resume(&mut self, number: u64, caller: Caller, cursor: &mut Cursor) -> Option<Poll> {
+        cursor.next = self.remove(number).unwrap_or(cursor.next);
+        Some(Poll { state: self.newest.clone()?, caller, cursor: cursor.clone() })
+    }
+
+    /// Lets a watch wait that `poll` has brought to `cursor`. Returns false if it must resume
+    /// instead.
+    pub fn wait(&mut self, number: u64, poll: &Poll, cursor: &Cursor) -> bool {
+        !self.has_other_users_than(&poll.state) && self.waiting.insert(number, cursor.clone()).is_ok()
+    }
+
+    /// Forgets a watch. If it has waited since it last resumed, returns its next revision.
+    pub fn remove(&mut self, number: u64) -> Option<Revision> {
+        self.waiting.remove(number).map(|cursor| cursor.next).or(self.woken.remove(&number))
+    }
+
+    fn has_other_users_than(&self, state: &State) -> bool {
+        self.newest.as_ref().is_some_and(|newest| newest.machine.users().version() != state.machine.users().version())
+    }
+}
+
+impl Poll {
+    /// See [`Mvcc::poll`].
+    pub fn run(&self, budget: usize) -> Result<Batch, Error> {
+        self.state.machine.poll(&self.caller, &self.cursor, budget)
+    }
+
+    /// Whether this poll may take the result of `other` instead of running.
+    pub fn may_share(&self, other: &Poll) -> bool {
+        self.state.applied == other.state.applied && self.cursor == other.cursor && self.caller == other.caller
+    }
+}
+
+/// The progress of a stream, from the [`Batch::progress`] of each of its watches. Give `None` for a
+/// watch that has failed or was not polled. A client resumes all watches after the reported
+/// revision, so each must have come exactly that far.
+pub fn stream_progress(of_each: impl IntoIterator<Item = Option<Revision>>) -> Option<Revision> {
+    of_each.into_iter().reduce(|all, one| all.filter(|_| all == one)).flatten()
+}
