@@ -51,6 +51,23 @@ fn a_lease_ends_after_its_leader_was_killed_and_the_traces_replay() {
 }
 
 #[test]
+fn an_outage_does_not_count_against_a_lease_while_the_leader_has_not_noticed_it() {
+    let cluster = Cluster::started(3, &[("election_timeout_ms", json!([5000, 6000]))]);
+    let leader = cluster.leader(0);
+    let others = [1, 2].map(|offset| (leader + offset) % 3);
+    done(&cluster, leader, "POST", "/leases", Some(json!({"id": 7, "ttl": 600})));
+    let remaining =
+        || done(&cluster, leader, "GET", "/leases/7?consistency=local", None)["remaining"].as_i64().unwrap();
+    until("the timer to run", || (remaining() < 600).then_some(()));
+    others.iter().for_each(|node| cluster.hang(*node));
+    let before = remaining();
+    assert_ne!(cluster.ask(leader, "GET", "/leases/7?timeout_ms=3500", None).map(|answer| answer.status), Some(200));
+    assert!(remaining() >= before - 1, "{} of {before} s are left", remaining());
+    others.iter().for_each(|node| cluster.signal(*node, "CONT"));
+    until("the timer to run again", || (remaining() < before - 1).then_some(()));
+}
+
+#[test]
 fn a_full_store_renews_expires_and_deletes_and_frees_its_history() {
     let cluster = Cluster::started(1, &[("store_max_mib", json!(8)), ("snapshot_every", json!(16))]);
     let kept = done(&cluster, 0, "POST", "/leases", Some(json!({"ttl": 600})))["lease"].clone();

@@ -8,7 +8,7 @@ use super::draft::{deletion, next_ver};
 use super::error::Error;
 use super::limits::{KEYS_MAX, LEASES_MAX, TTL_MAX, TTL_MIN};
 use super::record::LeaseId;
-use super::{Bytes, Mvcc};
+use super::{Bytes, Caller, Mvcc, Required};
 use serde::{Deserialize, Serialize};
 
 /// The IDs that the store chooses begin here, away from those that people choose.
@@ -46,6 +46,13 @@ impl Mvcc {
     /// The keys of a lease, in order.
     pub fn keys_of(&self, id: LeaseId) -> Vec<Bytes> {
         self.keyspace.leased(id).into_iter().collect()
+    }
+
+    /// Those of `ids` that `caller` may renew. A command is refused as a whole, so a node that has
+    /// joined separate renewals proposes these again after a refusal.
+    #[doc(hidden)]
+    pub fn renewable(&self, caller: &Caller, ids: &[LeaseId]) -> Vec<LeaseId> {
+        ids.iter().copied().filter(|id| self.authorize(caller, &Required::Lease(*id)).is_ok()).collect()
     }
 
     /// Refuses another key for a lease, whose number of keys is about to change by `added` already.

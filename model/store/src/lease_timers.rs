@@ -3,6 +3,11 @@
 //! Every node times every lease from the moment at which it saw the last renewal applied. That is
 //! after the holder sent the renewal. So a lease lasts at least its TTL from then, whoever leads
 //! and however long a node was paused, unless a node's clock runs fast.
+//!
+//! Nobody can renew without a quorum, and a node knows a leader for up to two election timeouts
+//! after the quorum is lost. So time counts only once a sign of a quorum follows it: a newly
+//! applied slot, or a read barrier that passes. A busy node may refuse barriers, and an idle one
+//! applies nothing.
 
 use super::Mvcc;
 use super::lease::{Expiry, Lease};
@@ -10,6 +15,8 @@ use super::limits::LEASE_BATCH_MAX;
 use super::record::LeaseId;
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::executor::Executor;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 
@@ -18,6 +25,19 @@ pub const FOLLOWER_DELAY_MS: u64 = 500;
 /// The most that one tick counts, in milliseconds. After a longer one the node was paused, and does
 /// not know whether holders could renew meanwhile.
 pub const TICK_MS_MAX: u64 = 500;
+/// A longer time between two signs of a quorum was an outage, of which nothing counts.
+const SILENCE_MS_MAX: u64 = 2000;
+
+/// What a node has heard from its cluster since its last tick.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Contact {
+    NoLeader,
+    /// It knows a leader, which may have lost its quorum.
+    Leader,
+    /// A linearizable read barrier has passed.
+    Quorum,
+}
 
 /// The timers of one node. They are lost in a restart.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,12 +48,16 @@ pub struct LeaseTimers {
     seen: (OrdMap<LeaseId, Lease>, u64),
     deadlines: BTreeMap<LeaseId, u64>,
     by_deadline: BTreeSet<(u64, LeaseId)>,
+    /// The milliseconds since the last sign of a quorum.
+    unconfirmed_ms: u64,
+    /// The first unapplied slot at the last tick.
+    applied: Slot,
 }
 
 /// The deadlines have the number of leases, which `imbl` does not hash.
 impl Hash for LeaseTimers {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        (self.now, &self.deadlines, &self.seen).hash(state);
+        (self.now, &self.deadlines, &self.seen, self.unconfirmed_ms, self.applied).hash(state);
     }
 }
 
@@ -62,6 +86,25 @@ impl LeaseTimers {
                 DiffItem::Remove(id, _) => self.stop(*id),
             }
         }
+    }
+
+    /// [`LeaseTimers::tick`], once there is a sign of a quorum. A renewal is such a sign, so no
+    /// time from before it counts for its timer.
+    #[doc(hidden)]
+    pub fn observe(&mut self, elapsed_ms: u64, contact: Contact, state: &Executor<Mvcc>) {
+        let has_applied = std::mem::replace(&mut self.applied, state.applied) < state.applied;
+        let silence_ms = std::mem::take(&mut self.unconfirmed_ms).saturating_add(elapsed_ms);
+        if contact == Contact::Leader && !has_applied && !self.deadlines.is_empty() {
+            self.unconfirmed_ms = silence_ms;
+        } else {
+            self.tick(silence_ms, contact != Contact::NoLeader && silence_ms <= SILENCE_MS_MAX, &state.machine);
+        }
+    }
+
+    /// Whether time waits for a sign of a quorum, so that the node must send a read barrier.
+    #[doc(hidden)]
+    pub fn needs_barrier(&self) -> bool {
+        self.unconfirmed_ms > 0
     }
 
     fn stop(&mut self, id: LeaseId) {

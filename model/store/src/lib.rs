@@ -48,6 +48,8 @@ pub use error::Error;
 pub use idempotency::{IdempotencyKey, Remembered};
 pub use items::{HeadItem, Item, ItemKey, TableItem};
 pub use lease::{Expiry, Lease};
+#[doc(hidden)]
+pub use lease_timers::Contact;
 pub use lease_timers::{FOLLOWER_DELAY_MS, LeaseTimers, TICK_MS_MAX};
 pub use permission::{Caller, Permission, Required};
 pub use range::{Range, RangeResponse, SortOrder, SortTarget};

@@ -9,7 +9,7 @@ use super::messages::{
 };
 use super::outbox::Outbox;
 use super::status::Status;
-use crate::service::Consistency;
+use crate::service::{Consistency, Error, Rejection};
 use futures_util::FutureExt;
 use paxos_model::mvcc::limits::LEASE_BATCH_MAX;
 
@@ -26,9 +26,11 @@ pub(super) async fn revoke(call: &Call, request: LeaseId) -> Result<HeaderRespon
 
 pub(super) async fn keep_alive(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
     outbox.open()?;
-    let mut ended = None;
+    let (mut ended, mut refusal) = (None, None);
     while ended.is_none() {
-        let Some(LeaseId { id }) = inbox.receive().await? else { break };
+        // A refusal ends the stream, but only after the renewals that have arrived with it.
+        let next = if refusal.is_some() { inbox.receive().now_or_never() } else { Some(inbox.receive().await) };
+        let Some(LeaseId { id }) = next.transpose()?.flatten() else { break };
         // A client sends the renewals of all its leases together, and they share a slot of the log.
         let mut ids = vec![id];
         while ids.len() < LEASE_BATCH_MAX && ended.is_none() {
@@ -38,12 +40,28 @@ pub(super) async fn keep_alive(call: &Call, inbox: &mut Inbox, outbox: &Outbox) 
                 None => break,
             }
         }
-        let renewed = call.service().store.renew_leases(&call.context(), ids.clone(), None).await?;
-        for (id, ttl) in ids.into_iter().zip(renewed.value) {
-            outbox.send(LeaseResponse { header: call.header(renewed.revision), id, ttl: ttl.unwrap_or(0) }).await?;
-        }
+        renew(call, ids, outbox, &mut refusal).await?;
     }
-    ended.unwrap_or(Ok(()))
+    refusal.map(Err).or(ended).unwrap_or(Ok(()))
+}
+
+/// Answers those renewals that are allowed. If there are others, it sets `refusal`.
+async fn renew(call: &Call, mut ids: Vec<i64>, outbox: &Outbox, refusal: &mut Option<Status>) -> Result<(), Status> {
+    let (store, context) = (&call.service().store, call.context());
+    let renewed = match store.renew_leases(&context, ids.clone(), None).await {
+        Err(error @ Error::Rejected(Rejection::Denied, _)) => {
+            (ids, *refusal) = (store.renewable(&context, &ids).await?, Some(error.into()));
+            if ids.is_empty() {
+                return Ok(());
+            }
+            store.renew_leases(&context, ids.clone(), None).await?
+        }
+        renewed => renewed?,
+    };
+    for (id, ttl) in ids.into_iter().zip(renewed.value) {
+        outbox.send(LeaseResponse { header: call.header(renewed.revision), id, ttl: ttl.unwrap_or(0) }).await?;
+    }
+    Ok(())
 }
 
 pub(super) async fn time_to_live(

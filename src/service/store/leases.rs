@@ -45,6 +45,12 @@ impl Store {
         })
     }
 
+    /// Those of `ids` that the caller may renew.
+    pub(crate) async fn renewable(&self, context: &Context<'_>, ids: &[LeaseId]) -> Result<Vec<LeaseId>, Error> {
+        let state = self.node.confirmed_state(context.deadline, Consistency::Linearizable).await?;
+        Ok(state.machine.renewable(&context.caller.for_store(), ids))
+    }
+
     /// Ends a lease, and deletes its keys.
     pub(crate) async fn revoke_lease(
         &self,

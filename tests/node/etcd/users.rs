@@ -100,3 +100,20 @@ for offered in (["h2"], ["h2", "http/1.1"]):
     let refused = paxos_harness::until("an answer", || catch_unwind(AssertUnwindSafe(ask)).ok()?);
     assert!(refused.0 == 14 && refused.1.contains("https://"), "{refused:?}");
 }
+
+#[test]
+fn allowed_renewals_count_beside_a_refused_one() {
+    let cluster = one_node();
+    let anonymous = Client::at(&cluster.stores[0]);
+    for (id, key) in [(1, "shop/a"), (2, "secret"), (3, "shop/b")] {
+        anonymous.grant(id);
+        anonymous.call(PUT, message().with(1, key).with_number(3, id)).unwrap();
+    }
+    let user = users::Client::admin(&cluster).done("PUT", "/users/shop", r#"{"rights": ["write:shop/"]}"#);
+    let shop = anonymous.with("token", user["token"].as_str().unwrap());
+    let mut renewals = shop.open("/etcdserverpb.Lease/LeaseKeepAlive");
+    // The three messages are in one frame, so they arrive together.
+    renewals.send_bytes([1, 2, 3].map(|id| [0, 0, 0, 0, 2, 8, id]).concat(), false);
+    let answers = [(); 3].map(|()| renewals.next().map(|it| (it.number(2), it.number(3))).map_err(|status| status.0));
+    assert_eq!(answers, [Ok((1, 600)), Ok((3, 600)), Err(7)]);
+}

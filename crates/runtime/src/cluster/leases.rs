@@ -2,10 +2,11 @@
 
 use super::history;
 use super::maintenance::{Limits, submit};
-use crate::node::{NodeHandle, Status};
+use crate::node::{Consistency, NodeHandle, Status};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, OptionFuture};
-use paxos_model::mvcc::{Command, LEVEL, Lease, LeaseId, LeaseTimers, Maintenance, Mvcc};
+use paxos_model::mvcc::{Command, Contact, LEVEL, Lease, LeaseId, LeaseTimers, Maintenance, Mvcc};
+use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::Act;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -19,6 +20,11 @@ pub const TICK: Duration = Duration::from_millis(100);
 /// which counts it for new timers, too.
 #[doc(hidden)]
 pub const ROUNDING: Duration = Duration::from_millis(1);
+/// How long a read barrier waits for a quorum.
+#[doc(hidden)]
+pub const BARRIER_TIMEOUT_MS: u32 = 2000;
+/// The pause after a refused barrier. It is short, since clients take a busy node's free permits.
+const BARRIER_PAUSE: Duration = Duration::from_millis(10);
 
 /// The lease timers of a node. Clones share them.
 #[derive(Clone, Debug, Default)]
@@ -48,11 +54,30 @@ impl Ticker {
         Ticker { timers, counted_until: now }
     }
 
-    /// Lets the time until `now` pass. Take `store` before you read the clock.
-    pub fn tick(&mut self, now: std::time::Instant, status: &Status, store: &Mvcc) {
+    fn elapsed_ms(&mut self, now: std::time::Instant) -> u64 {
         let elapsed_ms = now.duration_since(self.counted_until).as_millis() as u64;
         self.counted_until += Duration::from_millis(elapsed_ms);
+        elapsed_ms
+    }
+
+    /// Lets the time until `now` pass. `has_passed` says that a barrier has passed since the last
+    /// call. Take `state` before you read the clock.
+    pub fn observe(&mut self, now: std::time::Instant, status: &Status, has_passed: bool, state: &Executor<Mvcc>) {
+        let contact =
+            status.leader.map_or(Contact::NoLeader, |_| if has_passed { Contact::Quorum } else { Contact::Leader });
+        let elapsed_ms = self.elapsed_ms(now);
+        self.timers.lock().observe(elapsed_ms, contact, state);
+    }
+
+    /// For programs of version 0.2. It takes a known leader for a quorum.
+    pub fn tick(&mut self, now: std::time::Instant, status: &Status, store: &Mvcc) {
+        let elapsed_ms = self.elapsed_ms(now);
         self.timers.lock().tick(elapsed_ms, status.leader.is_some(), store);
+    }
+
+    /// See [`LeaseTimers::needs_barrier`].
+    pub fn needs_barrier(&self) -> bool {
+        self.timers.lock().needs_barrier()
     }
 
     /// The expiries that the node proposes after [`ROUNDING`], if any are due.
@@ -74,21 +99,38 @@ pub async fn run(node: NodeHandle<Mvcc>, timers: Timers, limits: Limits, store_b
 
 async fn tick(node: &NodeHandle<Mvcc>, timers: &Timers) {
     let mut proposal: Option<BoxFuture<'_, ()>> = None;
+    let mut barrier = None;
     let mut ticker = Ticker::new(timers.clone(), Instant::now().into_std());
     loop {
+        let mut has_passed = false;
         tokio::select! {
             () = sleep(TICK) => {}
             // More leases may be due than one command takes.
             Some(()) = OptionFuture::from(proposal.as_mut()) => proposal = None,
+            Some(passed) = OptionFuture::from(barrier.as_mut()) => (barrier, has_passed) = (None, passed),
         }
         let status = node.status().borrow().clone();
         // A subscription between the ticks would slow every write down.
         let Ok(state) = node.applied_states().next().await else { continue };
-        ticker.tick(Instant::now().into_std(), &status, &state.machine);
+        ticker.observe(Instant::now().into_std(), &status, has_passed, &state);
+        if barrier.is_none() && ticker.needs_barrier() {
+            barrier = Some(barrier_passes(node).boxed());
+        }
         if proposal.is_none() {
             proposal = ticker.due(&status).map(|act| expire(node, act).boxed());
         }
     }
+}
+
+async fn barrier_passes(node: &NodeHandle<Mvcc>) -> bool {
+    if let Ok(barrier) = node.queue_barrier(Consistency::Linearizable, BARRIER_TIMEOUT_MS) {
+        node.ring();
+        if barrier.await.is_ok() {
+            return true;
+        }
+    }
+    sleep(BARRIER_PAUSE).await;
+    false
 }
 
 async fn expire(node: &NodeHandle<Mvcc>, act: Act<Command>) {

@@ -1,15 +1,16 @@
 //! What nodes and operators do for feature level 2: raise the level, and time the leases.
 
 use super::life::{Event, Life};
-use super::node::Node;
+use super::node::{Node, Up};
 use super::{Command, Request, Time};
 use paxos::node::ClientAnswer;
 use paxos_model::mvcc::{LEVEL, Mvcc};
 use paxos_model::replica::configuration::Configurations;
-use paxos_model::replica::message::Act;
+use paxos_model::replica::message::{Act, Outcome};
 use paxos_model::replica::settings::Settings;
-use paxos_runtime::cluster::leases::{ROUNDING, TICK, Ticker, Timers};
-use std::time::Instant;
+use paxos_runtime::cluster::leases::{BARRIER_TIMEOUT_MS, ROUNDING, TICK, Ticker, Timers};
+use paxos_runtime::machine::Hosted;
+use std::time::{Duration, Instant};
 use tokio::sync::oneshot::{Receiver, error::TryRecvError};
 
 pub(super) const FOUNDED: &str = "clusters founded at level 2";
@@ -22,6 +23,8 @@ pub(super) const BY_OTHER: &str = "expiries proposed by another node";
 
 /// How long a node waits for the outcome of an expiry, as a real one does.
 const TIMEOUT_MS: u32 = 5000;
+/// When the task first looks for the end of its barrier. A real one is woken by it.
+const BARRIER_WAIT: Duration = Duration::from_millis(20);
 
 /// The task of a process that expires leases.
 pub(super) struct Expirer {
@@ -29,11 +32,13 @@ pub(super) struct Expirer {
     /// The expiry that it is about to propose, and the one whose outcome it waits for.
     due: Option<Act<Command>>,
     proposed: Option<Receiver<ClientAnswer<Mvcc>>>,
+    /// The read barrier that it waits for.
+    barrier: Option<Receiver<ClientAnswer<Mvcc>>>,
 }
 
 impl Expirer {
     pub(super) fn new(now: Instant) -> Expirer {
-        Expirer { ticker: Ticker::new(Timers::default(), now), due: None, proposed: None }
+        Expirer { ticker: Ticker::new(Timers::default(), now), due: None, proposed: None, barrier: None }
     }
 }
 
@@ -42,26 +47,38 @@ impl Life {
     pub(super) fn tick(&mut self, id: usize, process: u64) {
         let (now, inputs_max) = (self.instant(), self.plan.inputs_max);
         let Some(Node { up: Some(up), .. }) = self.awake(id, process, Event::Tick) else { return };
-        let (Expirer { ticker, due, proposed }, status) = (&mut up.expirer, up.driver.status());
-        if let Some(act) = due.take() {
+        let status = up.driver.status();
+        let submit = |up: &mut Up, request: &Request, timeout_ms| {
+            let has_room = up.requests.len() < inputs_max;
+            let (number, answer) = has_room.then(|| up.router.clients().begin(request, timeout_ms, now).ok())??;
+            up.requests.push_back((number, request.clone()));
+            Some(answer)
+        };
+        if let Some(act) = up.expirer.due.take() {
             let request = Request::Write { session: None, act };
-            if up.requests.len() < inputs_max
-                && let Ok((number, answer)) = up.router.clients().begin(&request, TIMEOUT_MS, now)
-            {
-                up.requests.push_back((number, request.clone()));
-                *proposed = Some(answer);
+            up.expirer.proposed = submit(up, &request, TIMEOUT_MS);
+            if up.expirer.proposed.is_some() {
                 self.record.count(if status.role == "leader" { BY_LEADER } else { BY_OTHER });
                 self.record.event(self.now, ("expire", id), || format!("node {id} proposes {request:?}"));
                 self.wake(id);
             }
             return self.push(self.now + TICK.as_micros() as Time, Event::Tick(id, process));
         }
-        ticker.tick(now, &status, &up.driver.applied().machine);
+        let Expirer { ticker, due, proposed, barrier } = &mut up.expirer;
+        let answer = barrier.as_mut().map(Receiver::try_recv);
+        barrier.take_if(|_| !matches!(answer, Some(Err(TryRecvError::Empty))));
+        let has_passed = matches!(answer, Some(Ok(ClientAnswer::Outcome(Outcome::Answer { .. }))));
+        ticker.observe(now, &status, has_passed, up.driver.applied());
         proposed.take_if(|answer| !matches!(answer.try_recv(), Err(TryRecvError::Empty)));
         if proposed.is_none() {
             *due = ticker.due(&status);
         }
-        let wait = if due.is_some() { ROUNDING } else { TICK };
+        let mut wait = if due.is_some() { ROUNDING } else { TICK };
+        if barrier.is_none() && ticker.needs_barrier() {
+            up.expirer.barrier = submit(up, &Request::Read(Mvcc::probe()), BARRIER_TIMEOUT_MS);
+            wait = wait.min(BARRIER_WAIT);
+            self.wake(id);
+        }
         let at = self.now + wait.as_micros() as Time + self.random.below(1000);
         self.push(at, Event::Tick(id, process));
     }

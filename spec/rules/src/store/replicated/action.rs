@@ -37,6 +37,12 @@ pub enum Action {
     Outage(u8),
     /// So many half seconds pass, while all hosts are paused.
     Freeze(u8),
+    /// So many half seconds pass, while no host reaches another and no election timer fires.
+    #[doc(hidden)]
+    UnnoticedOutage(u8),
+    /// So many half seconds pass, each with a write, while all hosts refuse read barriers.
+    #[doc(hidden)]
+    Busy(u8),
 }
 
 /// The messages that are lost within a group.
@@ -57,7 +63,7 @@ pub enum Loss {
 pub enum Others {
     /// Nothing. Their clocks go on.
     Paused,
-    /// They time their leases, and have not noticed that they are alone.
+    /// They time their leases, as if their read barriers still passed.
     CutOff,
 }
 
@@ -117,7 +123,12 @@ impl Action {
             | Action::Upgrade(host)
             | Action::Resume(host) => host,
             Action::Run(group, _) | Action::Pass(_, group, _) => hosts(group).next().unwrap_or_default(),
-            Action::Poll | Action::PollAll | Action::Outage(_) | Action::Freeze(_) => 0,
+            Action::Poll
+            | Action::PollAll
+            | Action::Outage(_)
+            | Action::Freeze(_)
+            | Action::UnnoticedOutage(_)
+            | Action::Busy(_) => 0,
         }
     }
 }
@@ -152,6 +163,8 @@ impl fmt::Display for Action {
                 write!(f, "for {} ms, {}; any other is {others}", ms(halves), running(group, Loss::Nothing))
             }
             Action::Freeze(halves) => write!(f, "for {} ms, all hosts are paused", ms(halves)),
+            Action::UnnoticedOutage(halves) => write!(f, "for {} ms, no host has a quorum or times out", ms(halves)),
+            Action::Busy(halves) => write!(f, "for {} ms, the hosts are too busy with writes to read", ms(halves)),
             Action::Outage(halves) => write!(f, "for {} ms, no host has a quorum", ms(halves)),
         }
     }

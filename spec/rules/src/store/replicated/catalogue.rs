@@ -2,7 +2,9 @@
 //! so one that misses two slots needs a snapshot.
 
 use super::Level2Scope;
-use super::action::Action::{self, Freeze, Outage, Pass, Poll, PollAll, Reload, Restart, Resume, Run, Upgrade};
+use super::action::Action::{
+    self, Busy, Freeze, Outage, Pass, Poll, PollAll, Reload, Restart, Resume, Run, UnnoticedOutage, Upgrade,
+};
 use super::action::Ask::{
     self, Compact, Enforce, Forbid, Grant, Learner, LocalRange, Permit, Put, PutLeased, Raise, Range, ReleasedWrite,
     RemoveUser, Renew, Retry, Revoke, Session, Txn, Watch,
@@ -24,6 +26,7 @@ pub fn scopes() -> Vec<Level2Scope> {
         watches_compacted(),
         leases_renewed(),
         leases_end(),
+        leases_in_an_outage(),
         lease_granted_again(),
         permissions(),
         raise_amid_writes(),
@@ -134,6 +137,18 @@ fn leases_end() -> Level2Scope {
         ],
         witnesses: vec![EXPIRED, FOLLOWER_EXPIRES, SET_BACK],
         ..leased("leases-end", description, &[ask(Renew, "01")])
+    }
+}
+
+fn leases_in_an_outage() -> Level2Scope {
+    let description = "Read barriers fail: in an outage that no election timer notices, and at busy hosts.";
+    Level2Scope {
+        moves: vec![
+            (3, vec![Pass(1, "012", Paused), Pass(3, "12", Paused), Busy(3)]),
+            (2, vec![UnnoticedOutage(4), UnnoticedOutage(5), ask(Renew, "01")]),
+        ],
+        witnesses: vec![EXPIRED],
+        ..leased("leases-in-an-outage", description, &[])
     }
 }
 

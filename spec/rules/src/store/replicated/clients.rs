@@ -1,6 +1,6 @@
 //! The requests of clients, sent as the service sends them, and the judgment of their answers.
 
-use super::action::Ask;
+use super::action::{Ask, Loss};
 use super::judge::{
     OUTDATED, OVERLAPPED, PERMISSIONS, READ_DENIED, REPLY_KEPT, REPLY_WITHHELD, REVISIONS, SERIALIZABLE, WRITE_DENIED,
 };
@@ -165,6 +165,14 @@ impl World {
             Ask::RemoveUser => change_user(UserChange::Remove(USER.into())),
         };
         self.submit(host, command);
+    }
+
+    /// Whether `host` would answer a linearizable read while it reaches nobody.
+    pub(super) fn reads_alone(&self, host: usize) -> bool {
+        let mut trial = self.clone();
+        trial.ask(host, Ask::Range);
+        trial.deliver("", Loss::Nothing);
+        !trial.clients.pending.contains_key(&(self.clients.requests + 1))
     }
 
     /// See [`Ask::Retry`].

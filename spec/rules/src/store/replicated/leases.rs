@@ -1,10 +1,10 @@
 //! Time, the timers of the hosts, and the judgment of when the lease ends.
 
-use super::action::{Group, Loss, Others, hosts};
+use super::action::{Ask, Group, Loss, Others, hosts};
 use super::judge::{EXPIRED, EXPIRY_VOID, FOLLOWER_EXPIRES, LEASE_ENDS, LEASE_LASTS};
 use super::serial::Serial;
 use super::world::{VOTERS, World};
-use paxos_model::mvcc::{LeaseId, LeaseTimers, Maintenance};
+use paxos_model::mvcc::{Contact, LeaseId, LeaseTimers, Maintenance};
 
 /// The ID of the lease.
 pub(super) const LEASE: LeaseId = 7;
@@ -26,11 +26,43 @@ pub(super) struct Clock {
 }
 
 impl World {
-    /// One tick of the timers of `host`. It believes in a quorum as long as it knows a leader.
+    /// One tick of the timers of `host`. Its barrier passes at once, unless the hosts are busy.
     pub(super) fn read_clock(&mut self, host: usize) {
-        let (has_quorum, store) = (self.state(host).following.is_some(), self.store(host).clone());
-        let clock = &mut self.hosts[host].clock;
-        clock.timers.tick(std::mem::take(&mut clock.unread_ms), has_quorum, &store);
+        self.read_clock_with_barrier(host, !self.is_busy);
+    }
+
+    fn read_clock_with_barrier(&mut self, host: usize, passes: bool) {
+        let contact = self.state(host).following.map_or(Contact::NoLeader, |_| Contact::Leader);
+        let (state, Clock { timers, unread_ms, .. }) = (self.state(host).executor.clone(), &mut self.hosts[host].clock);
+        timers.observe(std::mem::take(unread_ms), contact, &state);
+        if timers.needs_barrier() && passes {
+            timers.observe(0, Contact::Quorum, &state);
+        }
+    }
+
+    /// See [`super::Action::UnnoticedOutage`]. A host cannot tell one of up to 2 seconds from a
+    /// slow quorum, so one tick of that may count.
+    pub(super) fn unnoticed_outage(&mut self, halves: u8) {
+        self.judge.now += if halves <= 4 { TICK_MS } else { 0 };
+        for host in 0..self.hosts.len() {
+            let passes = self.reads_alone(host);
+            for _ in 0..halves {
+                self.hosts[host].clock.unread_ms += TICK_MS;
+                self.read_clock_with_barrier(host, passes);
+            }
+        }
+    }
+
+    /// See [`super::Action::Busy`].
+    pub(super) fn busy(&mut self, halves: u8) {
+        self.run("012", Loss::Nothing);
+        self.is_busy = true;
+        for _ in 0..halves {
+            self.pass(1, "012", Others::Paused);
+            self.ask(0, Ask::Put("b"));
+            self.run("012", Loss::Nothing);
+        }
+        self.is_busy = false;
     }
 
     /// Half a second passes. The hosts that are awake tick, and propose what is due.

@@ -64,6 +64,8 @@ pub struct World {
     pub(super) network: VecDeque<(usize, usize, MessageOf<Mvcc>)>,
     /// The hosts whose flush timer is set.
     flushes: BTreeSet<usize>,
+    /// Whether the hosts refuse read barriers. That outlasts no action.
+    pub(super) is_busy: bool,
     /// What the judge has found in the present action.
     pub(super) findings: Findings,
 }
@@ -107,6 +109,7 @@ impl Coarse for World {
             judge: Judge::new(),
             network: VecDeque::new(),
             flushes: BTreeSet::new(),
+            is_busy: false,
             findings: Findings::default(),
         };
         (0..seats.len()).for_each(|host| world.start(host));
@@ -134,6 +137,8 @@ impl Coarse for World {
             Action::PollAll => self.poll(true),
             Action::Pass(halves, group, others) => self.pass(halves, group, others),
             Action::Outage(halves) => self.outage(halves),
+            Action::UnnoticedOutage(halves) => self.unnoticed_outage(halves),
+            Action::Busy(halves) => self.busy(halves),
             Action::Freeze(halves) => self.freeze(halves),
         }
         std::mem::take(&mut self.findings)

@@ -19,7 +19,7 @@ use paxos_model::mvcc::{
 };
 
 /// The quick ones come first, since the first violation ends the scope.
-pub(super) const CASES: [Case; 17] = [
+pub(super) const CASES: [Case; 18] = [
     ("a backup disagrees with the store", disagreements),
     ("the limits are those of feature level 2", the_limits),
     ("replies reach the size that is remembered", remembered),
@@ -27,6 +27,7 @@ pub(super) const CASES: [Case; 17] = [
     ("a watch of a quiet key has a small budget", quiet_watch),
     ("one transaction puts a key and deletes it", put_and_deleted),
     ("watches of many ranges wait", super::waiting::ranges),
+    ("a lease waits for a sign of a quorum", super::timers::silences),
     ("clients have taken the IDs that the store would choose", taken_ids),
     ("requests are written down", forms),
     ("a lease has keys of several prefixes", leased_prefixes),

@@ -84,6 +84,15 @@ impl Pair {
             same!(call.request.size(), sizes::request(&call.request), "the size of the request");
             same!(call.request.adds_data(), adds_data(&call.request), "whether a full disk refuses the request");
             compare_size(found)?;
+            if let Request::Renew(ids) = &call.request {
+                let is_allowed = |id: &_| self.reference.authorize(&call.caller, &[Required::Lease(*id)]).is_ok();
+                let wanted = Vec::from_iter(ids.iter().copied().filter(is_allowed));
+                same!(
+                    self.machine.renewable(&call.caller, ids),
+                    wanted,
+                    "the renewals that count beside a refused one"
+                );
+            }
         } else {
             same!(reply, wanted, "the reply");
         }

@@ -3,7 +3,8 @@
 use super::requests::call;
 use super::{Check, Commands, Found, Step, raised};
 use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{Expiry, Lease, LeaseId, LeaseTimers, Mvcc, Request};
+use paxos_model::mvcc::{Contact, Expiry, Lease, LeaseId, LeaseTimers, Mvcc, Request};
+use paxos_model::replica::executor::Executor;
 use std::collections::BTreeMap;
 
 /// What the log has. A node may show its timers the store after any number of these.
@@ -68,6 +69,26 @@ impl Node {
         }
         Ok(())
     }
+}
+
+/// What counts of the time between two signs of a quorum.
+pub(super) fn silences() -> Check {
+    for (silence_ms, counted) in [(499, 499), (2000, 500), (2001, 0)] {
+        let (mut state, mut timers) = (Executor { machine: raised(), ..Executor::default() }, LeaseTimers::default());
+        timers.observe(100, Contact::Leader, &state);
+        ensure!(!timers.needs_barrier(), "a node without leases sends barriers");
+        state.machine.apply(&call(Request::Grant { id: 1, ttl: 5 }));
+        state.applied += 1;
+        for (ms, contact, waits) in
+            [(100, Contact::Leader, false), (silence_ms - 1, Contact::Leader, true), (1, Contact::Quorum, false)]
+        {
+            timers.observe(ms, contact, &state);
+            same!(timers.needs_barrier(), waits, "whether a barrier is needed after {ms} ms with {contact:?}");
+        }
+        let left = state.machine.lease(1).map(|lease| timers.remaining_ms(1, lease));
+        same!(left, Some(5000 - counted), "what is left of 5 s after a silence of {silence_ms} ms");
+    }
+    Ok(())
 }
 
 pub(super) fn explore() -> Found {
