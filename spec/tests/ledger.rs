@@ -155,16 +155,20 @@ fn every_property_has_its_row_and_every_row_its_property() {
 fn scopes_of(judged_in: &str) -> BTreeSet<String> {
     let those = |which: &dyn Fn(&Scope) -> bool| set(catalogue::scopes().iter().filter(|s| which(s)).map(|s| s.name));
     let first = judged_in.split([',', ':', ';']).next().unwrap_or_default();
+    let of_store = paxos_rules::store::messages::scopes();
+    let with_store = |names: BTreeSet<String>, which: &dyn Fn(u64) -> bool| {
+        &names | &set(of_store.iter().filter(|scope| which(scope.options.snapshot_every)).map(|scope| scope.name))
+    };
     let spoken_of = match first {
-        "every scope" => those(&|_| true),
-        "scopes with clients" => those(&|scope| !scope.judge().scripts.is_empty()),
+        "every scope" => with_store(those(&|_| true), &|_| true),
+        "scopes with clients" => with_store(those(&|scope| !scope.judge().scripts.is_empty()), &|_| true),
         "scopes with local reads" => those(&|scope| scope.judge().reads_locally),
-        "scopes with snapshots" => those(&|scope| scope.options.snapshot_every > 0),
+        "scopes with snapshots" => with_store(those(&|scope| scope.options.snapshot_every > 0), &|every| every > 0),
         "scopes in which members change" => those(&|scope| scope.judge().names_members),
         "scopes with stores for a new cluster" => those(&|scope| scope.bounds().contains("a new store at")),
         "scopes of identity" => set(paxos_rules::scopes::identity::scopes().iter().map(|scope| scope.name)),
         "scopes of level 2" => set(paxos_rules::scopes::level_2::scopes().iter().map(|scope| scope.name)),
-        "scopes with a script" => those(&|scope| !scope.prefix.is_empty()),
+        "scopes with a script" => with_store(those(&|scope| !scope.prefix.is_empty()), &|_| true),
         "scopes whose bounds say so" => those(&|scope| scope.bounds().contains("progress checked")),
         "scopes whose bounds name recovery" => those(&|scope| scope.bounds().contains("recovery checked")),
         name if name.starts_with('`') => BTreeSet::new(),

@@ -10,6 +10,7 @@ use crate::report::{Counterexample, files};
 use paxos_original as original;
 use paxos_rules::scopes::run::compiled;
 use paxos_rules::scopes::{catalogue, identity, level_2, standalone};
+use paxos_rules::store::messages;
 use paxos_rules::verdict::coverage_points;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -35,6 +36,9 @@ impl Scopes {
         if let Some(scope) = level_2::find(name) {
             return Some(Box::new(scope));
         }
+        if let Some(scope) = messages::find(name) {
+            return Some(Box::new(Single { scope, search: messages::compiled }));
+        }
         if let Some(original) = Original::find(name) {
             return Some(Box::new(original));
         }
@@ -47,7 +51,8 @@ impl Catalogue for Scopes {
         let without_replicas = standalone::all().into_iter().flat_map(|alone| alone.scopes());
         let of_identity = identity::scopes().into_iter().flat_map(|scope| scope.scopes());
         let of_level_2 = level_2::scopes().into_iter().flat_map(|scope| scope.scopes());
-        catalogue::scopes().iter().map(info).chain(of_identity).chain(of_level_2).chain(without_replicas).collect()
+        let of_store = of_level_2.chain(messages::scopes().into_iter().map(|scope| info(&scope)));
+        catalogue::scopes().iter().map(info).chain(of_identity).chain(of_store).chain(without_replicas).collect()
     }
 
     fn run(&self, name: &str, options: &RunOptions, progress: &mut dyn FnMut(Progress)) -> ScopeRun {

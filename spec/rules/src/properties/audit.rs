@@ -140,6 +140,10 @@ impl<M: Specified> StateMachine for AuditOf<M> {
         }
     }
 
+    fn is_final(reply: &M::Reply) -> bool {
+        M::is_final(reply)
+    }
+
     fn reply_size(reply: &M::Reply) -> usize {
         M::reply_size(reply)
     }

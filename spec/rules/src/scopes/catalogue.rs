@@ -42,7 +42,7 @@ use std::time::Duration;
 const CORE: Timers = Timers { election: true, step_down: false, resend: false, deadline: false };
 
 /// Options with small limits, so that a scope reaches each limit that it is about.
-fn options() -> Options {
+pub(crate) fn options() -> Options {
     Options {
         election: Duration::from_millis(300)..Duration::from_millis(600),
         resend: Duration::from_millis(50),
@@ -69,7 +69,7 @@ pub(super) fn put(tag: u8, key: &str, val: &str, ver: Option<u64>) -> Tagged {
     Tagged { tag, command: Command::Write { puts, atomic: false } }
 }
 
-fn item<M: Specified>(want: WantOf<M>, nodes: &[usize]) -> ItemOf<M> {
+pub(crate) fn item<M: Specified>(want: WantOf<M>, nodes: &[usize]) -> ItemOf<M> {
     ItemOf { want, nodes: nodes.iter().map(|node| Id::from(*node)).collect() }
 }
 
@@ -107,7 +107,7 @@ fn one_operation_each(nodes: &[usize]) -> Client {
     Client::Source(nodes.iter().map(|node| for_leader(*node, &[*node as u8 + 1])).collect())
 }
 
-pub(super) fn base<M: Specified>(name: &'static str, description: &'static str) -> ScopeOf<M> {
+pub(crate) fn base<M: Specified>(name: &'static str, description: &'static str) -> ScopeOf<M> {
     ScopeOf {
         name,
         description,
@@ -142,7 +142,7 @@ fn majorities() -> Vec<Links> {
 }
 
 /// The election timer of node 0 runs out. Node 0 becomes the leader, and all nodes hear of it.
-fn elect() -> Play {
+pub(crate) fn elect() -> Play {
     Play::Fire(0, Timer::Election)
 }
 

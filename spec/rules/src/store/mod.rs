@@ -1,11 +1,13 @@
 //! The scopes and properties of the store, `paxos_model::mvcc`.
 //!
 //! - [`standalone`] compares the store with a reference model, without replicas.
-//! - [`replicated`] runs it on real replicas.
+//! - [`replicated`] runs it on real replicas, in coarse steps.
+//! - [`messages`] runs it on real replicas, one message at a time.
 //!
 //! No other file of this crate uses the store, and a test says so. Therefore a change of the store
 //! or of this folder leaves the results of all other scopes valid.
 
+pub mod messages;
 pub mod replicated;
 pub mod standalone;
 mod words;
@@ -15,5 +17,6 @@ crate::recorded::recorded!(paxos_model::mvcc::Mvcc);
 /// The names of all scopes that run the store.
 pub fn scope_names() -> Vec<&'static str> {
     let standalone = standalone::SCOPES.iter().map(|scope| scope.name);
-    replicated::scopes().iter().map(|scope| scope.name).chain(standalone).collect()
+    let messages = messages::scopes().into_iter().map(|scope| scope.name);
+    replicated::scopes().iter().map(|scope| scope.name).chain(messages).chain(standalone).collect()
 }

@@ -45,6 +45,7 @@ mod waiting;
 pub(crate) use catalogue::SCOPES;
 pub use pair::{Pair, Questions};
 pub use random::seeded_runs;
+pub(super) use reference::Reference;
 
 use crate::scopes::standalone::scope::{Found, time_is_up};
 use paxos_model::machine::StateMachine;
@@ -59,7 +60,7 @@ use std::hash::Hash;
 type Check = Result<(), String>;
 
 /// A value as JSON without quotes, and without the fields that have their defaults.
-fn brief(value: &impl Serialize) -> String {
+pub(super) fn brief(value: &impl Serialize) -> String {
     brief_json(&serde_json::to_value(value).unwrap_or_default())
 }
 
@@ -84,7 +85,7 @@ fn differs(what: Arguments<'_>, found: &impl Serialize, wanted: &impl Serialize)
 }
 
 /// An empty machine at feature level 2.
-fn raised() -> Mvcc {
+pub(super) fn raised() -> Mvcc {
     let mut machine = Mvcc::default();
     machine.raise_level(LEVEL);
     machine

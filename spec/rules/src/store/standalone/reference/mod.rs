@@ -52,13 +52,13 @@ struct Done {
 
 /// The store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Reference {
+pub(crate) struct Reference {
     pub(super) keys: Keys,
     /// The `ver` of deleted keys.
     pub(super) deleted: BTreeMap<Bytes, u64>,
     pub(super) floor: u64,
-    pub(super) revision: Revision,
-    pub(super) compacted: Revision,
+    pub(crate) revision: Revision,
+    pub(crate) compacted: Revision,
     pub(super) history_bytes_max: u64,
     pub(super) leases: BTreeMap<LeaseId, Lease>,
     pub(super) users: users::Table,
@@ -87,7 +87,7 @@ fn refuse_if(condition: bool, error: Error) -> Result<(), Error> {
 
 impl Reference {
     /// The store just after the level of `base` was raised.
-    pub(super) fn raised(base: &Kv) -> Reference {
+    pub(crate) fn raised(base: &Kv) -> Reference {
         let mut store = Reference {
             compacted: -1,
             compacted_by_client: -1,
@@ -166,7 +166,7 @@ impl Reference {
     }
 
     /// All events from revision `start` on, each with the previous record that it shows.
-    pub(super) fn events(&self, start: Revision) -> impl Iterator<Item = (&Record, Option<&Record>)> {
+    pub(crate) fn events(&self, start: Revision) -> impl Iterator<Item = (&Record, Option<&Record>)> {
         // Of a key that the compacted revision has put and deleted, etcd keeps only the deletion.
         let events = self.past.range(start..).flat_map(move |(revision, past)| {
             let is_gone = |new: &Record| new.exists() && !past.keys.contains_key(&new.key);
@@ -192,7 +192,7 @@ impl Reference {
         Returned { revision: self.revision, result, repeated: false, attempt: 0, required: Vec::new() }
     }
 
-    pub(super) fn read(&self, caller: &Caller, read: &Read) -> Returned {
+    pub(crate) fn read(&self, caller: &Caller, read: &Read) -> Returned {
         self.returned(self.authorize(caller, &users::required_to_read(read)).and_then(|()| match read {
             Read::Get(key) => keys::validate_key(key).map(|()| Response::Record(self.get(key))),
             Read::Range(range) => {
@@ -214,7 +214,7 @@ impl Reference {
         }))
     }
 
-    pub(super) fn apply(&mut self, command: &Command) -> Reply {
+    pub(crate) fn apply(&mut self, command: &Command) -> Reply {
         let before = self.clone();
         let returned = match command {
             Command::Write { .. } | Command::RaiseFloor { .. } => return Reply::Outdated,
