@@ -103,8 +103,12 @@ fn the_verdict_counts_the_scopes_of_the_record() {
     let (root, directory) =
         (Path::new(env!("CARGO_MANIFEST_DIR")), tempfile::tempdir().expect("a temporary directory"));
     let (record, digest) = (directory.path().join("record.json"), judged_here().digest);
-    for (larger, says) in [(json!([]), "checked, 2 of 5 scopes, "), (json!([{}, {}]), "checked, 4 of 5 scopes, ")] {
-        let content = json!({"protocol": digest, "scopes": [{}, {}], "larger": larger, "all_larger": ["a", "b", "c"]});
+    for (larger, says) in [
+        (json!([]), "checked, 2 of 5 scopes, 1 of them exhausted, 0 by seeded runs and 1 by lists of cases, "),
+        (json!([{}, {}]), "checked, 4 of 5 scopes, 3 of them exhausted, "),
+    ] {
+        let content = json!({"protocol": digest, "scopes": [{}, {}], "larger": larger, "all_larger": ["a", "b", "c"],
+            "seeded": 0, "cases": 1});
         fs::write(&record, content.to_string()).expect("it can be written");
         let judged = judged(root, &record);
         assert!(judged.checked && judged.verdict.starts_with(says), "{judged:?}");

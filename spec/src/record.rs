@@ -17,6 +17,7 @@
 //! The tools in this crate are in neither digest: they start a search and show its result, and
 //! `paxos-rules` decides whether it has passed.
 
+use crate::report::method::Method;
 use crate::report::{ScopeReport, files};
 use serde::{Deserialize, Serialize};
 use std::{
@@ -84,6 +85,12 @@ struct Stored {
     crates: BTreeMap<String, String>,
     #[serde(default)]
     searched: Searched,
+    /// How many of the default scopes are seeded runs. No larger one is.
+    #[serde(default)]
+    seeded: usize,
+    /// The same for lists of cases.
+    #[serde(default)]
+    cases: usize,
 }
 
 /// Digests of the code that scopes run, without the wording of messages. The default scopes run
@@ -195,7 +202,8 @@ pub(crate) fn write_with_names(
     let old_names = old.filter(|old| old.record.fingerprint == *fingerprint).and_then(|old| old.all_larger);
     let record = Record { fingerprint: fingerprint.clone(), scopes: counts(scopes), larger };
     let crates = paxos_digest::protocol::crates(&model(root))?;
-    store(root, &Stored { record, all_larger: all_larger.or(old_names), crates, searched })
+    let [seeded, cases] = [Method::Seeded, Method::Cases].map(|method| method.count(scopes));
+    store(root, &Stored { record, all_larger: all_larger.or(old_names), crates, searched, seeded, cases })
 }
 
 /// Adds the `larger` scopes, which have passed like the default `scopes`. Changes nothing if the

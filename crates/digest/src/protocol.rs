@@ -104,8 +104,14 @@ pub fn judge(packages: &[(&str, PathBuf)], record: &Path, rustc: Option<OsString
             return Judged { digest: "unknown".into(), checked: false, verdict };
         }
     };
-    let extent = scopes(record).map(|Scopes { checked, total }| format!("{checked} of {total} scopes, "));
-    let record = read(record);
+    let (scopes, record) = (scopes(record), read(record));
+    let extent = scopes.map(|Scopes { checked, total }| {
+        let methods = record["seeded"].as_u64().zip(record["cases"].as_u64()).map(|(seeded, cases)| {
+            let exhausted = (checked as u64).saturating_sub(seeded).saturating_sub(cases);
+            format!("{exhausted} of them exhausted, {seeded} by seeded runs and {cases} by lists of cases, ")
+        });
+        format!("{checked} of {total} scopes, {}", methods.unwrap_or_default())
+    });
     let recorded = |digest: &str| record["protocol"].as_str() == Some(digest);
     let by_another_compiler =
         || record["compiler"].as_str().is_some_and(|it| protocol(packages, it).is_ok_and(|digest| recorded(&digest)));

@@ -8,6 +8,7 @@ pub(crate) mod bar;
 pub(crate) mod exact_steps;
 pub mod files;
 mod guarantees;
+pub(crate) mod method;
 pub mod progress;
 mod ranges;
 pub mod story;

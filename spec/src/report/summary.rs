@@ -1,12 +1,15 @@
 //! The verdict at the end of a run: what it showed, what it did not check, and what to try next.
 //!
-//! The last line says how the run ended. A guarantee is stated only if a scope that was searched to
-//! its end has exercised it, and never after a failure. The text of a run that has passed has at
-//! most 40 lines of 100 columns.
+//! The last line says how the run ended. A guarantee is stated only if an exhaustive search has
+//! exercised it, and never after a failure. Seeded runs and lists of cases add to no count of
+//! states. The text of a run that has passed has at most 45 lines of 100 columns.
 
 use super::guarantees::{GUARANTEES, Guarantee};
+use super::method::{Method, exhaustive};
 use super::table::{GREEN, PLAIN, RED, duration, odds, thousands};
 use super::{OWN, RunReport, ScopeReport, Verdict, ranges};
+use paxos_rules::scopes::level_2;
+use paxos_rules::store::messages;
 use std::collections::BTreeSet;
 
 const COLUMNS: usize = 100;
@@ -67,7 +70,7 @@ fn exercising<'a>(scopes: &[&'a ScopeReport], property: &str, context: &Context<
 }
 
 fn showing<'a>(scopes: &[&'a ScopeReport], guarantee: &Guarantee, context: &Context<'_>) -> Vec<&'a ScopeReport> {
-    guarantee.stated_by().flat_map(|property| exercising(scopes, property, context)).collect()
+    guarantee.stated_by().flat_map(|property| exercising(&exhaustive(scopes), property, context)).collect()
 }
 
 fn having(scope: &ScopeReport, verdict: Verdict) -> impl Iterator<Item = &str> {
@@ -80,16 +83,24 @@ fn states(scopes: &[&ScopeReport]) -> u64 {
 
 /// The guarantees that the `ended` scopes have exercised, and their bounds.
 fn shown(text: &mut Text, run: &RunReport, ended: &[&ScopeReport], context: &Context<'_>) {
-    let visited = match ended {
-        [scope] => format!("scope `{}`. {}", scope.name, scope.description),
-        _ if ended.len() < run.scopes.len() => format!("only {} of {} scopes.", ended.len(), run.scopes.len()),
-        _ => format!("{} scopes: small, bounded models that run the code that nodes run.", ended.len()),
+    let (searched, coarse) = (exhaustive(ended), Method::CoarseSteps.count(ended.iter().copied()));
+    let mut said = match searched[..] {
+        [] => String::new(),
+        [scope] => format!("Visited every state of scope `{}`. {}", scope.name, scope.description),
+        _ if ended.len() < run.scopes.len() => {
+            format!("Visited every state of only {} of {} scopes.", searched.len(), run.scopes.len())
+        }
+        _ => format!("Visited every state of {} scopes: small, bounded models.", searched.len()),
     };
-    text.say("", &format!("Visited every state of {visited}"));
+    if coarse > 0 && searched.len() > 1 {
+        said += &format!(" In {coarse}, steps are coarse: whole exchanges of messages.");
+    }
+    said.extend(samples(ended).map(|samples| format!(" Passed, but not exhaustive: {samples}.")));
+    text.say("", &said);
     let rows = GUARANTEES.iter().map(|guarantee| (guarantee, showing(ended, guarantee, context)));
     let rows: Vec<(&Guarantee, _)> = rows.filter(|(_, scopes)| !scopes.is_empty()).collect();
     if !rows.is_empty() {
-        text.row("What holds", "(with the scopes that exercised it, and all their states)", "scopes", "states");
+        text.row("What holds", "(with the exhausted scopes that exercised it, and their states)", "scopes", "states");
         for (guarantee, scopes) in &rows {
             text.row(guarantee.topic, guarantee.sentence, &scopes.len().to_string(), &thousands(states(scopes)));
         }
@@ -107,6 +118,9 @@ fn shown(text: &mut Text, run: &RunReport, ended: &[&ScopeReport], context: &Con
         (_, Some(ranges)) => text.say("Bounds: ", &ranges),
         (_, None) => text.say("Bounds: ", "each scope has its own kind; --table shows them"),
     }
+    if ended.len() > 1 && !context.is_other_machine {
+        store_on_replicas(text, ended);
+    }
     if run.exit_status == 0 {
         let reached = run.marks.as_ref().map(|marks| format!("all {} coverage points reached; ", marks.total));
         let odds = format!("odds that a hash collision hid a state: {}", odds(run.totals.collision_odds));
@@ -114,6 +128,33 @@ fn shown(text: &mut Text, run: &RunReport, ended: &[&ScopeReport], context: &Con
         if let Some(record) = &run.record {
             text.say_within("Record: ", record, 1);
         }
+    }
+}
+
+/// The seeded runs and the lists of cases among `scopes`, if there are any.
+fn samples(scopes: &[&ScopeReport]) -> Option<String> {
+    let kinds = [(Method::Seeded, "set", "seeded runs"), (Method::Cases, "list", "cases")];
+    let told = kinds.into_iter().filter_map(|(method, unit, what)| {
+        let count = method.count(scopes.iter().copied()) as u64;
+        (count > 0).then(|| format!("{} of {what}", counted(count, unit)))
+    });
+    told.reduce(|first, second| format!("{first} and {second}"))
+}
+
+/// Most states are of replicas with the small store of feature level 1. Says how many are not.
+fn store_on_replicas(text: &mut Text, ended: &[&ScopeReport]) {
+    let of = |names: Vec<&str>| {
+        states(&Vec::from_iter(ended.iter().copied().filter(|scope| names.contains(&scope.name.as_str()))))
+    };
+    let single = of(messages::scopes().iter().map(|scope| scope.name).collect());
+    let coarse = of(level_2::scopes().iter().map(|scope| scope.name).collect());
+    if single + coarse > 0 {
+        let (single, coarse) = (thousands(single), thousands(coarse));
+        let words = format!(
+            "replicas run the store that ships in {single} states by single messages and {coarse} by coarse steps, \
+             with 2 keys, 1 lease and 2 users; elsewhere they run a simpler one"
+        );
+        text.say("Store:  ", &words);
     }
 }
 
@@ -163,7 +204,11 @@ fn not_checked(text: &mut Text, ended: &[&ScopeReport], context: &Context<'_>) {
         );
     }
     text.say("- ", "The code around the replica: codecs, disks, sockets, TLS and HTTP are tested, not model checked.");
-    text.say("- ", "Assumed: no node lies, synced data survives a crash, no message is altered. See spec/README.md.");
+    text.say(
+        "- ",
+        "Assumed (spec/README.md): no node lies, no message is altered, synced data survives a crash undamaged, a lost \
+         or copied disk meets a peer that can tell, and for leases no clock runs fast.",
+    );
 }
 
 fn next(text: &mut Text, run: &RunReport, context: &Context<'_>) {
@@ -233,8 +278,11 @@ fn last_line(run: &RunReport, context: &Context<'_>) -> (&'static str, String) {
     let asked = counted((all.len() + context.skipped) as u64, "scope");
     let count = |is_so: fn(&ScopeReport) -> bool| all.iter().filter(|scope| is_so(scope)).count();
     let extent = |scopes: &[&ScopeReport]| {
-        let (states, scopes) = (counted(states(scopes), "state"), counted(scopes.len() as u64, "scope"));
-        format!("{states} of {scopes} ({})", duration(run.totals.seconds))
+        let searched = exhaustive(scopes);
+        let extent = samples(scopes).filter(|_| searched.is_empty()).unwrap_or_else(|| {
+            format!("{} of {}", counted(states(&searched), "state"), counted(searched.len() as u64, "scope"))
+        });
+        format!("{extent} ({})", duration(run.totals.seconds))
     };
     match (run.exit_status, context.property) {
         (0, Some(property)) => match &exercising(&all, property, context)[..] {

@@ -10,7 +10,7 @@ use super::participants::MsgOf;
 use super::seen::Seen;
 use super::specified::Specified;
 use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::{Message, Outcome, OutcomeOf, Request};
+use paxos_model::replica::message::{Done, Message, Outcome, OutcomeOf, Request};
 
 /// A rule that is judged on steps. Each has a bit in the mask of rules that a step broke.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -183,7 +183,9 @@ impl Rule {
                 Rule::DecidedIsChosen | Rule::Validity => !effect.decided.is_empty(),
                 Rule::PromisesKept => seen.stored_before != seen.stored_after,
                 Rule::Prefix | Rule::Sessions => !effect.applied.is_empty(),
-                Rule::Linearizable => answers(|outcome| matches!(outcome, Outcome::Done(_) | Outcome::Answer { .. })),
+                Rule::Linearizable => {
+                    answers(|outcome| matches!(outcome, Outcome::Done(Done::Applied(_)) | Outcome::Answer { .. }))
+                }
                 Rule::ExactlyOnce => !effect.counts.is_empty(),
                 Rule::RefusedIsNeverApplied => answers(|outcome| matches!(outcome, Outcome::Refused(_))),
                 Rule::LocalReadsNeverGoBack => {
@@ -195,7 +197,11 @@ impl Rule {
                 }
                 Rule::Snapshots => has(&seen.after.durable.snapshot) || !seen.after.serving.is_empty(),
                 Rule::SentOnce => !seen.sends.is_empty(),
-                Rule::LevelIsSupported => seen.after.executor.settings.is_some(),
+                Rule::LevelIsSupported => {
+                    seen.after.executor.level() > seen.before.executor.level()
+                        || seen.before.executor.level() == 0
+                            && came(|message| matches!(message, Message::AskLevel { .. }))
+                }
                 Rule::Members => {
                     let settings = seen.after.executor.settings.as_ref();
                     settings.is_some_and(|settings| settings.configurations.latest().0 > 0)

@@ -122,8 +122,8 @@ impl<W: Coarse> CoarseScope<W> {
         let mut search = Search::<W> { visited, transitions, depth, seen: BTreeSet::from([NO_PANIC]), violated };
         let mut world = W::new(&self.seats);
         let has_begun = self.script.iter().all(|action| search.judge(&[], sought, || world.apply(action)));
-        // A witness must show in the search, and not only in the script.
-        search.seen.retain(|name| !self.witnesses.contains(name));
+        // A witness or a property counts only if the search exercises it, and not the script alone.
+        search.seen.retain(|name| *name == NO_PANIC);
         let mut queue = VecDeque::new();
         if has_begun {
             let left = self.moves.iter().map(|(steps, _)| *steps).collect();

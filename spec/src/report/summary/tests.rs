@@ -32,7 +32,7 @@ fn assert_fits(text: &str, lines: usize) {
 }
 
 #[test]
-fn a_pass_of_all_scopes_fits_into_forty_lines_of_a_hundred_columns() {
+fn a_pass_of_all_scopes_fits_into_45_lines_of_a_hundred_columns() {
     let report = |name: &str| {
         let properties = Scopes.properties(name, true);
         let holding: Vec<_> = properties.iter().map(|name| (name.as_str(), Verdict::Holds)).collect();
@@ -43,7 +43,7 @@ fn a_pass_of_all_scopes_fits_into_forty_lines_of_a_hundred_columns() {
     run.record = Some(format!("spec/record.json differs in {}", "the counts of a-scope, ".repeat(200)));
     let text = summary(&run, &Context { larger_left_out: 100, ..Context::default() });
     // `cargo run` prints two lines of its own.
-    assert_fits(&text, 38);
+    assert_fits(&text, 43);
     assert!(text.contains("Record: spec/record.json differs") && !text.contains("do not exercise"), "{text}");
     assert!(text.lines().any(|line| line.starts_with("Bounds: ") && line.ends_with(" restarts")), "{text}");
     assert!(last(&text).starts_with("PASSED: "), "{text}");
@@ -75,6 +75,20 @@ fn only_scopes_that_exercise_a_guarantee_count_for_it() {
     assert_eq!((counts(&text, "linearizable"), counts(&text, "progress")), (None, None));
     assert!(text.contains("Also holds: `timers-set`\n") && text.contains(" linearizable,"), "{text}");
     assert_eq!(last(&text), "PASSED: no property is violated in 1,230 states of 3 scopes (1.00 s).");
+}
+
+#[test]
+fn seeded_runs_and_cases_are_counted_apart() {
+    let of =
+        |name| ScopeReport { bounds: Scopes.bounds(name), ..scope(name, 7, &[("store-as-specified", Verdict::Holds)]) };
+    let all = ["store-seeded", "store-cases", "store-bulk", "store-leases", "store-users"].map(of);
+    let text = summary(&run(all.to_vec(), 0), &Context::default());
+    assert_eq!(counts(&text, "state machine"), Some(["2", "14"]));
+    assert!(text.replace('\n', " ").contains("not exhaustive: 1 set of seeded runs and 2 lists of cases."), "{text}");
+    assert_eq!(last(&text), "PASSED: no property is violated in 14 states of 2 scopes (1.00 s).");
+    let text = summary(&run(all[..1].to_vec(), 0), &Context::default());
+    assert!(!text.contains("every state") && !text.contains("What holds"), "{text}");
+    assert_eq!(last(&text), "PASSED: no property is violated in 1 set of seeded runs (1.00 s).");
 }
 
 #[test]

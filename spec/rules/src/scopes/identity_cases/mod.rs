@@ -29,7 +29,7 @@ use std::sync::Arc;
 pub(super) const SCOPE: Alone = Alone {
     name: "identity-cases",
     description: "Each rule of founding, admission and fencing decides as its cases say.",
-    bounds: "no replicas; single calls, on both sides of each condition",
+    bounds: "no replicas; fixed cases of single calls, on both sides of each condition",
     default: true,
     property: "identity-as-specified",
     explore: || Tally::run(explore),

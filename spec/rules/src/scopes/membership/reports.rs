@@ -17,7 +17,7 @@ use paxos_model::replica::{Options, Replica, Timer};
 pub(super) const PROMOTIONS: Alone = Alone {
     name: "promotions",
     description: "A leader promotes learners exactly if each has lately been within the horizon.",
-    bounds: "1 voter, 2 learners that lack 0 to 4 slots or all; window 2, horizon 3; reports lost, renewed or outdated",
+    bounds: "1 voter, 2 learners that lack 0 to 4 slots or all; window 2, horizon 3; fixed cases with reports lost, renewed or outdated",
     default: true,
     property: "members",
     explore: || Tally::run(promotions),
@@ -26,7 +26,7 @@ pub(super) const PROMOTIONS: Alone = Alone {
 pub(super) const UPGRADES: Alone = Alone {
     name: "upgrades",
     description: "A leader raises the level exactly if all members support it, and no replica heeds a level it lacks.",
-    bounds: "3 voters and 1 learner, each of level 0 or 1; reports lost, renewed or outdated",
+    bounds: "3 voters and 1 learner, each of level 0 or 1; fixed cases with reports lost, renewed or outdated",
     default: true,
     property: "level-is-supported",
     explore: || Tally::run(upgrades),

@@ -21,7 +21,7 @@ use std::collections::{BTreeSet, VecDeque};
 pub(super) const SCOPE: Alone = Alone {
     name: "member-roles",
     description: "A replica campaigns, leads, hands over and leaves as its role says, in each phase of a change.",
-    bounds: "1 replica, a voter or a learner; every change of 4 members' roles, at 6 slots; window 2, horizon 3",
+    bounds: "1 replica, a voter or a learner; fixed cases for every change of 4 members' roles, at 6 slots; window 2, horizon 3",
     default: true,
     property: "roles-as-specified",
     explore: || Tally::run(explore),

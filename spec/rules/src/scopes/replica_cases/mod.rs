@@ -21,7 +21,7 @@ use paxos_model::replica::{Options, Replica, Timer};
 pub(super) const SCOPE: Alone = Alone {
     name: "replica-cases",
     description: "Rules for members, joining, founding, comparison and recovery act as their cases say.",
-    bounds: "1 replica; single steps, on both sides of each condition",
+    bounds: "1 replica; fixed cases of single steps, on both sides of each condition",
     default: true,
     property: "steps-as-specified",
     explore: || Tally::run(explore),

@@ -299,7 +299,10 @@ impl World {
         self.judge_permission(began, *shown == Shown::Denied);
         self.witness(READ_DENIED, *shown == Shown::Denied);
         let why = || format!("host {host} shows {shown}, which the store has not had since slot {began}");
-        self.findings.require(SERIALIZABLE, self.judge.since(began).any(|then| then.range() == *shown), why);
+        let has_been = self.judge.since(began).any(|then| then.range() == *shown);
+        if !has_been || self.judge.latest().revision > 1 {
+            self.findings.require(SERIALIZABLE, has_been, why);
+        }
         self.judge_revision(pending, shown);
         if let Shown::Result { revision, .. } = shown {
             let highest = self.clients.revisions.entry(host).or_default();

@@ -179,7 +179,10 @@ impl World {
         };
         let why =
             || format!("before slot {slot}, host {host} has {}; it should have {}", tell(&found), tell(&expected));
-        self.findings.require(property, found == expected, why);
+        // A store that nobody has written to says nothing about transactions.
+        if found != expected || serial.revision > 1 || property != SERIALIZABLE {
+            self.findings.require(property, found == expected, why);
+        }
     }
 
     /// The level and the latest members that `host` has applied.
