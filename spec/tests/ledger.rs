@@ -21,15 +21,13 @@ use std::process::Command;
 
 const GUARANTEES: &str = "spec/README.md";
 const SCOPES: &str = "spec/tables/scopes.md";
-const SCOPES_BEGIN: &str = "<!-- scopes:begin -->";
-const SCOPES_END: &str = "<!-- scopes:end -->";
-const REFRESH: &str = "`LEDGER=write cargo test -p paxos-spec --test spec ledger` generates it";
+const REFRESH: &str = "`LEDGER=write cargo test -p paxos-spec --test spec` generates it";
 
-fn root() -> PathBuf {
+pub(crate) fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("spec/ lies in the workspace").to_path_buf()
 }
 
-fn read(file: &str) -> String {
+pub(crate) fn read(file: &str) -> String {
     fs::read_to_string(root().join(file)).unwrap_or_else(|error| panic!("{file}: {error}"))
 }
 
@@ -111,17 +109,24 @@ fn scope_table() -> String {
     table
 }
 
+/// Compares the marked part `name` of a page with `table`, or with `LEDGER=write` replaces it.
+pub(crate) fn assert_generated(page: &str, name: &str, table: &str) {
+    // Two tests may write one page.
+    static PAGES: std::sync::Mutex<()> = std::sync::Mutex::new(());
+    let _pages = PAGES.lock();
+    let (text, [begin, end]) = (read(page), ["begin", "end"].map(|side| format!("<!-- {name}:{side} -->")));
+    let present = between(&text, &begin, &end);
+    if std::env::var_os("LEDGER").is_some_and(|wanted| wanted == "write") {
+        let marked = |table: &str| format!("{begin}{table}{end}");
+        fs::write(root().join(page), text.replace(&marked(present), &marked(table))).expect("the page can be written");
+    } else {
+        assert!(present == table, "the table of {name} in {page} is out of date; {REFRESH}:\n{table}");
+    }
+}
+
 #[test]
 fn the_table_of_scopes_is_that_of_the_catalogue() {
-    let (text, table) = (read(SCOPES), scope_table());
-    let present = between(&text, SCOPES_BEGIN, SCOPES_END);
-    if std::env::var_os("LEDGER").is_some_and(|wanted| wanted == "write") {
-        let marked = |table: &str| format!("{SCOPES_BEGIN}{table}{SCOPES_END}");
-        fs::write(root().join(SCOPES), text.replace(&marked(present), &marked(&table)))
-            .expect("the page can be written");
-    } else {
-        assert!(present == table, "the table of scopes in {SCOPES} is out of date; {REFRESH}:\n{table}");
-    }
+    assert_generated(SCOPES, "scopes", &scope_table());
 }
 
 #[test]

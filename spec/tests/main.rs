@@ -13,3 +13,4 @@ mod members;
 mod readme;
 mod released;
 mod rules;
+mod varied;

@@ -79,13 +79,14 @@ pub fn turn(own: &Record, response: TxnResponse) -> Turn {
 /// Deletes the key of a call that has failed. It stays if a later call with the same lease has put
 /// it again, or if an earlier one may have won with it: either would hold a lock without its key.
 pub fn withdraw(name: &[u8], own: &Record) -> Txn {
-    let mut operation = delete(&own.key);
-    if own.version > 1 {
+    let operation = if own.version > 1 {
         let target = Target::Create(own.create_revision - 1);
         let is_first = Compare { keys: contenders(name), relation: Relation::Greater, target };
-        let unless_first = Txn { compares: vec![is_first], success: Vec::new(), failure: vec![operation] };
-        operation = Operation::Txn(unless_first.into());
-    }
+        let unless_first = Txn { compares: vec![is_first], success: Vec::new(), failure: vec![delete(&own.key)] };
+        Operation::Txn(unless_first.into())
+    } else {
+        delete(&own.key)
+    };
     when(&own.key, Target::Mod(own.mod_revision), operation)
 }
 

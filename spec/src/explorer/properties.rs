@@ -67,6 +67,9 @@ pub(crate) fn meaning(name: &str) -> Option<&'static str> {
         "watch-progress-is-true" => {
             "A watcher is told of a revision as its progress only once it has all events up to there."
         }
+        "stream-progress-is-true" => "A stream reports a revision only if all its watches have come exactly that far.",
+        "lock-has-one-holder" => "At most one client holds a lock, until it resigns or its lease ends.",
+        "fencing-tokens-rise" => "Each holder of a lock has a greater fencing token than the one before.",
         "lease-lasts-its-ttl" => "A lease never expires before its TTL has passed since its last renewal was sent.",
         "lease-takes-its-keys" => "When a lease ends, all its keys are deleted in one revision.",
         "lease-ends" => "A lease that is not renewed ends at most a second late, while there is a quorum.",

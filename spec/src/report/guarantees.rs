@@ -71,7 +71,7 @@ pub(crate) const GUARANTEES: &[Guarantee] = &[
     },
     Guarantee {
         topic: "locks",
-        sentence: "A lock has one holder, until it is released or its lease ends.",
+        sentence: "A lock of etcd's API has one holder (checked without replicas).",
         property: "lock-has-one-holder",
         supporting: &["fencing-tokens-rise"],
     },

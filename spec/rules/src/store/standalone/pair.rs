@@ -84,6 +84,8 @@ impl Pair {
             same!(call.request.size(), sizes::request(&call.request), "the size of the request");
             same!(call.request.adds_data(), adds_data(&call.request), "whether a full disk refuses the request");
             compare_size(found)?;
+            let is_kept = [0, 1, 1 << 40].map(|bit| found.is_kept(call.attempt ^ bit));
+            same!(is_kept, [false, true, true], "whether this attempt and two others take the reply for a kept one");
             if let Request::Renew(ids) = &call.request {
                 let is_allowed = |id: &_| self.reference.authorize(&call.caller, &[Required::Lease(*id)]).is_ok();
                 let wanted = Vec::from_iter(ids.iter().copied().filter(is_allowed));

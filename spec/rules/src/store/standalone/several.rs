@@ -3,12 +3,14 @@
 
 use super::catalogue::explore;
 use super::requests::{
-    call, call_by, change, delete, first_token, get, if_exists, keys, nest, put, put_leased, set_user, txn, write,
+    call, call_by, change, delete, first_token, get, if_exists, keys, nest, put, put_leased, released_write, set_user,
+    txn, write,
 };
 use super::{Commands, Found, Questions};
 use paxos_model::mvcc::{
-    Call, Caller, Command, Compare, Expiry, FirstToken, IdempotencyKey, KeyRange, LeaseId, Maintenance, Operation,
-    Read, Relation, Request, Restore, Target, TokenChange, Txn, UserChange, Versions, WithLease, Write,
+    Account, Call, Caller, Command, Compare, Expiry, FirstToken, IdempotencyKey, KeyRange, LeaseId, Maintenance,
+    Operation, Permission, Read, Relation, Request, Restore, Target, TokenChange, Txn, UserChange, Versions, WithLease,
+    Write,
 };
 
 const KEYS: [&str; 3] = ["a", "b", "c"];
@@ -130,9 +132,19 @@ pub(super) fn users() -> Found {
     let mut last = steps.clone();
     last.extend([(1, (1 << 32) + 1), ((1 << 32) + 1, 1)].map(|name| keyed("u", name)));
     last.extend(NAMES.map(|name| call_by("r", set_user(name, &[], TokenChange::Add("new".into())))));
+    for (count, secret) in [(1, ""), (3, "other")] {
+        let permissions = [Permission::Health, Permission::Admin, Permission::Read("u/".into())];
+        let account =
+            |name: &str| Account { name: name.into(), permissions: permissions[..count].into(), tokens: vec![] };
+        let part = Restore::Users { accounts: NAMES.map(account).into(), enforced: false, secret: secret.into() };
+        last.push(call_by("r", Request::Restore(part)));
+    }
     let callers = NAMES.iter().chain(&[""]).flat_map(|name| [token(name), Caller::Certificate((*name).into())]);
     let reads = NAMES.map(|name| Read::Get(format!("{name}/k").as_str().into())).into();
-    let starts = [0, NAMES.len()].map(|count| [&[first_token("one", true)], &NAMES.map(set)[..count]].concat());
+    // The version of the users and their serial numbers pass 2^32.
+    let record = r#"{"users":{},"secret":"","first_tokens":{"18446744073709551615":"{\"last\":4294967294}"}}"#;
+    let script = [released_write(&[("", record, Some((1 << 32) - 3))], false), first_token("one", true)];
+    let starts = [0, NAMES.len()].map(|count| [&script, &NAMES.map(set)[..count]].concat());
     let questions = Questions { callers: callers.collect(), ranges: vec![], reads };
     explore(&starts, &Commands { steps, depth: 2, last }, &questions)
 }

@@ -44,6 +44,10 @@ fn all_events(machine: &Mvcc) -> Vec<(Record, Option<Record>)> {
 pub(super) fn check(before: &Mvcc, machine: &Mvcc) -> Check {
     let items: Vec<_> = machine.items(None).collect();
     ensure!(items.is_sorted_by(|a, b| a.0 < b.0), "the items are out of order: `{}`", brief(&items));
+    for (place, item) in &items {
+        fields::note("ItemKey", || place);
+        fields::note("Item", || item);
+    }
     let interleaved = items.iter().step_by(2).chain(items.iter().skip(1).step_by(2));
     let without_history = swept(machine.clone());
     for copy in [restored(items.iter()), restored(items.iter().rev()), restored(interleaved)] {
@@ -65,8 +69,6 @@ pub(super) fn check(before: &Mvcc, machine: &Mvcc) -> Check {
     same!(machine.changes(before).collect::<Vec<_>>(), changes, "the changed items");
     for (place, item) in changes {
         if let Some(item) = item {
-            fields::note("ItemKey", || &place);
-            fields::note("Item", || &item);
             let size = Mvcc::item_size(&place, &item);
             travels(&(place, item), size)?;
         }

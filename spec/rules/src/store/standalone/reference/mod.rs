@@ -344,7 +344,7 @@ impl Reference {
         refuse_if(self.leases.contains_key(&id), Error::LeaseExists)?;
         self.last_serial += 1;
         if id == 0 {
-            let mut candidates = (self.last_serial + 1..).map(|serial| (serial, (1 << 40) + serial as LeaseId));
+            let mut candidates = (self.last_serial + 1..).map(|serial| (serial, ((1 << 40) + serial) as LeaseId));
             (self.last_serial, id) = candidates.find(|(_, id)| !self.leases.contains_key(id)).expect("one is free");
         }
         self.leases.insert(id, Lease { ttl: ttl.max(TTL_MIN), serial: self.last_serial });

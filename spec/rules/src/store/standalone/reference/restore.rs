@@ -53,7 +53,8 @@ impl Reference {
                 self.is_restoring |= self.keys.is_empty();
                 let to = JUMP_MAX.min((revision + GAP).max(*clock));
                 self.compact(to.max(self.revision + 1));
-                self.last_serial = self.last_serial.max(to.max(0) as u64);
+                // No node sends a negative clock. Feature level 2 drops the sign of one.
+                self.last_serial = self.last_serial.max(to.unsigned_abs());
             }
             Restore::Leases(leases) => {
                 for (id, ttl) in BTreeMap::from_iter(leases.iter().copied()) {
