@@ -17,12 +17,14 @@ const EXCUSED: &[(&str, &str)] = &[
     ("Command.RaiseFloor", "refused at level 2; see `store-below-level-2`"),
     ("Command.Write", "refused at level 2; see `store-below-level-2`"),
     (".index", "has 32 bits; `store-capacity` reaches the largest revision, with 17"),
-    (".level", "is always 2"),
+    (".level", "is 2 or 3, and stays so in a scope"),
     (".history_bytes", "**not covered**: more bits take 4 GiB of history"),
     (".account.tokens", "a user has two at most"),
 ];
 /// The constants whose value no scope needs to tell from the next lower one, and why.
-const FREE: [(&str, &str); 4] = [
+const FREE: [(&str, &str); 6] = [
+    ("DRAFT", "a name"),
+    ("NEWEST_LEVEL", "a name; `store-at-level-2` and `store-owners` tell the levels apart"),
     ("LEVEL", "a name; each scope begins with the raise to it"),
     ("NOBODY", "a marker"),
     ("TABLE_FOLLOWS", "a marker; the stores of the releases fix it"),

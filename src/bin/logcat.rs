@@ -213,6 +213,7 @@ fn maintain(maintenance: &Maintenance) -> String {
         Maintenance::Expire(expiries) => {
             format!("expire the leases {}", shortened(&expiries.iter().map(|it| it.lease).collect::<Vec<_>>()))
         }
+        Maintenance::Ages(_) => "tell the ages of leases".into(),
         Maintenance::Sweep => "free compacted history".into(),
         Maintenance::Trim(revision) => format!("drop the history up to revision {revision}"),
         Maintenance::Forget(_) => "forget old idempotency keys".into(),

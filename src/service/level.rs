@@ -23,6 +23,7 @@ use paxos_model::mvcc::{
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::message::{Act, Done};
 use paxos_model::replica::settings::{LEVEL, Settings};
+use paxos_runtime::cluster::leases::Timers;
 use paxos_runtime::node::Consistency;
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -37,6 +38,12 @@ pub(crate) struct Gate {
 impl Gate {
     pub(crate) fn new(node: Arc<Node>, auth: Arc<Authorizer>) -> Gate {
         Gate { legacy: Legacy::new(node.clone(), auth.clone()), node, auth }
+    }
+
+    /// See [`Timers::catch_up`]. Below level 3, no other node tells this one the ages of leases.
+    pub(crate) async fn catch_up(&self, timers: &Timers, deadline: Instant) -> bool {
+        let level = self.node.status().borrow().level;
+        timers.catch_up(level, deadline).await
     }
 
     /// Whether this node has applied the raise to level 2. The cluster may be ahead of it.

@@ -28,6 +28,7 @@ mod idle_memory;
 mod kv;
 mod layers;
 mod level_2;
+mod level_3;
 mod levels;
 mod log;
 mod maintenance;

@@ -394,6 +394,7 @@ fn every_limit_in_a_page_is_that_of_the_code() {
         ("docs/http.md", format!("N is at most {FLOOR_MAX}")),
         ("docs/configuration.md", format!("up to {TIMEOUT_MS_MAX}")),
         ("docs/operating.md", format!("| store | {} |", identity::FORMAT)),
+        ("docs/operating.md", format!("| store at feature level 3 | {} |", identity::FORMAT_DRAFT)),
         ("docs/operating.md", format!("| backup | {} |", backup::FORMAT)),
         ("docs/operating.md", format!("| backup at feature level 2 | {} |", backup::format2::FORMAT)),
         ("docs/operating.md", format!("| protocol between nodes | {NEWEST} |")),

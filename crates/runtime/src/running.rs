@@ -182,7 +182,7 @@ impl<M: Hosted> Running<M> {
             peer_hosts: config.details(index).peer_hosts,
         });
         pins.versions.note_snapshot_every_max(number, config.snapshot_every_max());
-        pins.versions.set_supported(M::highest_level());
+        pins.versions.set_supported(M::highest_level(), M::draft());
         pins.begin_run(number, store_id, cluster_id);
         let (book, pins) = (Arc::new(AddressBook { me: hello, addresses }), Arc::new(pins));
         let kind = own.transport.unwrap_or(config.transport);

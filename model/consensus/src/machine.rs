@@ -67,6 +67,13 @@ pub trait StateMachine: Clone + Debug + Default + Eq + Hash + Send + Sync + 'sta
         crate::replica::settings::LEVEL
     }
 
+    /// While the highest level is unreleased, the number of its draft; otherwise 0. Nodes and data
+    /// directories of different drafts refuse each other.
+    #[doc(hidden)]
+    fn draft() -> u32 {
+        0
+    }
+
     /// The feature level that brought `command`. No leader proposes it at a lower one.
     fn command_level(_command: &Self::Command) -> u32 {
         0

@@ -4,6 +4,7 @@
 //! released ones.
 
 use super::lease::Expiry;
+use super::lease_ages::Age;
 use super::permission::Caller;
 use super::record::Revision;
 use super::request::{Call, Read, Returned};
@@ -55,6 +56,9 @@ pub enum Maintenance {
     Forget(u64),
     /// Makes a user an administrator.
     FirstToken(FirstToken),
+    /// Tells the other nodes how old the renewals of leases are. It needs feature level 3.
+    #[doc(hidden)]
+    Ages(Vec<Age>),
 }
 
 /// The reply to a command.

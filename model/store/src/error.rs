@@ -5,7 +5,7 @@ use super::limits::{
     REQUEST_BYTES_MAX, TTL_MAX, USERS_BYTES_MAX, USERS_MAX,
 };
 use super::permission::Required;
-use super::record::Revision;
+use super::record::{LeaseId, Revision};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
@@ -72,6 +72,8 @@ pub enum Error {
     InvalidBackup,
     /// A transaction that may write was submitted as a read.
     WriteInRead,
+    /// The user with this name would take this lease from the user who was granted it.
+    LeaseOfAnotherUser(Arc<str>, LeaseId),
 }
 
 impl fmt::Display for Error {
@@ -123,6 +125,11 @@ impl fmt::Display for Error {
             ),
             Error::InvalidBackup => f.write_str("the backup has an entry that no store can have"),
             Error::WriteInRead => f.write_str("a transaction that may write must go through the log"),
+            Error::LeaseOfAnotherUser(name, id) => write!(
+                f,
+                "lease {id} belongs to another user, so {name} may attach only keys that its owner may write, and \
+                 revoke it only if its owner has attached the first key: use a lease of your own"
+            ),
         }
     }
 }

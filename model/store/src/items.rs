@@ -6,6 +6,8 @@
 use super::idempotency::Remembered;
 use super::keyspace::{Marks, Version};
 use super::lease::Lease;
+use super::lease_ages::AgeReport;
+use super::lease_owners::Ownership;
 use super::record::{LeaseId, Position, Record};
 use super::users::Users;
 use super::{Bytes, Head, Mvcc};
@@ -41,6 +43,12 @@ pub enum ItemKey {
     Lease(LeaseId),
     /// A request with an idempotency key, by its serial number.
     Remembered(u64),
+    /// The owner of a lease, from feature level 3 on.
+    #[doc(hidden)]
+    Ownership(LeaseId),
+    /// The last report of the ages of leases, from feature level 3 on.
+    #[doc(hidden)]
+    AgeReport,
 }
 
 /// An item of a snapshot.
@@ -69,6 +77,12 @@ pub enum TableItem {
     Lease(Lease),
     /// A request that was done.
     Remembered(Arc<Remembered>),
+    /// The owner of a lease.
+    #[doc(hidden)]
+    Ownership(Ownership),
+    /// The last report of the ages of leases.
+    #[doc(hidden)]
+    AgeReport(Arc<AgeReport>),
 }
 
 /// The level and the counters of the store.
@@ -156,7 +170,8 @@ pub(super) fn size(place: &ItemKey, item: &Item) -> usize {
         Item::Table(TableItem::Users(users)) => users.size(),
         Item::Table(TableItem::Record(record)) => record.size(),
         Item::Table(TableItem::Remembered(request)) => request.size(),
-        Item::Table(TableItem::Deleted(_) | TableItem::Lease(_)) => 24,
+        Item::Table(TableItem::AgeReport(report)) => 24 + 24 * report.ages.len(),
+        Item::Table(TableItem::Deleted(_) | TableItem::Lease(_) | TableItem::Ownership(_)) => 24,
     };
     item + 32 + if let ItemKey::Deleted(key) = place { key.len() } else { 0 }
 }
@@ -195,6 +210,7 @@ const RECORDS: Form<Position, Arc<Version>> =
 const DELETED: Form<Bytes, u64> = (ItemKey::Deleted, TableItem::Deleted);
 const LEASES: Form<LeaseId, Lease> = (ItemKey::Lease, TableItem::Lease);
 const REMEMBERED: Form<u64, Arc<Remembered>> = (ItemKey::Remembered, TableItem::Remembered);
+const OWNERS: Form<LeaseId, Ownership> = (ItemKey::Ownership, TableItem::Ownership);
 
 impl Mvcc {
     /// The items that exist once, from feature level 2 on.
@@ -205,6 +221,10 @@ impl Mvcc {
             (ItemKey::Head, exists.then(|| Item::Table(head()))),
             (ItemKey::Users, exists.then(|| Item::Table(TableItem::Users(self.users.clone())))),
         ]
+    }
+
+    fn report_item(&self) -> Option<Item> {
+        self.age_report.clone().map(|report| Item::Table(TableItem::AgeReport(report)))
     }
 
     pub(super) fn items_after(&self, after: Option<&ItemKey>) -> impl Iterator<Item = (ItemKey, Item)> {
@@ -218,12 +238,16 @@ impl Mvcc {
             Some(ItemKey::Remembered(serial)) => (None, None, None, Some(serial)),
             _ => (None, None, None, None),
         };
+        let owned = if let Some(ItemKey::Ownership(id)) = after { Some(id) } else { None };
+        let report = self.report_item().filter(|_| Some(&ItemKey::AgeReport) > after);
         base.map(|(key, item)| (key.into(), Item::Released(item)))
             .chain(single.filter_map(|(place, item)| Some((place, item?))))
             .chain(rows(&self.keyspace.history, RECORDS, after, position))
             .chain(rows(&self.keyspace.deleted, DELETED, after, key))
             .chain(rows(&self.leases, LEASES, after, lease))
             .chain(rows(&self.remembered.requests, REMEMBERED, after, serial))
+            .chain(rows(&self.owners.leases, OWNERS, after, owned))
+            .chain(report.map(|item| (ItemKey::AgeReport, item)))
     }
 
     /// The items that differ from those of `before`, in order; `None` for one that is gone. It
@@ -237,6 +261,8 @@ impl Mvcc {
             .chain(changed(&before.keyspace.deleted, &self.keyspace.deleted, DELETED))
             .chain(changed(&before.leases, &self.leases, LEASES))
             .chain(changed(&before.remembered.requests, &self.remembered.requests, REMEMBERED))
+            .chain(changed(&before.owners.leases, &self.owners.leases, OWNERS))
+            .chain((self.age_report != before.age_report).then(|| (ItemKey::AgeReport, self.report_item())))
     }
 
     /// Items may come in any order. One that does not fit its place is ignored.
@@ -254,6 +280,8 @@ impl Mvcc {
             (ItemKey::Deleted(key), TableItem::Deleted(ver)) => self.keyspace.put_deleted(key, ver),
             (ItemKey::Lease(id), TableItem::Lease(lease)) => drop(self.leases.insert(id, lease)),
             (ItemKey::Remembered(serial), TableItem::Remembered(request)) => self.remembered.insert(serial, request),
+            (ItemKey::Ownership(id), TableItem::Ownership(ownership)) => self.owners.set(id, ownership),
+            (ItemKey::AgeReport, TableItem::AgeReport(report)) => self.age_report = Some(report),
             _ => {}
         }
     }

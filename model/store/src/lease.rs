@@ -6,7 +6,8 @@
 
 use super::draft::{deletion, next_ver};
 use super::error::Error;
-use super::limits::{KEYS_MAX, LEASES_MAX, TTL_MAX, TTL_MIN};
+use super::lease_owners::{Origin, Ownership};
+use super::limits::{KEYS_MAX, TTL_MAX, TTL_MIN};
 use super::record::LeaseId;
 use super::{Bytes, Caller, Mvcc, Required};
 use serde::{Deserialize, Serialize};
@@ -21,6 +22,12 @@ pub struct Lease {
     pub ttl: i64,
     /// The serial number of the last renewal, or of the grant.
     pub serial: u64,
+}
+
+impl Lease {
+    pub(super) fn ttl_ms(self) -> u64 {
+        self.ttl.unsigned_abs().saturating_mul(1000)
+    }
 }
 
 /// Says that the time to live has passed since a renewal.
@@ -73,7 +80,7 @@ impl Mvcc {
         if self.leases.contains_key(&id) {
             return Err(Error::LeaseExists);
         }
-        if self.leases.len() >= LEASES_MAX {
+        if !self.make_room_for_lease() {
             return Err(Error::TooManyLeases);
         }
         let mut serial = self.next_serial();
@@ -91,12 +98,19 @@ impl Mvcc {
         let ttl = self.lease(id)?.ttl;
         let serial = self.next_serial();
         self.leases.insert(id, Lease { ttl, serial });
+        self.owners.set_origin(id, Origin::Explicit);
         Some(ttl)
+    }
+
+    /// Removes a lease, but not its keys.
+    pub(super) fn forget_lease(&mut self, id: LeaseId) -> Option<Lease> {
+        self.owners.set(id, Ownership::default());
+        self.leases.remove(&id)
     }
 
     /// Ends a lease, and deletes its keys in one revision.
     pub(super) fn revoke(&mut self, id: LeaseId) -> Result<(), Error> {
-        self.leases.remove(&id).ok_or(Error::LeaseNotFound)?;
+        self.forget_lease(id).ok_or(Error::LeaseNotFound)?;
         let revision = self.revision() + 1;
         let delete = |key: Bytes| deletion(key.clone(), revision, next_ver(&self.get(&key)));
         self.commit(self.keys_of(id).into_iter().map(delete).collect());

@@ -11,6 +11,7 @@
 
 use super::Mvcc;
 use super::lease::{Expiry, Lease};
+use super::lease_ages::Exchange;
 use super::limits::LEASE_BATCH_MAX;
 use super::record::LeaseId;
 use imbl::OrdMap;
@@ -43,21 +44,22 @@ pub enum Contact {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaseTimers {
     /// The milliseconds that have counted.
-    now: u64,
+    pub(super) now: u64,
     /// The leases of the newest state that was seen, and its last serial number.
-    seen: (OrdMap<LeaseId, Lease>, u64),
+    pub(super) seen: (OrdMap<LeaseId, Lease>, u64),
     deadlines: BTreeMap<LeaseId, u64>,
     by_deadline: BTreeSet<(u64, LeaseId)>,
     /// The milliseconds since the last sign of a quorum.
-    unconfirmed_ms: u64,
+    pub(super) unconfirmed_ms: u64,
     /// The first unapplied slot at the last tick.
     applied: Slot,
+    pub(super) exchange: Exchange,
 }
 
 /// The deadlines have the number of leases, which `imbl` does not hash.
 impl Hash for LeaseTimers {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        (self.now, &self.deadlines, &self.seen, self.unconfirmed_ms, self.applied).hash(state);
+        (self.now, &self.deadlines, &self.seen, self.unconfirmed_ms, self.applied, &self.exchange).hash(state);
     }
 }
 
@@ -77,12 +79,7 @@ impl LeaseTimers {
         let (before, _) = std::mem::replace(&mut self.seen, (store.leases.clone(), store.head.last_serial));
         for change in before.diff(&store.leases) {
             match change {
-                DiffItem::Add(id, lease) | DiffItem::Update { new: (id, lease), .. } => {
-                    self.stop(*id);
-                    let deadline = self.now.saturating_add(lease.ttl.unsigned_abs().saturating_mul(1000));
-                    self.deadlines.insert(*id, deadline);
-                    self.by_deadline.insert((deadline, *id));
-                }
+                DiffItem::Add(id, lease) | DiffItem::Update { new: (id, lease), .. } => self.start(*id, lease.ttl_ms()),
                 DiffItem::Remove(id, _) => self.stop(*id),
             }
         }
@@ -97,14 +94,24 @@ impl LeaseTimers {
         if contact == Contact::Leader && !has_applied && !self.deadlines.is_empty() {
             self.unconfirmed_ms = silence_ms;
         } else {
+            let before = self.now;
             self.tick(silence_ms, contact != Contact::NoLeader && silence_ms <= SILENCE_MS_MAX, &state.machine);
+            self.exchange_ages(silence_ms - (self.now - before), contact, &state.machine);
         }
     }
 
-    /// Whether time waits for a sign of a quorum, so that the node must send a read barrier.
+    /// Whether the node must send a read barrier: time waits for a sign of a quorum, or the node
+    /// has missed time and may not know all leases.
     #[doc(hidden)]
     pub fn needs_barrier(&self) -> bool {
-        self.unconfirmed_ms > 0
+        self.unconfirmed_ms > 0 || self.exchange.is_enabled && self.exchange.slack_ms == 0
+    }
+
+    pub(super) fn start(&mut self, id: LeaseId, remaining_ms: u64) {
+        self.stop(id);
+        let deadline = self.now.saturating_add(remaining_ms);
+        self.deadlines.insert(id, deadline);
+        self.by_deadline.insert((deadline, id));
     }
 
     fn stop(&mut self, id: LeaseId) {
@@ -126,7 +133,7 @@ impl LeaseTimers {
     pub fn remaining_ms(&self, id: LeaseId, lease: Lease) -> u64 {
         match self.deadlines.get(&id) {
             Some(deadline) if self.seen.0.get(&id) == Some(&lease) => deadline.saturating_sub(self.now),
-            _ => lease.ttl.unsigned_abs().saturating_mul(1000),
+            _ => lease.ttl_ms(),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The store of feature level 2: a multi-version key-value store with etcd's semantics.
+//! The store from feature level 2 on: a multi-version key-value store with etcd's semantics.
 //!
 //! It has revisions, ranges, transactions, compaction, watches and leases, and tables of users and
 //! idempotency keys. Below level 2, [`Mvcc`] is [`Kv`] to the byte: the same items, replies, sizes
@@ -27,6 +27,8 @@ mod idempotency;
 mod items;
 mod keyspace;
 mod lease;
+mod lease_ages;
+mod lease_owners;
 mod lease_timers;
 pub mod limits;
 #[doc(hidden)]
@@ -49,6 +51,10 @@ pub use idempotency::{IdempotencyKey, Remembered};
 pub use items::{HeadItem, Item, ItemKey, TableItem};
 pub use lease::{Expiry, Lease};
 #[doc(hidden)]
+pub use lease_ages::{AGES_MAX, Age, AgeReport};
+#[doc(hidden)]
+pub use lease_owners::Ownership;
+#[doc(hidden)]
 pub use lease_timers::Contact;
 pub use lease_timers::{FOLLOWER_DELAY_MS, LeaseTimers, TICK_MS_MAX};
 pub use permission::{Caller, Permission, Required};
@@ -65,6 +71,7 @@ pub use write::{Versions, WithLease, Write};
 use draft::Draft;
 use imbl::OrdMap;
 use keyspace::Keyspace;
+use lease_owners::Origin;
 use paxos_consensus::kv::Kv;
 use paxos_consensus::machine::StateMachine;
 use serde::{Deserialize, Serialize};
@@ -73,6 +80,12 @@ use std::sync::Arc;
 
 /// The feature level from which the store has revisions.
 pub const LEVEL: u32 = 2;
+/// The highest feature level. With it, leases have owners, and nodes exchange the ages of leases.
+#[doc(hidden)]
+pub const NEWEST_LEVEL: u32 = 3;
+/// [`StateMachine::draft`]. Raise it with each change of what [`NEWEST_LEVEL`] means or stores.
+#[doc(hidden)]
+pub const DRAFT: u32 = 1;
 /// This crate's share of `paxos_model::OVERFLOW_CHECKS`.
 #[doc(hidden)]
 pub const OVERFLOW_CHECKS: Option<bool> = compiler_flags::overflow_checks!();
@@ -86,6 +99,8 @@ pub struct Mvcc {
     head: Head,
     keyspace: Keyspace,
     leases: OrdMap<LeaseId, Lease>,
+    owners: lease_owners::Table,
+    age_report: Option<Arc<AgeReport>>,
     remembered: idempotency::Table,
     users: Arc<Users>,
     /// [`Users::record`] of `users`, which the node asks for after every step.
@@ -96,7 +111,7 @@ pub struct Mvcc {
 struct Head {
     /// 0 until the feature level is raised to [`LEVEL`].
     level: u32,
-    /// The last serial number of a grant, a renewal or an idempotency key.
+    /// The last serial number of a grant, a renewal, a report of ages or an idempotency key.
     last_serial: u64,
     /// Whether a restore has begun in a store without keys, and has not brought its users yet.
     is_restoring: bool,
@@ -109,6 +124,7 @@ impl Hash for Mvcc {
         let requests = &self.remembered.requests;
         (history.len(), deleted.len(), self.leases.len(), requests.len()).hash(state);
         (self.head, marks, base, history, deleted, &self.leases, requests, &self.users).hash(state);
+        (self.owners.leases.len(), &self.owners.leases, &self.age_report).hash(state);
     }
 }
 
@@ -221,7 +237,9 @@ impl Mvcc {
     /// Applies the records of the next revision, and compacts if the history is too large.
     fn commit(&mut self, records: Vec<Record>) {
         let count = records.len();
+        let implicit = records.iter().flat_map(|record| self.implicit_leases(&record.key, record.lease)).collect();
         self.keyspace.commit(records);
+        self.note_abandoned(implicit);
         self.keyspace.sweep(2 * count);
     }
 
@@ -281,8 +299,9 @@ impl Mvcc {
 
     /// Applies a request that is valid and allowed.
     fn perform(&mut self, caller: &Caller, request: &Request) -> Result<Response, Error> {
-        match request {
-            Request::Write(write) => self.write(write),
+        let borrowed = self.check_owners(caller, request)?;
+        let result = match request {
+            Request::Write(write) => self.write(caller, write),
             Request::Txn(txn) => {
                 let mut draft = Draft::to_write(self);
                 let response = draft.txn(txn)?;
@@ -290,7 +309,11 @@ impl Mvcc {
                 Ok(Response::Txn(response))
             }
             Request::Compact(revision) => self.compact(*revision).map(|()| Response::Done),
-            Request::Grant { id, ttl } => self.grant(*id, *ttl).map(|(id, ttl)| Response::Granted { id, ttl }),
+            Request::Grant { id, ttl } => {
+                let (id, ttl) = self.grant(*id, *ttl)?;
+                self.own(id, caller, Origin::Explicit);
+                Ok(Response::Granted { id, ttl })
+            }
             Request::Renew(ids) => Ok(Response::Renewed(ids.iter().map(|id| self.renew(*id)).collect())),
             Request::Revoke(id) => self.revoke(*id).map(|()| Response::Done),
             Request::Users { change, takes_certificates } => {
@@ -310,7 +333,9 @@ impl Mvcc {
                 }
                 self.restore(part)
             }
-        }
+        };
+        self.lend(borrowed);
+        result
     }
 
     /// Only an administrator changes the users, or anybody who reaches an open cluster could take
@@ -345,6 +370,8 @@ impl Mvcc {
             Maintenance::Forget(serial) => self.remembered.forget(*serial),
             Maintenance::FirstToken(token) if self.users.has_had(token) => {}
             Maintenance::FirstToken(token) => self.set_users(self.users.with(|users| users.add_first_token(token))?),
+            Maintenance::Ages(_) if self.head.level < NEWEST_LEVEL => return Err(Error::LevelTooLow),
+            Maintenance::Ages(ages) => self.keep_report(ages),
         }
         Ok(Response::Done)
     }
@@ -381,6 +408,7 @@ impl StateMachine for Mvcc {
             Command::Call(call) => call.size(),
             Command::Maintain(maintenance) => match &**maintenance {
                 Maintenance::Expire(expiries) => 8 + 24 * expiries.len(),
+                Maintenance::Ages(ages) => 8 + 24 * ages.len(),
                 Maintenance::FirstToken(FirstToken { number, name, hash, secret, .. }) => {
                     32 + number.len() + name.len() + hash.len() + secret.len()
                 }
@@ -419,11 +447,19 @@ impl StateMachine for Mvcc {
     }
 
     fn highest_level() -> u32 {
-        LEVEL
+        NEWEST_LEVEL
+    }
+
+    fn draft() -> u32 {
+        DRAFT
     }
 
     fn command_level(command: &Command) -> u32 {
-        if matches!(command, Command::Call(_) | Command::Maintain(_)) { LEVEL } else { 0 }
+        match command {
+            Command::Maintain(maintenance) if matches!(**maintenance, Maintenance::Ages(_)) => NEWEST_LEVEL,
+            Command::Call(_) | Command::Maintain(_) => LEVEL,
+            Command::Write { .. } | Command::Collect { .. } | Command::RaiseFloor { .. } => 0,
+        }
     }
 
     fn level(&self) -> u32 {
@@ -437,6 +473,9 @@ impl StateMachine for Mvcc {
             self.set_users(Users::parse(version.saturating_add(1), &record));
             self.keyspace.base.remove("");
             self.head.level = LEVEL;
+        }
+        if level >= NEWEST_LEVEL {
+            self.head.level = NEWEST_LEVEL;
         }
     }
 

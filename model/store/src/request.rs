@@ -299,6 +299,7 @@ impl Returned {
         let result = match &self.result {
             Ok(response) => response.size(),
             Err(Error::Denied(name, required)) => name.len() + required.size(),
+            Err(Error::LeaseOfAnotherUser(name, _)) => name.len() + 16,
             Err(_) => 0,
         };
         32 + result + self.required.iter().map(Required::size).sum::<usize>()

@@ -195,7 +195,9 @@ impl Mvcc {
             // No watcher sees these keys come, so each must be told that it has missed something.
             self.keyspace.compact(self.revision() + 2);
         }
+        let implicit = lacking.iter().flat_map(|record| self.implicit_leases(&record.key, record.lease)).collect();
         lacking.iter().for_each(|record| self.keyspace.replace(record));
+        self.note_abandoned(implicit);
         Ok(Response::Restored { written: lacking.len() as u64, present: (records.len() - lacking.len()) as u64 })
     }
 

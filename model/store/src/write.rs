@@ -2,9 +2,10 @@
 
 use super::draft::{deletion, next_ver, written};
 use super::error::Error;
+use super::lease_owners::Origin;
 use super::record::{LeaseId, Record};
 use super::request::Response;
-use super::{Bytes, Mvcc};
+use super::{Bytes, Caller, Mvcc};
 use paxos_consensus::kv::VERSION_MAX;
 use serde::{Deserialize, Serialize};
 
@@ -78,7 +79,7 @@ impl Write {
 }
 
 impl Mvcc {
-    pub(super) fn write(&mut self, write: &Write) -> Result<Response, Error> {
+    pub(super) fn write(&mut self, caller: &Caller, write: &Write) -> Result<Response, Error> {
         let present = self.get(&write.key);
         if write.one_of.as_ref().is_some_and(|versions| !versions.include(&present))
             || write.none_of.as_ref().is_some_and(|versions| versions.include(&present))
@@ -99,7 +100,7 @@ impl Mvcc {
                 WithLease::None => 0,
                 WithLease::Existing(lease) if lease == 0 || lease == present.lease => lease,
                 WithLease::Existing(lease) => self.check_room(lease, 0).map(|()| lease)?,
-                WithLease::New(ttl) => self.grant(0, ttl)?.0,
+                WithLease::New(ttl) => self.grant(0, ttl).inspect(|(id, _)| self.own(*id, caller, Origin::Implicit))?.0,
             };
             written(&present, write.value.clone(), lease, revision, ver)
         };

@@ -79,9 +79,12 @@ pub(crate) fn meaning(name: &str) -> Option<&'static str> {
         "outdated-write-is-void" => {
             "A write of level 1 that comes after the raise changes nothing, and can be sent again."
         }
-        "raise-keeps-members" => "The raise to level 2 does not change the members.",
-        "raise-waits-for-all" => "The level is raised to 2 only if every member supports that.",
-        "commands-wait-for-level" => "No command of level 2 is proposed before the raise is decided.",
+        "raise-keeps-members" => "A raise above level 1 does not change the members.",
+        "raise-waits-for-all" => "The level is raised above 1 only if every member supports that.",
+        "commands-wait-for-level" => "No command is proposed before the raise to its level is decided.",
+        "lease-stays-with-owner" => "No other user locks the owner of a lease out, or takes its empty lease.",
+        "rewrites-use-up-no-leases" => "Writes that each make a lease for one key keep nobody from a lease.",
+        "remaining-time-is-true" => "A lease lasts about as long as any node says, and no timer runs ahead.",
         "founded-as-marked" => {
             "A new cluster starts at the lowest level that the stores which elect its leader ask for."
         }

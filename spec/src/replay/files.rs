@@ -110,10 +110,10 @@ impl Lines {
             && let Ok(Dated { begin }) = serde_json::from_slice(&self.text)
         {
             (self.began, self.format) = (begin.began, begin.format);
-            if self.format != format_of::<M>() {
+            if level_of::<M>(self.format).is_none() {
                 let (path, format) = (self.path.display(), self.format);
                 return Err(format!(
-                    "{path}: the trace has format {format}, and this binary reads either format {FORMAT} or format {} at a time",
+                    "{path}: the trace has format {format}, and this binary reads either format {FORMAT}, or the formats {FORMAT_OF_LEVEL_2} and {}, at a time",
                     format_of::<Mvcc>()
                 ));
             }
@@ -121,6 +121,15 @@ impl Lines {
         let line = serde_json::from_slice(&self.text);
         line.map(Some).map_err(|error| format!("{}: no line of a trace: {error}", self.place()))
     }
+}
+
+/// The format of the traces of `d5599a87`, whose highest feature level is 2.
+const FORMAT_OF_LEVEL_2: u32 = 2;
+
+/// The highest feature level of a node whose trace has `format`, if `M` can replay that trace.
+pub(super) fn level_of<M: Traced>(format: u32) -> Option<u32> {
+    let is_earlier = format == FORMAT_OF_LEVEL_2 && M::highest_level() > 2;
+    if format == format_of::<M>() { Some(M::highest_level()) } else { is_earlier.then_some(2) }
 }
 
 /// No cluster has more members than this.
@@ -131,9 +140,8 @@ pub(super) fn are_of_mvcc(paths: &[PathBuf]) -> Result<bool, String> {
     for path in expanded(paths)? {
         let mut lines = Lines::open(&path)?;
         if lines.read()? {
-            return Ok(
-                serde_json::from_slice(&lines.text).is_ok_and(|Dated { begin }| begin.format == format_of::<Mvcc>())
-            );
+            return Ok(serde_json::from_slice(&lines.text)
+                .is_ok_and(|Dated { begin }| level_of::<Mvcc>(begin.format).is_some()));
         }
     }
     Ok(false)

@@ -55,7 +55,8 @@ pub(super) struct Life<M: Traced> {
 impl<M: Traced> Life<M> {
     /// The life as it is at the beginning of a file.
     pub(super) fn begin(begin: &Begin<M>) -> Self {
-        let replica = Replica::new(begin.configuration.clone(), begin.options.clone());
+        let mut replica = Replica::new(begin.configuration.clone(), begin.options.clone());
+        replica.level = super::files::level_of::<M>(begin.format).unwrap_or(replica.level);
         let mut life = Life {
             node: begin.node,
             number: begin.life,

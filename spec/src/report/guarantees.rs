@@ -79,13 +79,13 @@ pub(crate) const GUARANTEES: &[Guarantee] = &[
         topic: "permissions",
         sentence: "A request that begins after its permission was removed is refused.",
         property: "removed-permission-holds",
-        supporting: &[],
+        supporting: &["lease-stays-with-owner"],
     },
     Guarantee {
         topic: "leases",
         sentence: "A lease never expires before its TTL after a renewal was sent.",
         property: "lease-lasts-its-ttl",
-        supporting: &["lease-takes-its-keys", "lease-ends"],
+        supporting: &["lease-takes-its-keys", "lease-ends", "remaining-time-is-true", "rewrites-use-up-no-leases"],
     },
     Guarantee {
         topic: "exactly once",

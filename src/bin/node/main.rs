@@ -26,7 +26,7 @@ use clap::error::ErrorKind;
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use paxos::checked_build;
 use paxos::config::{Config, Listen, NodeConfig, WATCH_PROGRESS};
-use paxos::model::mvcc::LEVEL;
+use paxos::model::mvcc::NEWEST_LEVEL;
 use paxos::storage::process_limits;
 use serve::Seat;
 use std::io::{self, Write};
@@ -121,7 +121,7 @@ enum Task {
         #[arg(long)]
         tls: bool,
         /// The feature level at which a new cluster starts.
-        #[arg(long, value_name = "LEVEL", default_value_t = LEVEL, value_parser = clap::value_parser!(u32).range(..=i64::from(LEVEL)))]
+        #[arg(long, value_name = "LEVEL", default_value_t = NEWEST_LEVEL, value_parser = clap::value_parser!(u32).range(..=i64::from(NEWEST_LEVEL)))]
         initial_feature_level: u32,
     },
     /// Makes the store of a node for a new cluster. Run this once for every node of the file,

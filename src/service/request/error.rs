@@ -181,7 +181,7 @@ impl From<mvcc::Error> for Error {
             mvcc::Error::LevelTooLow => Rejection::LevelTooLow,
             mvcc::Error::NoCredentials => Rejection::NoCredentials,
             mvcc::Error::UnknownCaller => Rejection::UnknownCaller,
-            mvcc::Error::Denied(..) => Rejection::Denied,
+            mvcc::Error::Denied(..) | mvcc::Error::LeaseOfAnotherUser(..) => Rejection::Denied,
             mvcc::Error::NoUsers => Rejection::NoUsers,
             mvcc::Error::NoSuchUser => Rejection::NoSuchUser,
             mvcc::Error::IdempotencyKeyReused => Rejection::IdempotencyKeyReused,

@@ -4,6 +4,11 @@ use super::calls::Store;
 use crate::service::request::{AtRevision, Context, Error, IdempotencyKey};
 use paxos_model::mvcc::{Bytes, LeaseId, Read, Request, Response};
 use paxos_runtime::node::Consistency;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long a question about a lease waits for this node's timers to catch up with the others'.
+const CATCH_UP: Duration = Duration::from_secs(2);
 
 /// A lease as one node sees it.
 pub(crate) struct LeaseState {
@@ -69,7 +74,16 @@ impl Store {
         keys: bool,
         consistency: Consistency,
     ) -> Result<AtRevision<Option<LeaseState>>, Error> {
-        AtRevision::of(self.ask(context, Read::Lease { id, keys }, consistency).await?, |response| match response {
+        let read = || self.ask(context, Read::Lease { id, keys }, consistency);
+        let mut returned = read().await?;
+        if consistency == Consistency::Linearizable && matches!(returned.result, Ok(Response::Lease(Some(_), _))) {
+            // Half of the time is left for the second read.
+            let wait = CATCH_UP.min(context.deadline.saturating_duration_since(Instant::now()) / 2);
+            if self.gate.catch_up(&self.lease_timers, Instant::now() + wait).await {
+                returned = read().await?;
+            }
+        }
+        AtRevision::of(returned, |response| match response {
             Response::Lease(lease, keys) => Ok(lease.map(|lease| {
                 let remaining = self.lease_timers.remaining_ms(id, lease) / 1000;
                 LeaseState { ttl: lease.ttl, remaining, keys }

@@ -24,7 +24,7 @@ use std::net::TcpStream;
 const VALUE_MAX: usize = 1 << 20;
 
 fn one() -> Cluster {
-    one_at(paxos_model::mvcc::LEVEL)
+    one_at(paxos_model::mvcc::NEWEST_LEVEL)
 }
 
 /// A ready node at this feature level.

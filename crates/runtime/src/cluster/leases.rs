@@ -1,4 +1,4 @@
-//! Gives [`LeaseTimers`] a clock, and proposes the expiries that they find due.
+//! Gives [`LeaseTimers`] a clock, and proposes the expiries and the reports that they find due.
 
 use super::history;
 use super::maintenance::{Limits, submit};
@@ -10,14 +10,15 @@ use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::Act;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout_at};
 
 /// The time between two ticks. A lease can end two ticks late: one passes until its renewal is
 /// seen, and one until its end is.
 #[doc(hidden)]
 pub const TICK: Duration = Duration::from_millis(100);
-/// The wait before an expiry is proposed. A tick leaves the rest of a millisecond to the next,
-/// which counts it for new timers, too.
+/// The wait before an expiry or a report is proposed. A tick leaves the rest of a millisecond to
+/// the next, which counts it for new timers, too.
 #[doc(hidden)]
 pub const ROUNDING: Duration = Duration::from_millis(1);
 /// How long a read barrier waits for a quorum.
@@ -28,16 +29,34 @@ const BARRIER_PAUSE: Duration = Duration::from_millis(10);
 
 /// The lease timers of a node. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub struct Timers(Arc<Mutex<LeaseTimers>>);
+pub struct Timers {
+    timers: Arc<Mutex<LeaseTimers>>,
+    /// The time of the last tick.
+    ticked: Arc<watch::Sender<Option<Instant>>>,
+}
 
 impl Timers {
     fn lock(&self) -> MutexGuard<'_, LeaseTimers> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.timers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The milliseconds that `lease` has left by this node's clock.
     pub fn remaining_ms(&self, id: LeaseId, lease: Lease) -> u64 {
         self.lock().remaining_ms(id, lease)
+    }
+
+    /// Waits until [`LeaseTimers::is_catching_up`] ends, or until the `deadline`. Returns whether
+    /// it had to wait.
+    #[doc(hidden)]
+    pub async fn catch_up(&self, level: u32, deadline: Instant) -> bool {
+        let mut ticked = self.ticked.subscribe();
+        let unread_ms = |at: &Option<Instant>| at.map_or(0, |at| at.elapsed().as_millis() as u64);
+        let lags = |at: &Option<Instant>| self.lock().is_catching_up(unread_ms(at), level);
+        let must_wait = lags(&ticked.borrow());
+        if must_wait {
+            let _ = timeout_at(deadline, ticked.wait_for(|at| !lags(at))).await;
+        }
+        must_wait
     }
 }
 
@@ -85,6 +104,16 @@ impl Ticker {
         let due = status.leader.map(|_| self.timers.lock().due(status.role == "leader"))?;
         (!due.is_empty()).then(|| Act::Apply(Maintenance::Expire(due).into()))
     }
+
+    /// The report that the node proposes after [`ROUNDING`]: see [`LeaseTimers::take_report`].
+    pub fn take_report(&self, status: &Status) -> Option<Act<Command>> {
+        status.leader.and_then(|_| self.timers.lock().take_report()).map(|report| Act::Apply(report.into()))
+    }
+
+    /// See [`LeaseTimers::reported`].
+    pub fn reported(&self, is_applied: bool) {
+        self.timers.lock().reported(is_applied);
+    }
 }
 
 /// Does what the store needs a clock for, from feature level 2 on, until the task is aborted:
@@ -98,26 +127,34 @@ pub async fn run(node: NodeHandle<Mvcc>, timers: Timers, limits: Limits, store_b
 }
 
 async fn tick(node: &NodeHandle<Mvcc>, timers: &Timers) {
-    let mut proposal: Option<BoxFuture<'_, ()>> = None;
-    let mut barrier = None;
+    let mut proposal: Option<BoxFuture<'_, bool>> = None;
+    let (mut barrier, mut report) = (None, None);
     let mut ticker = Ticker::new(timers.clone(), Instant::now().into_std());
     loop {
         let mut has_passed = false;
         tokio::select! {
             () = sleep(TICK) => {}
             // More leases may be due than one command takes.
-            Some(()) = OptionFuture::from(proposal.as_mut()) => proposal = None,
+            Some(_) = OptionFuture::from(proposal.as_mut()) => proposal = None,
+            Some(is_applied) = OptionFuture::from(report.as_mut()) => {
+                report = None;
+                ticker.reported(is_applied);
+            }
             Some(passed) = OptionFuture::from(barrier.as_mut()) => (barrier, has_passed) = (None, passed),
         }
         let status = node.status().borrow().clone();
         // A subscription between the ticks would slow every write down.
         let Ok(state) = node.applied_states().next().await else { continue };
         ticker.observe(Instant::now().into_std(), &status, has_passed, &state);
+        timers.ticked.send_replace(Some(Instant::now()));
+        if report.is_none() {
+            report = ticker.take_report(&status).map(|act| propose(node, act).boxed());
+        }
         if barrier.is_none() && ticker.needs_barrier() {
             barrier = Some(barrier_passes(node).boxed());
         }
         if proposal.is_none() {
-            proposal = ticker.due(&status).map(|act| expire(node, act).boxed());
+            proposal = ticker.due(&status).map(|act| propose(node, act).boxed());
         }
     }
 }
@@ -133,9 +170,12 @@ async fn barrier_passes(node: &NodeHandle<Mvcc>) -> bool {
     false
 }
 
-async fn expire(node: &NodeHandle<Mvcc>, act: Act<Command>) {
+/// Returns whether `act` is known to be applied.
+async fn propose(node: &NodeHandle<Mvcc>, act: Act<Command>) -> bool {
     sleep(ROUNDING).await;
-    if submit(node, act).await.is_none() {
+    let is_applied = submit(node, act).await.is_some();
+    if !is_applied {
         sleep(TICK).await;
     }
+    is_applied
 }

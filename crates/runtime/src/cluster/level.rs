@@ -41,7 +41,7 @@ pub(crate) fn prepare_store<M: Hosted>(store: &mut impl Store<M>, data: &Path, l
     let number = store.identity().store.0 as u64;
     let marked = |level: u32| Arc::new(Durable::of_founder_at(number, level.min(M::highest_level())));
     match store.load().map_err(|error| error.to_string())? {
-        Some(stored) => return Ok(stored == marked(1) || stored == marked(2)),
+        Some(stored) => return Ok((1..=M::highest_level()).any(|level| stored == marked(level))),
         None if level > 0 => {
             store.commit(&marked(level)).map_err(|error| format!("the store cannot be written: {error}"))?
         }
@@ -145,7 +145,7 @@ mod tests {
         let log =
             |level, members| Common { settings: Some(Arc::new(Settings { level, ..of(members) })), is_complete: true };
         let (released, versions) = (PeerVersions::default(), PeerVersions::default());
-        versions.set_supported(2);
+        versions.set_supported(2, 0);
         let level = |next| if let Next::Ready(settings) = next { Some(settings.level) } else { None };
         assert_eq!(level(next(&Common::default(), &versions, &of(1), 0)), Some(1));
         assert_eq!(level(next(&log(1, 1), &versions, &of(3), 0)), Some(2));

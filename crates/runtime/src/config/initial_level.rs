@@ -2,14 +2,14 @@
 //! is stored in the first element of [`Config::details`].
 
 use super::{Config, NodeDetails};
-use paxos_model::mvcc::LEVEL;
+use paxos_model::mvcc::NEWEST_LEVEL;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 impl Config {
     /// The feature level at which a new cluster starts: by default the newest. A node reads it only
     /// when it creates its store, and goes no higher than its state machine does.
     pub fn initial_feature_level(&self) -> u32 {
-        of(&self.details).unwrap_or(LEVEL)
+        of(&self.details).unwrap_or(NEWEST_LEVEL)
     }
 
     /// The same configuration with another [`Config::initial_feature_level`].

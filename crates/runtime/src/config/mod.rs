@@ -352,7 +352,7 @@ impl Config {
     /// Checks all options.
     pub fn validate(&self) -> Result<(), ConfigError> {
         self.check_options()?;
-        between(0..=paxos_model::mvcc::LEVEL, self.initial_feature_level())
+        between(0..=paxos_model::mvcc::NEWEST_LEVEL, self.initial_feature_level())
             .or_else(|why| error(format!("initial_feature_level: {why}")))?;
         node::check_nodes(self)?;
         // The replica checks what is derived from the options for it.

@@ -28,7 +28,7 @@ fn the_original_is_accepted_as_it_is() {
 fn a_new_cluster_starts_at_the_newest_feature_level_or_at_a_lower_one() {
     let with = |level: &str| object(ORIGINAL, &format!(r#", "initial_feature_level": {level}"#));
     let (plain, lower) = (Config::parse(ORIGINAL).unwrap(), Config::parse(&with("0")).unwrap());
-    assert_eq!((plain.initial_feature_level(), lower.initial_feature_level()), (2, 0));
+    assert_eq!((plain.initial_feature_level(), lower.initial_feature_level()), (3, 0));
     assert!(plain.is_of_first_release() && !lower.is_of_first_release());
     assert_eq!(Config::parse(&serde_json::to_string(&lower).unwrap()).unwrap(), lower);
     assert!(!serde_json::to_string(&plain).unwrap().contains("initial_feature_level"), "the releases refuse it");

@@ -8,7 +8,7 @@ use super::{Hosted, PermissionsRecord, in_bytes, of_bytes, shortened};
 use paxos_model::kv::{Kv, Versioned};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::{DEPTH_MAX, KEY_BYTES_MAX, LEASE_BATCH_MAX, REQUEST_BYTES_MAX};
-use paxos_model::mvcc::{Command, Item, ItemKey, Maintenance, Mvcc, Position, Query, Users};
+use paxos_model::mvcc::{AGES_MAX, Command, Item, ItemKey, Maintenance, Mvcc, Position, Query, Users};
 use std::borrow::Cow;
 
 /// The largest command: a request with its caller.
@@ -45,6 +45,7 @@ impl Hosted for Mvcc {
             Command::Call(call) => call.request.validate().is_ok() && fits(),
             Command::Maintain(maintenance) => match &**maintenance {
                 Maintenance::Expire(expiries) => expiries.len() <= LEASE_BATCH_MAX,
+                Maintenance::Ages(ages) => ages.len() <= AGES_MAX,
                 _ => fits(),
             },
             _ => command.released().is_some_and(|command| Kv::is_allowed(&command)),

@@ -96,10 +96,18 @@ impl fmt::Display for OpenError {
                 "the data directory {} is in use by another process: stop that first, or name another directory",
                 path.display()
             ),
-            OpenError::Newer { path, found } if *found <= identity::FORMAT => write!(
+            OpenError::Newer { path, found } if identity::is_known(*found) => write!(
                 f,
                 "{} is in format {found}, of a feature level that this program's state machine lacks: run the program that wrote it",
                 path.display()
+            ),
+            OpenError::Newer { path, found } if found / 1000 == identity::FORMAT_DRAFTS / 1000 => write!(
+                f,
+                "{} has draft {} of the unreleased feature level 3, and this binary reads only draft {}: run the \
+                 version that wrote it, and move its data by a backup",
+                path.display(),
+                found - identity::FORMAT_DRAFTS,
+                identity::FORMAT_DRAFT - identity::FORMAT_DRAFTS
             ),
             OpenError::Newer { path, found } => write!(
                 f,

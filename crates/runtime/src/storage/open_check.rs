@@ -5,7 +5,7 @@
 
 use super::OpenError;
 use super::codec::decode;
-use super::identity::{FORMAT, FORMAT_UNRELEASED, Identity, format_at};
+use super::identity::{FORMAT_UNRELEASED, Identity, format_at, is_known};
 use super::lmdb_files::FILE;
 use super::lmdb_layout;
 use super::lmdb_verify::{self, CommitSummary, UnnumberedCommit};
@@ -26,7 +26,7 @@ pub(super) fn verify(path: &Path) -> Result<(Identity, u64), OpenError> {
     }
     let identity = checked_identity(path, &newest)?;
     let known = |key: &[u8]| [IDENTITY, JOURNAL, MARKS, SETTINGS, STAMP].contains(&key);
-    if identity.format <= FORMAT && !newest.meta.keys().all(|key| known(key)) {
+    if is_known(identity.format) && !newest.meta.keys().all(|key| known(key)) {
         return Err(damaged("a record of meta has an unknown name".into()));
     }
     Ok((identity, newest.transaction))
@@ -61,7 +61,7 @@ fn checked_identity(path: &Path, summary: &CommitSummary) -> Result<Identity, Op
         )));
     }
     let identity = decode_identity(path, summary.meta.get(IDENTITY).map(Vec::as_slice))?;
-    if identity.format <= FORMAT && summary.trees != schema::table_names(identity.format) {
+    if is_known(identity.format) && summary.trees != schema::table_names(identity.format) {
         let names = schema::table_names(identity.format);
         return Err(damaged(format!("it has the tables {:?}, and should have {names:?}", summary.trees)));
     }
@@ -138,7 +138,7 @@ impl Identity {
     /// Fails unless node `node` of `cluster` may open the store with this identity. `path` is the
     /// directory of the store, for the error.
     pub fn check(&self, path: &Path, cluster: &str, node: u64) -> Result<(), OpenError> {
-        if self.format > FORMAT {
+        if !is_known(self.format) {
             return Err(OpenError::Newer { path: path.into(), found: self.format });
         }
         if self.format == FORMAT_UNRELEASED {

@@ -7,7 +7,8 @@
 //! | [`Hello`] | the first release |
 //! | [`Versions`], [`Told`] | protocol 4 |
 //! | [`Addendum`] | the rules of [`paxos_model::identity`] |
-//! | [`Hosts`], unless there are none | certificates that name only hosts |
+//! | [`Hosts`] | certificates that name only hosts |
+//! | the draft of the highest feature level | feature level 3 |
 //!
 //! An answer has `Ok` before its `Hello`, or else is a [`Rejection`]. A caller that sent an
 //! addendum, and is refused for a store, gets a whole handshake after the rejection: it may be
@@ -44,6 +45,8 @@ pub(super) struct Handshake {
     pub(super) addendum: Option<Addendum>,
     /// The hosts of the members, as far as the sender knows them. Only nodes with TLS send any.
     pub(super) hosts: Hosts,
+    /// The draft of the sender's highest feature level; 0 if that is released.
+    pub(super) draft: u32,
 }
 
 fn append(bytes: Vec<u8>, part: &impl Serialize) -> Vec<u8> {
@@ -60,6 +63,7 @@ impl Handshake {
             told: Told::default(),
             addendum: None,
             hosts: Hosts::new(),
+            draft: 0,
         };
         if rest.is_empty() {
             return Some(read);
@@ -72,7 +76,8 @@ impl Handshake {
             read.told = told;
             if let Ok((addendum, rest)) = postcard::take_from_bytes(rest) {
                 read.addendum = Some(addendum);
-                read.hosts = postcard::from_bytes(rest).unwrap_or_default();
+                let (hosts, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+                (read.hosts, read.draft) = (hosts, postcard::from_bytes(rest).unwrap_or_default());
             }
         }
         Some(read)
@@ -85,14 +90,12 @@ impl Handshake {
         let bytes = append(bytes, addendum);
         // A handshake that is too long is refused. The newest members are the least known.
         let mut hosts = self.hosts.clone();
-        while !hosts.is_empty() {
-            let whole = append(bytes.clone(), &hosts);
-            if whole.len() <= HELLO_MAX {
+        loop {
+            let whole = append(bytes.clone(), &(&hosts, self.draft));
+            if whole.len() <= HELLO_MAX || hosts.pop_first().is_none() {
                 return whole;
             }
-            hosts.pop_first();
         }
-        bytes
     }
 
     /// Reads an answer: the callee's verdict, and its handshake if it sent one.
@@ -143,6 +146,8 @@ mod tests {
         assert_eq!(Handshake::read(&[first.as_slice(), &[0x80]].concat()), None);
         let with_hosts = |count| Handshake { hosts: (0..count).map(|n| (n, "h".repeat(250))).collect(), ..own.clone() };
         assert_eq!(Handshake::read(&with_hosts(3).write(Vec::new())), Some(with_hosts(3)));
+        let drafted = Handshake { draft: 7, ..with_hosts(1) };
+        assert_eq!(Handshake::read(&drafted.write(Vec::new())), Some(drafted));
         let crowded = with_hosts(64).write(Vec::new());
         assert!(crowded.len() <= HELLO_MAX && Handshake::read(&crowded).unwrap().hosts.contains_key(&63));
         for verdict in [Ok(()), Err(Rejection::Store(1))] {

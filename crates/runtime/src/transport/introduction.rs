@@ -64,6 +64,7 @@ impl AddressBook {
                 abandoned,
             }),
             hosts: pins.tls.as_ref().map(|_| pins.roster.hosts(self)).unwrap_or_default(),
+            draft: pins.versions.own_draft(),
         }
     }
 
@@ -105,6 +106,7 @@ impl AddressBook {
             Some(verdict) => identity.answered((&greeting, verdict), contact, view),
         });
         pins.conclude(&greeting, judged)?;
+        pins.versions.note_draft(hello.from, peer.draft);
         pins.versions.admit(hello.from, *versions).map_err(Refused::Outright)?;
         let mut state = pins.lock();
         let has_room = state.sessions.len() < SESSIONS_MAX || state.identity.record().pins.contains_key(&greeting.node);

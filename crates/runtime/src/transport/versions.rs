@@ -11,7 +11,8 @@
 //!
 //! The extra bytes also give the highest *feature level* that the node supports. The feature level
 //! is a cluster-wide number that enables the features of newer releases. A peer is refused if it
-//! does not support the cluster's current level.
+//! does not support the cluster's current level. While a level is unreleased, its meaning changes
+//! from one *draft* to the next, so a peer with another draft of it is refused, too.
 
 use super::codec::PROTOCOL;
 use super::rejection::Rejection;
@@ -61,8 +62,10 @@ impl Versions {
 #[derive(Debug, Default)]
 pub struct PeerVersions {
     level: AtomicU32,
-    /// The highest feature level of this node's state machine.
-    supported: OnceLock<u32>,
+    /// The highest feature level of this node's state machine, and its draft.
+    supported: OnceLock<(u32, u32)>,
+    /// The draft that each peer has announced.
+    drafts: Mutex<BTreeMap<u64, u32>>,
     told: Mutex<BTreeMap<u64, Versions>>,
     /// How many connections each peer has to this node.
     connected: Mutex<BTreeMap<u64, usize>>,
@@ -86,14 +89,45 @@ impl PeerVersions {
         self.told.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes the highest feature level of this node's state machine, before the node starts.
-    pub(crate) fn set_supported(&self, level: u32) {
-        self.supported.get_or_init(|| level);
+    /// Notes the highest feature level of this node's state machine and its draft, before the node
+    /// starts.
+    pub(crate) fn set_supported(&self, level: u32, draft: u32) {
+        self.supported.get_or_init(|| (level, draft));
+    }
+
+    /// The draft of this node's highest level; 0 if that is released.
+    pub(super) fn own_draft(&self) -> u32 {
+        self.supported.get().map_or(0, |(_, draft)| *draft)
+    }
+
+    fn drafts(&self) -> MutexGuard<'_, BTreeMap<u64, u32>> {
+        self.drafts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records the draft that `peer` has announced, for [`Self::admit`].
+    pub(super) fn note_draft(&self, peer: u64, draft: u32) {
+        self.drafts().insert(peer, draft);
+    }
+
+    /// Refuses a peer that means something else by a level which both nodes support.
+    fn check_draft(&self, peer: u64, level: u32) -> Result<(), Rejection> {
+        let own = (self.own().level, self.own_draft());
+        let theirs = (level, self.drafts().get(&peer).copied().unwrap_or(0));
+        // A release comes after its drafts.
+        let order = |(level, draft): (u32, u32)| (level, draft.wrapping_sub(1));
+        let is_older = order(theirs) < order(own);
+        let (level, draft) = if is_older { theirs } else { own };
+        if theirs == own || draft == 0 {
+            return Ok(());
+        }
+        let which = if is_older { "a later draft than" } else { "draft" };
+        let version = format!("{} (with {which} {draft} of feature level {level})", env!("CARGO_PKG_VERSION"));
+        Err(Rejection::Versions(is_older, version))
     }
 
     /// What this node supports.
     pub fn own(&self) -> Versions {
-        Versions { level: self.supported.get().copied().unwrap_or(LEVEL), ..Versions::OWN }
+        Versions { level: self.supported.get().map_or(LEVEL, |(level, _)| *level), ..Versions::OWN }
     }
 
     /// Notes the feature level that this node has applied. Returns whether it has changed.
@@ -108,6 +142,7 @@ impl PeerVersions {
         if versions.in_common().is_none() {
             return Err(Rejection::Versions(versions.newest < PROTOCOL, env!("CARGO_PKG_VERSION").into()));
         }
+        self.check_draft(peer, versions.level)?;
         self.check_level(versions)
     }
 
@@ -192,6 +227,23 @@ mod tests {
         assert!(matches!(versions.admit_datagram(1), Err(Rejection::Level(1, _))));
         assert!(versions.admit_datagram(4).is_err(), "nothing is known of it yet");
         assert_eq!((versions.admit(1, Versions::OWN), versions.admit_datagram(1)), (Ok(()), Ok(())));
+    }
+
+    #[test]
+    fn a_peer_with_another_draft_of_a_common_level_is_refused_by_name() {
+        let versions = PeerVersions::default();
+        versions.set_supported(3, 2);
+        let refusal = |level, draft| {
+            versions.note_draft(1, draft);
+            let verdict = versions.admit(1, Versions { level, ..Versions::OWN });
+            assert_eq!(versions.admit_datagram(1), verdict);
+            verdict.err().map(|rejection| rejection.to_string())
+        };
+        assert_eq!([refusal(2, 0), refusal(3, 2)], [None, None]);
+        assert!(refusal(3, 1).is_some_and(|why| why.contains("a later draft than 1 of feature level 3")));
+        for (level, draft) in [(3, 3), (3, 0), (4, 2)] {
+            assert!(refusal(level, draft).is_some_and(|why| why.contains("with draft 2 of feature level 3")));
+        }
     }
 
     #[test]

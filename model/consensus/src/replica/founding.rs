@@ -13,8 +13,9 @@
 //!   to start at level 0. The candidate proposes the no-op, which settles the cluster at level 0.
 //!   A candidate of an earlier release takes the mark for a vote, and does the same.
 //!
-//! The mark of a store that wants feature level 2 is an empty batch instead of the no-op. The
-//! founding entry raises the level a second time if every promise reports that mark.
+//! The mark of a store that wants feature level 2 is an empty batch instead of the no-op. For each
+//! further level the batch has an operation that changes nothing for clients, so `d5599a87` reads
+//! every such mark as level 2. The founding entry raises the level as far as all marks allow.
 //!
 //! The quorum that founds a cluster cannot see the other members. One of the first release is
 //! refused afterwards; it has applied nothing. An empty store cannot tell a first start from a lost
@@ -29,12 +30,14 @@ use super::settings::Settings;
 use super::{Handler, Role};
 use crate::machine::{StateMachine, Value};
 
-/// The founding entry opens a session and raises the level. Further operations raise it again.
-const OPERATIONS_TO_LEVEL_1: usize = 2;
-
 /// Whether a vote is the founder's mark.
 fn is_mark<C: Value>(vote: &Vote<C>) -> bool {
     vote.slot == 0 && vote.ballot == Ballot::default()
+}
+
+/// The feature level that a mark with this entry asks for.
+fn level_of_mark<C: Value>(entry: &Entry<C>) -> usize {
+    if *entry == Entry::Noop { 1 } else { 2 + entry.operations().len() }
 }
 
 impl<S: StateMachine> Durable<S> {
@@ -47,11 +50,14 @@ impl<S: StateMachine> Durable<S> {
         durable
     }
 
-    /// Like [`Durable::of_founder`], for a cluster that starts at `level`, which is 1 or 2.
+    /// Like [`Durable::of_founder`], for a cluster that starts at `level`, which is 1 or higher.
     pub fn of_founder_at(number: u64, level: u32) -> Self {
         let mut durable = Durable::of_founder(number);
         if level > 1 {
-            durable.log.insert(0, Entry::Batch([].into()));
+            durable.log.insert(
+                0,
+                Entry::Batch((2..level).map(|_| Operation::Open { node: 0.into(), incarnation: 0 }).collect()),
+            );
         }
         durable
     }
@@ -60,20 +66,22 @@ impl<S: StateMachine> Durable<S> {
 impl<C: Value> Proposer<C> {
     /// Whether every promise so far has reported the founder's mark.
     fn founds(&self) -> bool {
-        self.votes.get(&0).is_some_and(|(ballot, entry)| *ballot == Ballot::default() && !entry.operations().is_empty())
+        let raises = |entry: &Entry<C>| entry.operations().iter().any(|it| matches!(it, Operation::InSession { .. }));
+        self.votes.get(&0).is_some_and(|(ballot, entry)| *ballot == Ballot::default() && raises(entry))
     }
 
     /// Gives up the founding entry for a no-op, unless the promise with these `votes` is a
-    /// founder's. Gives up the raise to level 2 if that founder wants level 1.
+    /// founder's. Gives up the raises above the level that this founder wants.
     pub(super) fn heed_mark(&mut self, votes: &[Vote<C>]) {
         if self.founds() && !votes.iter().any(is_mark) {
             self.votes.insert(0, (Ballot::default(), Entry::Noop));
         }
         if self.founds()
-            && votes.iter().any(|vote| is_mark(vote) && vote.entry == Entry::Noop)
+            && let Some(mark) = votes.iter().find(|vote| is_mark(vote))
             && let Some((_, entry)) = self.votes.get_mut(&0)
         {
-            *entry = Entry::Batch(entry.operations().iter().take(OPERATIONS_TO_LEVEL_1).cloned().collect());
+            // The entry opens a session, and then raises the level by one at a time.
+            *entry = Entry::Batch(entry.operations().iter().take(1 + level_of_mark(&mark.entry)).cloned().collect());
         }
     }
 }
@@ -84,8 +92,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     pub(super) fn votes_of_candidate(&self) -> Vec<Vote<S::Command>> {
         let mut votes = self.votes();
         if let Some(mark) = votes.iter_mut().find(|vote| is_mark(vote)) {
-            mark.entry =
-                self.founding_entry(if mark.entry == Entry::Noop { 1 } else { self.replica.level.clamp(1, 2) });
+            mark.entry = self.founding_entry(self.replica.level.clamp(1, level_of_mark(&mark.entry) as u32));
         }
         votes
     }

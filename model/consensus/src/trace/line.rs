@@ -26,9 +26,14 @@ use std::sync::Arc;
 pub const FORMAT: u32 = 1;
 
 /// The format of the traces of a machine: [`FORMAT`], or 2 for a machine with feature levels of its
-/// own, such as `Mvcc`.
+/// own. While its highest level is a draft, as that of `Mvcc` is, the format is 3000 plus the number
+/// of the draft.
 pub fn format_of<S: StateMachine>() -> u32 {
-    if S::highest_level() <= crate::replica::settings::LEVEL { FORMAT } else { 2 }
+    match S::draft() {
+        0 if S::highest_level() <= crate::replica::settings::LEVEL => FORMAT,
+        0 => 2,
+        draft => 3000 + draft,
+    }
 }
 
 /// A digest, to tell whether two values are equal. It can be compared only between programs from

@@ -86,17 +86,21 @@ pub(super) fn is_later<C: Value>(allowed: &Operation<C>, operation: &Operation<C
 
 /// Whether `entry` founds a cluster if it is decided in `slot`.
 pub fn founds<C: Value>(slot: Slot, entry: &Entry<C>) -> bool {
-    let raising_again = |first: &Settings| {
-        let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence: 2 };
-        let act = Act::RaiseLevel(Settings { level: 2, ..first.clone() }.into());
-        Operation::InSession { id, by_node: true, acknowledged_below: 2, act }
+    let raising_to = |level: u32, first: &Settings| {
+        let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence: level.into() };
+        let act = Act::RaiseLevel(Settings { level, ..first.clone() }.into());
+        Operation::InSession { id, by_node: true, acknowledged_below: id.sequence, act }
     };
     match entry.operations() {
         [
             Operation::Open { incarnation: 0, .. },
             second @ Operation::InSession { act: Act::RaiseLevel(to), .. },
             rest @ ..,
-        ] => slot == 0 && *second == raising(Settings::clone(to)) && (rest.is_empty() || rest == [raising_again(to)]),
+        ] => {
+            slot == 0
+                && *second == raising(Settings::clone(to))
+                && rest.iter().zip(2..).all(|(next, level)| *next == raising_to(level, to))
+        }
         _ => false,
     }
 }

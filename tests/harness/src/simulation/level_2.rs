@@ -1,10 +1,10 @@
-//! What nodes and operators do for feature level 2: raise the level, and time the leases.
+//! What nodes and operators do from feature level 2 on: raise the level, and time the leases.
 
 use super::life::{Event, Life};
 use super::node::{Node, Up};
 use super::{Command, Request, Time};
 use paxos::node::ClientAnswer;
-use paxos_model::mvcc::{LEVEL, Mvcc};
+use paxos_model::mvcc::{Mvcc, NEWEST_LEVEL};
 use paxos_model::replica::configuration::Configurations;
 use paxos_model::replica::message::{Act, Outcome};
 use paxos_model::replica::settings::Settings;
@@ -13,13 +13,14 @@ use paxos_runtime::machine::Hosted;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot::{Receiver, error::TryRecvError};
 
-pub(super) const FOUNDED: &str = "clusters founded at level 2";
+pub(super) const FOUNDED: &str = "clusters founded at the newest level";
 pub(super) const RAISED: &str = "clusters raised to level 2";
 pub(super) const WENT_BACK: &str = "restarts that go back below level 2";
 pub(super) const OUTDATED_WRITE: &str = "outdated writes submitted again";
 pub(super) const OUTDATED_READ: &str = "outdated reads asked again";
 pub(super) const BY_LEADER: &str = "expiries proposed by a leader";
 pub(super) const BY_OTHER: &str = "expiries proposed by another node";
+pub(super) const REPORTS: &str = "reports of the ages of leases";
 
 /// How long a node waits for the outcome of an expiry, as a real one does.
 const TIMEOUT_MS: u32 = 5000;
@@ -34,11 +35,15 @@ pub(super) struct Expirer {
     proposed: Option<Receiver<ClientAnswer<Mvcc>>>,
     /// The read barrier that it waits for.
     barrier: Option<Receiver<ClientAnswer<Mvcc>>>,
+    /// The report that it is about to propose, and the one whose outcome it waits for.
+    report: Option<Act<Command>>,
+    reported: Option<Receiver<ClientAnswer<Mvcc>>>,
 }
 
 impl Expirer {
     pub(super) fn new(now: Instant) -> Expirer {
-        Expirer { ticker: Ticker::new(Timers::default(), now), due: None, proposed: None, barrier: None }
+        let ticker = Ticker::new(Timers::default(), now);
+        Expirer { ticker, due: None, proposed: None, barrier: None, report: None, reported: None }
     }
 }
 
@@ -64,7 +69,22 @@ impl Life {
             }
             return self.push(self.now + TICK.as_micros() as Time, Event::Tick(id, process));
         }
-        let Expirer { ticker, due, proposed, barrier } = &mut up.expirer;
+        if let Some(act) = up.expirer.report.take() {
+            up.expirer.reported = submit(up, &Request::Write { session: None, act }, TIMEOUT_MS);
+            if up.expirer.reported.is_none() {
+                up.expirer.ticker.reported(false);
+            }
+            self.record.count(REPORTS);
+            self.wake(id);
+            return self.push(self.now + TICK.as_micros() as Time, Event::Tick(id, process));
+        }
+        let Expirer { ticker, due, proposed, barrier, report, reported } = &mut up.expirer;
+        if let Some(answer) = reported.as_mut().map(Receiver::try_recv)
+            && !matches!(answer, Err(TryRecvError::Empty))
+        {
+            *reported = None;
+            ticker.reported(matches!(answer, Ok(ClientAnswer::Outcome(Outcome::Done(_)))));
+        }
         let answer = barrier.as_mut().map(Receiver::try_recv);
         barrier.take_if(|_| !matches!(answer, Some(Err(TryRecvError::Empty))));
         let has_passed = matches!(answer, Some(Ok(ClientAnswer::Outcome(Outcome::Answer { .. }))));
@@ -73,7 +93,10 @@ impl Life {
         if proposed.is_none() {
             *due = ticker.due(&status);
         }
-        let mut wait = if due.is_some() { ROUNDING } else { TICK };
+        if reported.is_none() {
+            *report = ticker.take_report(&status);
+        }
+        let mut wait = if due.is_some() || report.is_some() { ROUNDING } else { TICK };
         if barrier.is_none() && ticker.needs_barrier() {
             up.expirer.barrier = submit(up, &Request::Read(Mvcc::probe()), BARRIER_TIMEOUT_MS);
             wait = wait.min(BARRIER_WAIT);
@@ -83,15 +106,15 @@ impl Life {
         self.push(at, Event::Tick(id, process));
     }
 
-    /// The act that brings the cluster nearer to level 2, once it is time for that.
+    /// The act that brings the cluster nearer to the newest level, once it is time for that.
     pub(super) fn raise(&self) -> Option<Act<Command>> {
         self.plan.revisions.as_ref().filter(|plan| plan.raised_at <= self.now)?;
         let state = self.foremost()?;
         let settings = match state.settings.as_deref() {
             // With identities, the operator has a chore for level 1.
             None if self.plan.hosts.is_none() => self.plan.raised_to(),
-            Some(present) if present.level < LEVEL => {
-                let mut raised = Settings { level: LEVEL, ..present.clone() };
+            Some(present) if present.level < NEWEST_LEVEL => {
+                let mut raised = Settings { level: present.level + 1, ..present.clone() };
                 // The leader waits for every node that the settings name, also a removed one.
                 if present.complete_at() <= state.applied {
                     raised.configurations = Configurations::new(present.latest().clone());

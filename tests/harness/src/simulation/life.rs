@@ -23,7 +23,7 @@ use crate::random::Random;
 use paxos::node::{OutputRouter, ReplicaDriver, Report, Settings};
 use paxos::storage::Store;
 use paxos_model::identity::Identity;
-use paxos_model::mvcc::LEVEL;
+use paxos_model::mvcc::{LEVEL, NEWEST_LEVEL};
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::message::Message;
 use stateright::actor::Id;
@@ -101,7 +101,7 @@ impl Life {
         let path = directory.as_ref().map(tempfile::TempDir::path);
         // All nodes have stores for a new cluster, or all but node 0, or none.
         let level = plan.founders_level();
-        let founds = |id| level == LEVEL || seed.is_multiple_of(FOUNDED) || seed % FOUNDED == 1 && id > 0;
+        let founds = |id| level == NEWEST_LEVEL || seed.is_multiple_of(FOUNDED) || seed % FOUNDED == 1 && id > 0;
         let node = |id| Node::new(Disk::new(path, id, founds(id).then_some(level)));
         let scripts = plan.revisions.iter().flat_map(|revisions| Script::all(revisions, plan.clients, seed));
         let scripts = (0..plan.clients).map(|_| None).chain(scripts.map(Some));
@@ -249,7 +249,9 @@ impl Life {
         let (messages, requests, local_reads) = Default::default();
         node.processes += 1;
         if driver.applied().level() < node.level {
-            self.record.count(if node.level == LEVEL {
+            self.record.count(if node.level == NEWEST_LEVEL && driver.applied().level() == LEVEL {
+                "restarts that go back to level 2"
+            } else if node.level >= LEVEL {
                 level_2::WENT_BACK
             } else {
                 "restarts that go back to level 0"
@@ -449,7 +451,7 @@ impl Life {
         self.watch.applied(id, up.driver.applied())?;
         if status.level >= LEVEL && !self.auditor.has_begun() {
             let is_founded =
-                self.plan.founders_level() == LEVEL && settings.is_some_and(|settings| settings.since == 1);
+                self.plan.founders_level() == NEWEST_LEVEL && settings.is_some_and(|settings| settings.since == 1);
             self.record.count(if is_founded { level_2::FOUNDED } else { level_2::RAISED });
         }
         self.auditor.look(id, &up.driver.applied().machine, self.now);
@@ -478,7 +480,7 @@ impl Life {
         // back.
         let node = &mut self.nodes[id];
         if std::mem::replace(&mut node.level, status.level) < status.level
-            && (node.record.is_some() || status.level == LEVEL)
+            && (node.record.is_some() || status.level >= LEVEL)
             && self.now < self.plan.faults_until
             && self.random.percent(25)
         {

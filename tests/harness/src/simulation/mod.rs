@@ -66,6 +66,7 @@ pub const EFFECTS: &[&str] = &[
     level_2::OUTDATED_READ,
     level_2::BY_LEADER,
     level_2::BY_OTHER,
+    level_2::REPORTS,
     counts::WRITES,
     counts::READS,
     counts::LOCAL_READS,

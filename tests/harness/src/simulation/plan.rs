@@ -3,7 +3,7 @@
 use super::Time;
 use super::chores::{Chore, Hosts};
 use crate::random::Random;
-use paxos_model::mvcc::LEVEL;
+use paxos_model::mvcc::NEWEST_LEVEL;
 use paxos_model::replica::Options;
 use paxos_model::replica::configuration::{Configuration, Role};
 use paxos_model::replica::settings::Settings;
@@ -99,7 +99,7 @@ impl Plan {
 
     /// The level at which stores for a new cluster want to begin.
     pub(crate) fn founders_level(&self) -> u32 {
-        if self.revisions.as_ref().is_some_and(|plan| plan.is_founded) { LEVEL } else { 1 }
+        if self.revisions.as_ref().is_some_and(|plan| plan.is_founded) { NEWEST_LEVEL } else { 1 }
     }
 
     /// Such a run outlasts its leases, so its clients are slow, and its limits let nodes catch up.

@@ -23,7 +23,7 @@ pub enum Action {
     /// A full disk makes the replica of a host start from what it has saved. The host's watchers
     /// and lease timers stay.
     Reload(usize),
-    /// A host restarts with a release that supports feature level 2.
+    /// A host restarts with the release of host 0.
     Upgrade(usize),
     /// The watchers resume at a host, however far it is behind.
     Resume(usize),

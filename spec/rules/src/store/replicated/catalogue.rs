@@ -13,8 +13,8 @@ use super::action::Others::{CutOff, Paused};
 use super::action::{Group, Loss, hosts};
 use super::judge::{
     EXPIRED, EXPIRY_VOID, FOLLOWER_EXPIRES, FOUNDED_AT, INHERITED, OVERLAPPED, RAISE_OVERTAKEN, RAISE_REFUSED, RAISED,
-    READ_DENIED, REPLY_KEPT, REPLY_WITHHELD, SENT_AGAIN, SET_BACK, SNAPSHOT_INSTALLED, WATCH_AHEAD, WATCH_COMPACTED,
-    WATCH_CUT, WATCH_DENIED, WATCH_WOKEN, WRITE_DENIED,
+    READ_DENIED, REPLY_KEPT, REPLY_WITHHELD, REPORTED, SENT_AGAIN, SET_BACK, SNAPSHOT_INSTALLED, WATCH_AHEAD,
+    WATCH_COMPACTED, WATCH_CUT, WATCH_DENIED, WATCH_WOKEN, WRITE_DENIED,
 };
 use super::world::Seat;
 
@@ -31,9 +31,11 @@ pub fn scopes() -> Vec<Level2Scope> {
         permissions(),
         raise_amid_writes(),
         raise_amid_a_change(),
+        raise_to_level_3(),
         founding("founded-at-level-2", "Three new stores found a cluster at level 2.", [2, 2, 2], &[2]),
-        founding("founded-with-mixed-marks", "One of three new stores is of a release of level 1.", [2, 2, 1], &[1, 2]),
-        founding("founded-beside-no-mark", "Two new stores of level 2 meet one without a mark.", [2, 2, 0], &[0, 2]),
+        founding("founded-beside-level-2", "One of three new stores is of a release of level 2.", [3, 3, 2], &[2, 3]),
+        founding("founded-with-mixed-marks", "One of three new stores is of a release of level 1.", [3, 3, 1], &[1, 3]),
+        founding("founded-beside-no-mark", "Two new stores meet one without a mark.", [3, 3, 0], &[0, 3]),
         longer("transactions-longer", "As transactions, with one more step of the first set.", transactions()),
         longer("watches-longer", "As watches, with one more step of the first set.", watches()),
         longer("leases-renewed-longer", "As leases-renewed, with one more step of the first set.", leases_renewed()),
@@ -59,9 +61,9 @@ fn run(group: Group) -> Action {
     Run(group, Loss::Nothing)
 }
 
-/// Three hosts found a cluster at level 2 and open a session. Then `script` follows.
+/// Three hosts found a cluster at level 3 and open a session. Then `script` follows.
 fn scope(name: &'static str, description: &'static str, script: &[Action]) -> Level2Scope {
-    let (seats, script) = (vec![Seat { supports: 2, mark: 2 }; 3], [&[ask(Session, "012")], script].concat());
+    let (seats, script) = (vec![Seat { supports: 3, mark: 3 }; 3], [&[ask(Session, "012")], script].concat());
     let (moves, recovering, witnesses) = Default::default();
     Level2Scope { name, description, default: true, seats, script, moves, recovering, witnesses }
 }
@@ -135,7 +137,7 @@ fn leases_end() -> Level2Scope {
             (3, vec![Pass(3, "01", Paused), Pass(3, "12", CutOff), Pass(2, "20", Paused)]),
             (2, vec![Restart(0), Reload(1), Outage(1)]),
         ],
-        witnesses: vec![EXPIRED, FOLLOWER_EXPIRES, SET_BACK],
+        witnesses: vec![EXPIRED, FOLLOWER_EXPIRES, SET_BACK, REPORTED],
         ..leased("leases-end", description, &[ask(Renew, "01")])
     }
 }
@@ -213,11 +215,22 @@ fn raise_amid_a_change() -> Level2Scope {
     }
 }
 
+fn raise_to_level_3() -> Level2Scope {
+    let description = "The level is raised to 3 while a host is upgraded, and a lease runs out.";
+    let mut scope = leased("raise-to-level-3", description, &[]);
+    scope.seats = [3, 3, 2].map(|supports| Seat { supports, mark: 2 }).to_vec();
+    Level2Scope {
+        moves: vec![(1, vec![at(1, Raise(3), "")]), (4, vec![Upgrade(2), Restart(1), Pass(2, "012", Paused)])],
+        witnesses: vec![RAISED, REPORTED, EXPIRED],
+        ..scope
+    }
+}
+
 /// Stores with these marks are empty. Some run must found a cluster at each of `levels`.
 fn founding(name: &'static str, description: &'static str, marks: [u32; 3], levels: &[usize]) -> Level2Scope {
     let runs = vec![run("012"), run("10"), run("21"), Run("01", Loss::Votes), Run("20", Loss::Votes)];
     Level2Scope {
-        seats: marks.map(|mark| Seat { supports: if mark == 1 { 1 } else { 2 }, mark }).to_vec(),
+        seats: marks.map(|mark| Seat { supports: if mark == 0 { 3 } else { mark }, mark }).to_vec(),
         script: Vec::new(),
         moves: vec![(3, runs), (1, vec![Restart(0), ask(Range, "12")])],
         witnesses: levels.iter().map(|level| FOUNDED_AT[*level]).chain([INHERITED]).collect(),

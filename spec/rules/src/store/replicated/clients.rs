@@ -89,7 +89,7 @@ impl Clients {
 
     /// Whether `host` waits for the reply to an expiry.
     pub(super) fn is_expiring(&self, host: usize) -> bool {
-        let is_expiry = |sequence| matches!(self.command(sequence).0, Command::Maintain(_));
+        let is_expiry = |sequence| matches!(&self.command(sequence).0, Command::Maintain(it) if matches!(**it, Maintenance::Expire(_)));
         let mut of_host = self.pending.values().filter(|pending| pending.host == host);
         of_host.any(|pending| matches!(pending.awaited, Awaited::Reply(sequence) if is_expiry(sequence)))
     }

@@ -57,14 +57,16 @@ pub(super) const WATCH_COMPACTED: &str = "sometimes a watcher is told of a compa
 pub(super) const EXPIRED: &str = "sometimes a lease expires";
 pub(super) const EXPIRY_VOID: &str = "sometimes a late expiry spares the lease";
 pub(super) const FOLLOWER_EXPIRES: &str = "sometimes a follower proposes an expiry";
-pub(super) const RAISED: &str = "sometimes the level is raised to 2";
+pub(super) const REPORTED: &str = "sometimes a host reports the age of the lease";
+pub(super) const RAISED: &str = "sometimes the level is raised above 1";
 pub(super) const RAISE_REFUSED: &str = "sometimes a raise is refused";
 pub(super) const RAISE_OVERTAKEN: &str = "sometimes a raise is done that names earlier members";
 pub(super) const SENT_AGAIN: &str = "sometimes an outdated write is done in the new form";
-pub(super) const FOUNDED_AT: [&str; 3] = [
+pub(super) const FOUNDED_AT: [&str; 4] = [
     "sometimes a cluster begins at level 0",
     "sometimes a cluster begins at level 1",
     "sometimes a cluster begins at level 2",
+    "sometimes a cluster begins at level 3",
 ];
 
 type Members = Vec<(Id, Role)>;
@@ -143,10 +145,15 @@ impl World {
 
     /// Judges an `Accept` that a leader sends.
     pub(super) fn judge_proposal(&mut self, ballot: Ballot, slot: Slot, entry: &Entry<Command>) {
-        if acts(entry).any(|(_, act)| matches!(act, Act::Apply(Command::Call(_) | Command::Maintain(_)))) {
+        let level_needed = |(_, act): (u64, &Act<Command>)| match act {
+            Act::Apply(Command::Maintain(work)) if matches!(**work, Maintenance::Ages(_)) => Some(3),
+            Act::Apply(Command::Call(_) | Command::Maintain(_)) => Some(2),
+            _ => None,
+        };
+        if let Some(needed) = acts(entry).filter_map(level_needed).max() {
             let level = self.judge.latest().level;
-            let why = || format!("a command of level 2 is proposed for slot {slot} at level {level}");
-            self.findings.require(NO_EARLY_COMMAND, level >= 2, why);
+            let why = || format!("a command of level {needed} is proposed for slot {slot} at level {level}");
+            self.findings.require(NO_EARLY_COMMAND, level >= needed, why);
         }
         if slot < self.judge.decided() {
             return;
@@ -232,12 +239,12 @@ impl World {
 
     fn judge_raise(&mut self, host: usize, members: &Members) {
         self.witness(RAISED, true);
-        let after = self.settings(host).1;
+        let (level, after) = self.settings(host);
         let why = || format!("the raise changes the members from {members:?} to {after:?}");
         self.findings.require(MEMBERS_KEPT, after == *members, why);
         for member in members.iter().map(|(node, _)| usize::from(*node)) {
-            let why = || format!("the level is raised to 2, which the member at host {member} does not support");
-            self.findings.require(RAISE_WAITS, self.hosts[member].supports > 1, why);
+            let why = || format!("the level is raised to {level}, which the member at host {member} does not support");
+            self.findings.require(RAISE_WAITS, self.hosts[member].supports >= level, why);
         }
     }
 

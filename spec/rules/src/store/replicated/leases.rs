@@ -1,7 +1,7 @@
 //! Time, the timers of the hosts, and the judgment of when the lease ends.
 
 use super::action::{Ask, Group, Loss, Others, hosts};
-use super::judge::{EXPIRED, EXPIRY_VOID, FOLLOWER_EXPIRES, LEASE_ENDS, LEASE_LASTS};
+use super::judge::{EXPIRED, EXPIRY_VOID, FOLLOWER_EXPIRES, LEASE_ENDS, LEASE_LASTS, REPORTED};
 use super::serial::Serial;
 use super::world::{VOTERS, World};
 use paxos_model::mvcc::{Contact, LeaseId, LeaseTimers, Maintenance};
@@ -75,6 +75,11 @@ impl World {
                 if !due.is_empty() && !self.clients.is_expiring(host) {
                     self.witness(FOLLOWER_EXPIRES, !self.leads(host));
                     self.submit(host, Maintenance::Expire(due).into());
+                }
+                if let Some(report) = self.hosts[host].clock.timers.take_report() {
+                    self.witness(REPORTED, true);
+                    self.hosts[host].clock.timers.reported(true);
+                    self.submit(host, report.into());
                 }
             }
         }

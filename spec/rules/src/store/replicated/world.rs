@@ -8,8 +8,8 @@ use super::watches::Watcher;
 use crate::properties::effect::digest;
 use crate::scopes::coarse::Coarse;
 use crate::scopes::identity::{Event, Findings};
+use paxos_model::mvcc::Mvcc;
 use paxos_model::mvcc::dispatcher::Dispatcher;
-use paxos_model::mvcc::{self, Mvcc};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
@@ -129,7 +129,7 @@ impl Coarse for World {
                 self.read_clock(host);
             }
             Action::Upgrade(host) => {
-                self.hosts[host].supports = mvcc::LEVEL;
+                self.hosts[host].supports = self.seats[0].supports;
                 self.restart(host);
             }
             Action::Resume(host) => self.resume(host),

@@ -15,9 +15,10 @@ use paxos_model::mvcc::{
 };
 use std::sync::Arc;
 
-pub(super) const CASES: [Case; 9] = [
+pub(super) const CASES: [Case; 10] = [
     ("a reply and an answer reach their limits", replies),
     ("more leases are due than one command takes", many_expiries),
+    ("a node reports the ages of the most leases", super::ages::large_reports),
     ("a long history is swept", sweeps),
     ("the most users are restored", many_users),
     ("the most leases are granted", many_leases),
@@ -28,7 +29,7 @@ pub(super) const CASES: [Case; 9] = [
 ];
 
 /// Checks that `command` is done, or that it gets `error` and changes nothing. `store` stays.
-fn answers(store: &Mvcc, command: &Command, error: Option<Error>, what: &str) -> Check {
+pub(super) fn answers(store: &Mvcc, command: &Command, error: Option<Error>, what: &str) -> Check {
     let mut after = store.clone();
     let Reply::Returned(returned) = after.apply(command) else { return Err(format!("{what} is outdated")) };
     same!(returned.result.as_ref().err(), error.as_ref(), "the refusal of {what}");

@@ -19,7 +19,7 @@ use paxos_model::mvcc::{
 };
 
 /// The quick ones come first, since the first violation ends the scope.
-pub(super) const CASES: [Case; 18] = [
+pub(super) const CASES: [Case; 19] = [
     ("a backup disagrees with the store", disagreements),
     ("the limits are those of feature level 2", the_limits),
     ("replies reach the size that is remembered", remembered),
@@ -28,6 +28,7 @@ pub(super) const CASES: [Case; 18] = [
     ("one transaction puts a key and deletes it", put_and_deleted),
     ("watches of many ranges wait", super::waiting::ranges),
     ("a lease waits for a sign of a quorum", super::timers::silences),
+    ("a node misses time, reports, and answers reports", super::ages::thresholds),
     ("clients have taken the IDs that the store would choose", taken_ids),
     ("requests are written down", forms),
     ("a lease has keys of several prefixes", leased_prefixes),

@@ -5,23 +5,24 @@ use super::requests::{
     txn, write,
 };
 use super::{
-    Commands, Pair, Questions, Step, bulk, capacity, cases, locks, random, released, run_cases, seeded_runs, several,
-    snapshot, streams, timers, waiting,
+    Commands, Pair, Questions, Step, ages, bulk, capacity, cases, locks, owners, random, released, run_cases,
+    seeded_runs, several, snapshot, streams, timers, waiting,
 };
 use crate::scopes::standalone::{Alone, Found};
 use paxos_model::kv::{Entry, FLOOR_MAX, Kv, VERSION_MAX};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::{JUMP_MAX, REQUEST_BYTES_MAX, TTL_MAX};
 use paxos_model::mvcc::{
-    Account, Call, Caller, Command, Compare, Delete, Expiry, IdempotencyKey, KeyRange, Maintenance, Mvcc, Operation,
-    Permission, Put, Range, Read, Record, Relation, Request, Restore, SortOrder, SortTarget, Target, TokenChange, Txn,
-    UserChange, Versions, WithLease, Write,
+    Account, Call, Caller, Command, Compare, Delete, Expiry, IdempotencyKey, KeyRange, Maintenance, Mvcc, NEWEST_LEVEL,
+    Operation, Permission, Put, Range, Read, Record, Relation, Request, Restore, SortOrder, SortTarget, Target,
+    TokenChange, Txn, UserChange, Versions, WithLease, Write,
 };
 
 const fn scope(name: &'static str, description: &'static str, bounds: &'static str, explore: fn() -> Found) -> Alone {
     Alone { name, description, bounds, default: true, property: "store-as-specified", explore }
 }
 
+const OWNERS: &str = "no replicas; 4 users, 4 keys, 1 named lease and those of writes; up to 3 commands";
 const LOCKS: &str = "no replicas; 1 lock, 3 calls with 1 to 3 leases; their transactions in every order";
 
 /// The scopes.
@@ -105,6 +106,15 @@ pub(crate) const SCOPES: &[Alone] = &[
         several::users,
     ),
     scope(
+        "store-owners",
+        "Other users attach keys to a user's lease, and revoke it, exactly if a naive store allows it.",
+        OWNERS,
+        || owners::as_specified(NEWEST_LEVEL),
+    ),
+    scope("store-at-level-2", "As store-owners at feature level 2, where leases have no owners.", OWNERS, || {
+        owners::as_specified(2)
+    }),
+    scope(
         "store-unswept",
         "Commands and restarts meet a history that is compacted and not yet swept.",
         "no replicas; 3 keys with 3 to 5 records, revisions around 2^31 and 2^32; up to 3 commands",
@@ -153,6 +163,33 @@ pub(crate) const SCOPES: &[Alone] = &[
         waiting::explore,
     ),
     Alone {
+        property: "lease-stays-with-owner",
+        ..scope(
+            "store-lease-takeover",
+            "Two users attach keys to the lease of a third, delete them, and revoke it.",
+            "no replicas; 3 users, 4 keys, 1 lease; up to 6 commands",
+            owners::stays_with_owner,
+        )
+    },
+    Alone {
+        property: "rewrites-use-up-no-leases",
+        ..scope(
+            "store-rewrites",
+            "A key is written again and again, each time with a new lease.",
+            "no replicas; fixed cases with 1,100 writes, and with 100,000 leases",
+            || run_cases(&owners::REWRITES),
+        )
+    },
+    Alone {
+        property: "remaining-time-is-true",
+        ..scope(
+            "store-lease-ages",
+            "Nodes pause and restart, and learn the ages of leases from reports that may be late or lost.",
+            "no replicas; the timers of 3 nodes, 2 leases; up to 4 of 9 kinds of steps, with ticks of 100 ms",
+            ages::explore,
+        )
+    },
+    Alone {
         property: "stream-progress-is-true",
         ..scope(
             "store-streams",
@@ -192,17 +229,22 @@ pub(crate) const SCOPES: &[Alone] = &[
 
 /// Searches from each of `starts`. Their released commands come before the raise of the level.
 pub(super) fn explore(starts: &[Vec<Command>], commands: &Commands, questions: &Questions) -> Found {
+    explore_at(NEWEST_LEVEL, starts, commands, questions)
+}
+
+/// The same at another feature `level` than the newest.
+pub(super) fn explore_at(level: u32, starts: &[Vec<Command>], commands: &Commands, questions: &Questions) -> Found {
     let start = |script: &Vec<Command>| {
         let (early, late): (Vec<_>, Vec<_>) = script.iter().partition(|command| command.released().is_some());
         let mut base = Kv::default();
         for command in early.iter().filter_map(|command| command.released()) {
             base.apply(&command);
         }
-        let pair = Pair::raised(&base).and_then(|mut pair| {
+        let pair = Pair::raised_to(level, &base).and_then(|mut pair| {
             late.iter().try_for_each(|command| pair.apply(command).map(drop))?;
             Ok(pair)
         });
-        let raise = "the level is raised to 2".to_owned();
+        let raise = format!("the level is raised to {level}");
         (early.into_iter().map(Step::tell).chain([raise]).chain(late.into_iter().map(Step::tell)).collect(), pair)
     };
     // A command that a node may propose must reach the others.

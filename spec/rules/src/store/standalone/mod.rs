@@ -1,4 +1,4 @@
-//! Checks the store of feature level 2 by itself, without replicas.
+//! Checks the store by itself, without replicas.
 //!
 //! Each scope applies every sequence of its commands up to some length to [`Mvcc`] and to a naive
 //! reference store. It compares every reply, and in every state all that can be read, watched or
@@ -25,12 +25,14 @@ macro_rules! same {
     };
 }
 
+mod ages;
 mod bulk;
 mod capacity;
 mod cases;
 mod catalogue;
 pub mod fields;
 mod locks;
+mod owners;
 mod pair;
 mod random;
 mod reference;
@@ -49,7 +51,7 @@ pub(super) use reference::Reference;
 
 use crate::scopes::standalone::scope::{Found, time_is_up};
 use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{Command, LEVEL, Mvcc};
+use paxos_model::mvcc::{Command, Mvcc, NEWEST_LEVEL};
 use rustc_hash::FxHashSet;
 use serde::Serialize;
 use serde_json::Value;
@@ -84,10 +86,10 @@ fn differs(what: Arguments<'_>, found: &impl Serialize, wanted: &impl Serialize)
     format!("{what}: the machine has `{}` instead of `{}`", brief(found), brief(wanted))
 }
 
-/// An empty machine at feature level 2.
+/// An empty machine at the newest feature level.
 pub(super) fn raised() -> Mvcc {
     let mut machine = Mvcc::default();
-    machine.raise_level(LEVEL);
+    machine.raise_level(NEWEST_LEVEL);
     machine
 }
 

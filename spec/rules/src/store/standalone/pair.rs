@@ -13,7 +13,7 @@ use serde_json::json;
 /// No budget, one that ends after the second small record, and one that never ends.
 const BUDGETS: [usize; 3] = [0, 150, usize::MAX];
 
-/// The machine at feature level 2, and the reference store after the same commands.
+/// The machine from feature level 2 on, and the reference store after the same commands.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Pair {
@@ -48,18 +48,23 @@ fn compare_size(returned: &Returned) -> Check {
 }
 
 impl Pair {
-    /// Raises the level of `base`.
+    /// Raises `base` to the newest level.
     pub fn raised(base: &Kv) -> Result<Pair, String> {
+        Pair::raised_to(mvcc::NEWEST_LEVEL, base)
+    }
+
+    pub(super) fn raised_to(level: u32, base: &Kv) -> Result<Pair, String> {
         let before = Mvcc::from(base.clone());
         let (mut machine, mut reference) = (before.clone(), Reference::raised(base));
-        machine.raise_level(mvcc::LEVEL);
+        (mvcc::LEVEL..=level).for_each(|level| machine.raise_level(level));
+        reference.level = level;
         reference.adopt(&machine)?;
         snapshot::check(&before, &machine)?;
         let rewritten =
             machine.changes(&before).find(|(place, _)| matches!(place, ItemKey::Key(key) if !key.is_empty()));
         ensure!(rewritten.is_none(), "the raise rewrites `{}`", brief(&rewritten));
         ensure!(machine.permissions().0 > before.permissions().0, "the raise keeps the version of the users");
-        same!([machine.level(), Mvcc::highest_level()], [2, 2], "the level, and the highest one");
+        same!([machine.level(), Mvcc::highest_level()], [level, 3], "the level, and the highest one");
         let mut again = machine.clone();
         again.raise_level(mvcc::LEVEL);
         ensure!(again == machine, "a second raise changes the machine");
@@ -72,6 +77,11 @@ impl Pair {
         let reply = self.machine.apply(command);
         let wanted = self.reference.apply(command);
         fields::note("Command", || command);
+        let needs = match command {
+            Command::Maintain(it) if matches!(**it, Maintenance::Ages(_)) => 3,
+            _ => 2 * u32::from(command.released().is_none()),
+        };
+        same!(Mvcc::command_level(command), needs, "the feature level that the command needs");
         let mut is_done = reply != Reply::Outdated;
         if let (Command::Call(call), Reply::Returned(found), Reply::Returned(wanted)) = (command, &reply, &wanted) {
             same!(self.normal(&call.caller, found), self.normal(&call.caller, wanted), "the reply");

@@ -75,6 +75,7 @@ impl Node {
 pub(super) fn silences() -> Check {
     for (silence_ms, counted) in [(499, 499), (2000, 500), (2001, 0)] {
         let (mut state, mut timers) = (Executor { machine: raised(), ..Executor::default() }, LeaseTimers::default());
+        timers.observe(0, Contact::Quorum, &state);
         timers.observe(100, Contact::Leader, &state);
         ensure!(!timers.needs_barrier(), "a node without leases sends barriers");
         state.machine.apply(&call(Request::Grant { id: 1, ttl: 5 }));
@@ -83,6 +84,7 @@ pub(super) fn silences() -> Check {
             [(100, Contact::Leader, false), (silence_ms - 1, Contact::Leader, true), (1, Contact::Quorum, false)]
         {
             timers.observe(ms, contact, &state);
+            timers.take_report();
             same!(timers.needs_barrier(), waits, "whether a barrier is needed after {ms} ms with {contact:?}");
         }
         let left = state.machine.lease(1).map(|lease| timers.remaining_ms(1, lease));

@@ -1,4 +1,4 @@
-//! A naive store of feature level 2. It keeps a full copy of all keys for each revision, has no
+//! A naive store of feature levels 2 and 3. It keeps a full copy of all keys for each revision, has no
 //! index, and undoes a refused request by going back to a copy of itself.
 //!
 //! It shares only the types of requests and replies, and the limits, with [`Mvcc`]. It computes
@@ -8,6 +8,7 @@
 //! It knows no limit that takes thousands of keys or leases to reach: see [`super::capacity`].
 
 mod keys;
+mod owners;
 mod restore;
 pub(super) mod sizes;
 mod users;
@@ -61,6 +62,9 @@ pub(crate) struct Reference {
     pub(crate) compacted: Revision,
     pub(super) history_bytes_max: u64,
     pub(super) leases: BTreeMap<LeaseId, Lease>,
+    /// For the leases that a user was granted at level 3: that user, and whether it has lent them.
+    owners: BTreeMap<LeaseId, (usize, bool)>,
+    pub(super) level: u32,
     pub(super) users: users::Table,
     compacted_by_client: Revision,
     past: BTreeMap<Revision, Arc<Past>>,
@@ -89,6 +93,7 @@ impl Reference {
     /// The store just after the level of `base` was raised.
     pub(crate) fn raised(base: &Kv) -> Reference {
         let mut store = Reference {
+            level: 3,
             compacted: -1,
             compacted_by_client: -1,
             history_bytes_max: HISTORY_BYTES,
@@ -252,7 +257,7 @@ impl Reference {
                 return Ok(Returned { revision: done.revision, repeated: true, ..first });
             }
         }
-        let response = self.perform(&call.caller, &call.request)?;
+        let response = self.perform_among_owners(&call.caller, &call.request)?;
         self.commit();
         let is_large = sizes::response(&response) > REMEMBERED_BYTES_MAX;
         let kept = match &response {
@@ -353,6 +358,7 @@ impl Reference {
 
     fn revoke(&mut self, id: LeaseId) {
         self.leases.remove(&id);
+        self.owners.remove(&id);
         for key in self.keys_of(id) {
             self.set(&key, None, 0, self.next_ver(&key));
         }
@@ -384,6 +390,10 @@ impl Reference {
             Maintenance::Trim(revision) => self.compact(self.revision.min(*revision) + 1),
             Maintenance::Forget(serial) => self.done.retain(|done| done.serial > *serial),
             Maintenance::FirstToken(token) => self.users.first_token(token)?,
+            Maintenance::Ages(_) => {
+                refuse_if(self.level < 3, Error::LevelTooLow)?;
+                self.last_serial += 1;
+            }
             other => unknown(other),
         }
         Ok(())

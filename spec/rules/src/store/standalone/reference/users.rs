@@ -87,6 +87,11 @@ impl Table {
         find(&self.accounts, caller).or(find(&self.former, caller)).map(|(_, number)| *number)
     }
 
+    /// The name of the user with this number, unless that user was removed.
+    pub(super) fn name_of(&self, number: usize) -> Option<Arc<str>> {
+        self.accounts.iter().find(|(_, (_, own))| *own == number).map(|(name, _)| name.clone())
+    }
+
     fn set(&mut self, account: Account) -> Result<(), Error> {
         let Account { name, permissions, tokens } = &account;
         let is_name = (1..=64).contains(&name.len()) && !name.contains('/') && !name.contains(char::is_control);

@@ -1,0 +1,222 @@
+//! Three nodes time two leases while they pause and restart, and exchange the ages of renewals.
+//!
+//! The checker has a clock of its own. No timer may have less left than the TTL since the renewal.
+//! And a node that tells a client how much is left must be close to the timer that ends the lease.
+
+use super::requests::call;
+use super::{Check, Commands, Found, Step, raised};
+use paxos_model::machine::StateMachine;
+use paxos_model::mvcc::{AGES_MAX, Age, Contact, LeaseTimers, Maintenance, Mvcc, Request};
+use paxos_model::replica::executor::Executor;
+
+const TICK_MS: u64 = 100;
+/// A node may tell this much more than the first timer to run out has left.
+const ERROR_MS_MAX: u64 = 2250;
+/// The TTLs of the leases 1 and 2, in seconds. The older one runs out in some runs.
+const TTLS: [i64; 2] = [7, 60];
+
+#[derive(Clone, Copy)]
+enum Action {
+    /// Three seconds pass, while this node is paused.
+    Pass(Option<usize>),
+    /// Three seconds pass, while the reports of node 0 are held up. They fail, or arrive later.
+    Delay {
+        fails: bool,
+    },
+    /// The node starts with the newest state, or with the first one.
+    Restart(usize, bool),
+    Renew(usize),
+}
+
+impl Step for Action {
+    fn tell(&self) -> String {
+        match *self {
+            Action::Pass(None) => "3 s pass".into(),
+            Action::Pass(Some(node)) => format!("3 s pass, while node {node} is paused"),
+            Action::Delay { fails: true } => "3 s pass, while the reports of node 0 are lost".into(),
+            Action::Delay { fails: false } => "3 s pass, while the reports of node 0 are delayed".into(),
+            Action::Restart(node, true) => format!("node {node} restarts with the newest state"),
+            Action::Restart(node, false) => format!("node {node} restarts with the first state"),
+            Action::Renew(index) => format!("lease {} is renewed", index + 1),
+        }
+    }
+}
+
+#[derive(Clone, Default, PartialEq, Eq, Hash)]
+struct Node {
+    timers: LeaseTimers,
+    unread_ms: u64,
+    report: Option<Maintenance>,
+}
+
+#[derive(Clone, Default, PartialEq, Eq, Hash)]
+struct World {
+    state: Executor<Mvcc>,
+    nodes: [Node; 3],
+    /// The time since each lease was renewed.
+    ages_ms: [u64; 2],
+    /// The node that was paused in the last 3 s, or whose reports did not arrive.
+    unheard: Option<usize>,
+}
+
+fn apply(state: &mut Executor<Mvcc>, command: impl Into<paxos_model::mvcc::Command>) {
+    state.machine.apply(&command.into());
+    state.applied += 1;
+}
+
+impl World {
+    fn tick(&mut self, action: Action) {
+        self.ages_ms.iter_mut().for_each(|age| *age += TICK_MS);
+        // A report takes a tick to be applied.
+        for (number, node) in self.nodes.iter_mut().enumerate() {
+            match (action, number) {
+                (Action::Delay { fails: false }, 0) => {}
+                (Action::Delay { fails: true }, 0) => node.report.take().map_or((), |_| node.timers.reported(false)),
+                _ => node.report.take().into_iter().for_each(|report| {
+                    apply(&mut self.state, report);
+                    node.timers.reported(true);
+                }),
+            }
+        }
+        for (number, node) in self.nodes.iter_mut().enumerate() {
+            node.unread_ms += TICK_MS;
+            if !matches!(action, Action::Pass(Some(paused)) if paused == number) {
+                node.timers.observe(std::mem::take(&mut node.unread_ms), Contact::Quorum, &self.state);
+                node.report = node.report.take().or_else(|| node.timers.take_report());
+            }
+        }
+    }
+
+    /// `heard` are the nodes that run, and whose reports arrive.
+    fn inspect(&self, heard: &[usize]) -> Check {
+        for ((id, lease), age_ms) in self.state.machine.leases().zip(self.ages_ms) {
+            let left = self.nodes.each_ref().map(|node| node.timers.remaining_ms(id, lease));
+            let least = (1000 * lease.ttl as u64).saturating_sub(age_ms);
+            ensure!(left.iter().all(|left| *left >= least), "lease {id} has {left:?} ms left, not {least} ms");
+            let first = heard.iter().map(|node| left[*node]).min().expect("at most two nodes are not heard");
+            for (number, node) in self.nodes.iter().enumerate() {
+                // A paused node hears nobody. A question may reach it before its next tick.
+                let error_ms = if node.unread_ms > 0 { node.unread_ms } else { left[number].saturating_sub(first) };
+                let is_true = node.timers.is_catching_up(node.unread_ms, 3) || error_ms <= ERROR_MS_MAX;
+                ensure!(is_true, "node {number} says that lease {id} has {} ms left, not {first} ms", left[number]);
+            }
+        }
+        Ok(())
+    }
+
+    fn pass(&mut self, action: Action) -> Check {
+        let unheard = if let Action::Pass(paused) = action { paused } else { Some(0) };
+        let heard = Vec::from_iter((0..3).filter(|node| Some(*node) != unheard));
+        // A node that was not heard before needs a moment to tell what it knows.
+        let before = std::mem::replace(&mut self.unheard, unheard);
+        let still_heard = Vec::from_iter(heard.iter().copied().filter(|node| Some(*node) != before));
+        for tick in 0..3000 / TICK_MS {
+            self.tick(action);
+            self.inspect(if tick < 4 { &still_heard } else { &heard })?;
+        }
+        let waits = |node: &&usize| self.nodes[**node].timers.is_catching_up(0, 3);
+        ensure!(heard.iter().find(waits).is_none(), "a node still lets questions about leases wait");
+        ensure!(unheard.is_some() || self.nodes.iter().all(|it| it.report.is_none()), "the nodes go on reporting");
+        Ok(())
+    }
+}
+
+pub(super) fn explore() -> Found {
+    let mut world = World { state: Executor { machine: raised(), ..Executor::default() }, ..World::default() };
+    // The serial numbers pass 2^32.
+    world.state.machine.leave_revisions_behind(0, (1 << 32) - 3);
+    let first = world.state.clone();
+    let started = (1..).zip(TTLS).try_for_each(|(id, ttl)| {
+        apply(&mut world.state, call(Request::Grant { id, ttl }));
+        world.ages_ms[id as usize - 1] = 0;
+        world.pass(Action::Pass(None))
+    });
+    let mut steps = vec![Action::Pass(None), Action::Pass(Some(0)), Action::Pass(Some(1)), Action::Renew(0)];
+    steps.extend([true, false].map(|fails| Action::Delay { fails }));
+    steps.extend([Action::Restart(0, true), Action::Restart(1, false), Action::Restart(2, true)]);
+    let step = |world: &mut World, action: &Action| {
+        match *action {
+            Action::Pass(_) | Action::Delay { .. } => return world.pass(*action),
+            Action::Restart(node, is_newest) => {
+                world.nodes[node] = Node::default();
+                world.nodes[node].timers.observe(0, Contact::Leader, if is_newest { &world.state } else { &first });
+            }
+            Action::Renew(index) => {
+                apply(&mut world.state, call(Request::Renew(vec![index as i64 + 1])));
+                world.ages_ms[index] = 0;
+            }
+        }
+        Ok(())
+    };
+    let start = (vec!["leases of 7 s and 60 s are granted, 3 s apart".into()], started.map(|()| world));
+    Commands { steps, depth: 4, last: vec![Action::Pass(None)] }.search(vec![start], step, |_, _| Ok(()))
+}
+
+/// A node whose barrier has passed, and whose cluster has no lease.
+fn idle() -> (Executor<Mvcc>, LeaseTimers) {
+    let (state, mut timers) = (Executor { machine: raised(), ..Executor::default() }, LeaseTimers::default());
+    timers.observe(0, Contact::Quorum, &state);
+    (state, timers)
+}
+
+/// When a node reports, and how long questions wait for the answers.
+pub(super) fn thresholds() -> Check {
+    let (mut state, mut timers) = idle();
+    ensure!(!timers.is_catching_up(1249, 3) && timers.is_catching_up(1250, 3), "a pause is told after 1,250 ms");
+    ensure!(!timers.is_catching_up(1250, 2), "a question waits at feature level 2, where no node answers");
+    timers.observe(1000, Contact::NoLeader, &state);
+    ensure!(timers.needs_barrier() && timers.take_report().is_none(), "a node without leases must only read");
+    timers.observe(0, Contact::Quorum, &state);
+    apply(&mut state, call(Request::Grant { id: 1, ttl: 9 }));
+    timers.observe(999, Contact::NoLeader, &state);
+    ensure!(timers.take_report().is_none(), "a node reports after missing 999 ms");
+    timers.observe(1, Contact::NoLeader, &state);
+    ensure!(timers.is_catching_up(0, 3) && timers.take_report().is_some(), "a node has missed 1 s, and goes on");
+    timers.reported(true);
+    for (ms, waits) in [(499, true), (1, false)] {
+        timers.observe(ms, Contact::Quorum, &state);
+        same!(timers.is_catching_up(0, 3), waits, "whether questions wait, after another {ms} ms");
+    }
+    timers.observe(1250, Contact::Leader, &state);
+    ensure!(timers.is_catching_up(0, 3), "questions don't wait although 1,250 ms wait for a sign of a quorum");
+    timers.observe(0, Contact::Quorum, &state);
+    timers.observe(500, Contact::Quorum, &state);
+    for (ms, answers) in [(251, false), (250, true)] {
+        apply(&mut state, Maintenance::Ages(vec![Age { serial: 1, ms }]));
+        timers.observe(0, Contact::Quorum, &state);
+        same!(timers.take_report().is_some(), answers, "whether a report of {ms} ms is answered at 1,500 ms");
+        timers.observe(0, Contact::Quorum, &state);
+        ensure!(timers.take_report().is_none() && !timers.is_catching_up(0, 3), "an answer has consequences");
+    }
+    let mut restarted = LeaseTimers::default();
+    (0..2).for_each(|_| restarted.observe(0, Contact::Quorum, &state));
+    let left = state.machine.lease(1).map(|lease| restarted.remaining_ms(1, lease));
+    same!(left, Some(9000), "what is left after a restart of all nodes");
+
+    let mut below = Executor::<Mvcc>::default();
+    below.machine.raise_level(2);
+    apply(&mut below, call(Request::Grant { id: 1, ttl: 9 }));
+    let mut timers = LeaseTimers::default();
+    timers.observe(0, Contact::Quorum, &below);
+    ensure!(!timers.needs_barrier() && timers.take_report().is_none(), "a node reports at feature level 2");
+    Ok(())
+}
+
+/// A report stays within its limit, and has as many ages as that allows.
+pub(super) fn large_reports() -> Check {
+    for (leases, apart_ms, wanted) in [(5, 249, 3), (5, 250, 5), (AGES_MAX, 500, AGES_MAX), (AGES_MAX + 1, 500, 8193)] {
+        let (mut state, mut timers) = idle();
+        for id in 1..=leases as i64 {
+            apply(&mut state, call(Request::Grant { id, ttl: 86_400 }));
+            timers.observe(apart_ms, Contact::Quorum, &state);
+        }
+        timers.observe(1000, Contact::NoLeader, &state);
+        let Some(Maintenance::Ages(ages)) = timers.take_report() else { return Err("there is no report".into()) };
+        same!(ages.len(), wanted, "the number of ages of {leases} leases that are {apart_ms} ms apart");
+        same!(Mvcc::size(&Maintenance::Ages(ages.clone()).into()), 8 + 24 * wanted, "the size of their report");
+        apply(&mut state, Maintenance::Ages(ages));
+        timers.observe(0, Contact::Quorum, &state);
+        ensure!(timers.take_report().is_none(), "a node answers its own report of {leases} leases");
+    }
+    Ok(())
+}

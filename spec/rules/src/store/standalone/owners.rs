@@ -1,0 +1,177 @@
+//! Leases among several users, and the leases that writes make for their own keys.
+
+use super::capacity::answers;
+use super::catalogue::explore_at;
+use super::requests::{
+    call, call_by, change, delete, first_token, if_exists, nest, put, put_leased, set_user, txn, write,
+};
+use super::{Case, Check, Commands, Found, Questions, Step, raised, snapshot};
+use paxos_model::machine::StateMachine;
+use paxos_model::mvcc::limits::LEASES_MAX;
+use paxos_model::mvcc::{
+    Age, Caller, Command, Error, Item, ItemKey, Lease, LeaseId, Maintenance, Mvcc, Record, Reply, Request, Restore,
+    TableItem, TokenChange, Txn, UserChange, WithLease, Write,
+};
+
+/// It is 1 in 32 bits.
+const LEASE: LeaseId = (1 << 32) + 1;
+
+/// `alice` and `bob` may write a key of their own and the shared key `s`. `carol` may write all.
+fn users() -> Vec<Command> {
+    let user = |name: &str, may: &[&str]| call_by("r", set_user(name, may, TokenChange::Replace(name.into())));
+    let (alice, bob) = (user("alice", &["write:a", "write:s"]), user("bob", &["write:b", "write:s"]));
+    vec![first_token("one", true), alice, bob, user("carol", &["write:"])]
+}
+
+fn written(key: &str, lease: WithLease) -> Request {
+    Request::Write(Write { lease, ..write(key, "x") })
+}
+
+fn attach(key: &str) -> Request {
+    written(key, WithLease::Existing(LEASE))
+}
+
+/// What the users do with the lease of `alice`.
+fn uses() -> Vec<Command> {
+    let of = |operations| Request::Txn(Txn::of(operations));
+    vec![
+        call_by("alice", Request::Grant { id: LEASE, ttl: 5 }),
+        call_by("alice", attach("a")),
+        call_by("alice", attach("s")),
+        call_by("alice", of(vec![delete("a", "")])),
+        call_by("bob", attach("b")),
+        call_by("bob", attach("s")),
+        call_by("bob", of(vec![put_leased("s", "y", LEASE), nest([put_leased("b", "y", LEASE)])])),
+        call_by("bob", Request::Txn(if_exists("b", vec![put_leased("s", "y", LEASE)], vec![delete("s", "")]))),
+        call_by("bob", Request::Revoke(LEASE)),
+        call_by("carol", attach("c")),
+        call_by("carol", Request::Revoke(LEASE)),
+    ]
+}
+
+fn is_done(store: &mut Mvcc, command: &Command) -> bool {
+    matches!(store.apply(command), Reply::Returned(returned) if returned.result.is_ok())
+}
+
+/// Judges by replies alone. The list has the keys that the owner has attached since the grant.
+pub(super) fn stays_with_owner() -> Found {
+    let mut store = raised();
+    users().iter().for_each(|command| drop(store.apply(command)));
+    let apply = |(store, attached): &mut (Mvcc, Vec<u8>), command: &Command| {
+        let (Command::Call(call), true) = (command, is_done(store, command)) else { return Ok(()) };
+        let is_by = |name: &str| call.caller == Caller::Token(name.into());
+        match &call.request {
+            Request::Write(write) if is_by("alice") && !attached.contains(&write.key[0]) => attached.push(write.key[0]),
+            Request::Revoke(_) => {
+                let may_delete = std::mem::take(attached).into_iter().any(|key| key == b's' || is_by("carol"));
+                ensure!(may_delete, "another user ends the lease, and may write no key that its owner has attached");
+            }
+            _ => {}
+        }
+        Ok(())
+    };
+    let inspect = |_: &_, (store, _): &(Mvcc, _)| {
+        for request in [Request::Renew(vec![LEASE]), attach("a"), Request::Revoke(LEASE)] {
+            let command = call_by("alice", request);
+            let is_free = store.lease(LEASE).is_none() || is_done(&mut store.clone(), &command);
+            ensure!(is_free, "the owner is locked out of its lease: {} and refuses it", command.tell());
+        }
+        Ok(())
+    };
+    let start = (users().iter().map(Step::tell).collect(), Ok((store, Vec::new())));
+    Commands { steps: uses(), depth: 6, last: Vec::new() }.search(vec![start], apply, inspect)
+}
+
+/// Compares owners with the reference store, at the feature `level`.
+pub(super) fn as_specified(level: u32) -> Found {
+    const SERIAL: i64 = 1 << 32;
+    let mut steps = uses();
+    steps.extend([
+        call_by("r", change(UserChange::Remove("alice".into()))),
+        call_by("r", change(UserChange::Enforce(false))),
+        call_by("r", attach("b")),
+    ]);
+    let ages = |count: u64| Vec::from_iter((0..count).map(|it| Age { serial: (3 - it) << 32, ms: it << 32 }));
+    steps.extend([1, 3].map(|count| Command::from(Maintenance::Ages(ages(count)))));
+    // The first lease that the store chooses after a jump to this serial number.
+    let (jump, chosen) = (Restore::Begin { revision: 0, clock: SERIAL }, (1 << 40) + SERIAL + 2);
+    let implicit = vec![
+        call_by("alice", written("s", WithLease::New(5))),
+        call_by("alice", written("s", WithLease::None)),
+        call_by("bob", written("s", WithLease::Existing(chosen))),
+        call_by("bob", Request::Renew(vec![chosen])),
+        call_by("bob", Request::Revoke(chosen)),
+    ];
+    let last = [&implicit[..], &[call_by("r", Request::Revoke(LEASE)), call_by("bob", Request::Renew(vec![LEASE]))]];
+    // The serial numbers of the users pass 2^32.
+    let record = r#"{"users":{},"secret":"","first_tokens":{"18446744073709551615":"{\"last\":4294967294}"}}"#;
+    let before = [super::requests::released_write(&[("", record, None)], false), call(Request::Restore(jump))];
+    let then = |more: &[Command]| [&before[..], &users(), more].concat();
+    let starts = [then(&uses()[..1]), then(&implicit[..1]), then(&implicit[..2]), then(&implicit[..3])];
+    let questions = Questions { ranges: vec![], ..Questions::default() };
+    explore_at(level, &starts, &Commands { steps, depth: 3, last: last.concat() }, &questions)
+}
+
+/// How many leases without keys stay of those that writes have made.
+const KEPT: usize = 1024;
+
+pub(super) const REWRITES: [Case; 3] = [
+    ("one key is rewritten, deleted or taken off its lease 1,100 times", || {
+        [None, Some(txn([delete("k", "")])), Some(txn([put("k", "")]))].into_iter().try_for_each(rewrites)
+    }),
+    ("a lease of a write is renewed, or gets a key, before 1,100 rewrites", leases_in_use),
+    ("a key is rewritten while all leases but two are taken", last_leases),
+];
+
+/// Writes `key` with a new lease, and returns that.
+fn rewrite(store: &mut Mvcc, key: &str) -> LeaseId {
+    store.apply(&call(written(key, WithLease::New(86_400))));
+    store.get(&key.into()).lease
+}
+
+fn rewrites(between: Option<Command>) -> Check {
+    let (mut store, mut ids) = (raised(), Vec::new());
+    for count in 0..1100 {
+        ids.push(rewrite(&mut store, "k"));
+        between.iter().for_each(|command| drop(store.apply(command)));
+        if count == 500 {
+            store = snapshot::reloaded(&store);
+        }
+    }
+    let newest = &ids[ids.len() - KEPT - usize::from(between.is_none())..];
+    same!(Vec::from_iter(store.leases().map(|(id, _)| id)), newest, "the leases");
+    let owned = store.items(None).filter(|(place, _)| matches!(place, ItemKey::Ownership(_)));
+    same!(owned.count(), newest.len(), "the number of leases of which the store keeps something");
+    Ok(())
+}
+
+fn leases_in_use() -> Check {
+    let mut store = raised();
+    store.apply(&call(Request::Restore(Restore::Begin { revision: 1, clock: 0 })));
+    store.apply(&call(Request::Grant { id: 1, ttl: 5 }));
+    store.apply(&txn([put_leased("k", "", 1)]));
+    let [renewed, attached, restored, unused] = [(); 4].map(|()| rewrite(&mut store, "k"));
+    let shared = rewrite(&mut store, "k");
+    store.apply(&txn([put_leased("shared", "", shared), put_leased("attached", "", attached)]));
+    store.apply(&call(Request::Renew(vec![renewed])));
+    let (create_revision, mod_revision, version, ver) = (1, 1, 1, 1);
+    let record =
+        Record { key: "r".into(), value: "".into(), create_revision, mod_revision, version, lease: restored, ver };
+    store.apply(&call(Request::Restore(Restore::Records(vec![record]))));
+    (0..1100).for_each(|_| _ = rewrite(&mut store, "k"));
+    let exist = [1, renewed, attached, restored, shared, unused].map(|id| store.lease(id).is_some());
+    same!(exist, [true, true, true, true, true, false], "whether five leases in use and an unused one exist");
+    Ok(())
+}
+
+fn last_leases() -> Check {
+    let mut store = raised();
+    for id in 2..LEASES_MAX as i64 {
+        store.put(ItemKey::Lease(id), Item::Table(TableItem::Lease(Lease { ttl: 5, serial: 0 })));
+    }
+    let ids = [(); 3].map(|()| rewrite(&mut store, "k"));
+    same!(ids.map(|id| store.lease(id).is_some()), [false, true, true], "whether the leases of three writes exist");
+    let grant = call(Request::Grant { id: 0, ttl: 5 });
+    ensure!(is_done(&mut store, &grant), "the rewrites of one key keep another client from the last lease");
+    answers(&store, &grant, Some(Error::TooManyLeases), "one more")
+}
