@@ -87,7 +87,7 @@ impl Service {
             backups: Arc::new(Backups::new(node.clone(), auth.clone(), gate.clone(), audit.clone(), store.clone())),
             cluster: Arc::new(Cluster::new(node.clone(), auth.clone(), gate.clone(), audit.clone(), store.clone())),
             users: Arc::new(UserAdmin::new(node.clone(), auth.clone(), gate.clone(), audit.clone())),
-            monitor: Arc::new(Monitor::new(node.clone(), auth, gate.clone(), watches.clone(), metrics)),
+            monitor: Arc::new(Monitor::new(node.clone(), auth, gate.clone(), store.clone(), watches.clone(), metrics)),
             leader: Arc::new(LeaderTracker::new(node.status().clone())),
             default_timeout_ms: timeout_ms,
             store,

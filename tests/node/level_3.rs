@@ -64,4 +64,12 @@ fn a_node_that_was_restarted_or_paused_learns_how_long_a_lease_has_left() {
     cluster.kill(restarted);
     cluster.start(restarted);
     until("the restarted node to agree", || agrees(&cluster, restarted));
+
+    // A node is ready only once it has asked the others, so a rolling restart keeps the age.
+    for node in 0..3 {
+        cluster.kill(node);
+        cluster.start(node);
+        until_ready(&cluster, node);
+    }
+    assert!(remaining(&cluster, 0, "") <= 596);
 }

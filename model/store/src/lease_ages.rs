@@ -20,6 +20,8 @@ const LAG_MS_MAX: u64 = 1000;
 const RESOLUTION_MS: u64 = 250;
 /// How long a node waits for answers to its report, in milliseconds.
 const ANSWER_MS: u64 = 500;
+/// It waits a millisecond longer for so many leases, since the others go through all of them.
+const LEASES_PER_MS: u64 = 64;
 
 /// Says that the grants and renewals up to this serial number are at least so old.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -136,7 +138,8 @@ impl LeaseTimers {
     #[doc(hidden)]
     pub fn reported(&mut self, is_applied: bool) {
         if is_applied {
-            self.exchange.answered_at.get_or_insert(self.now.saturating_add(ANSWER_MS));
+            let wait_ms = ANSWER_MS + self.seen.0.len() as u64 / LEASES_PER_MS;
+            self.exchange.answered_at.get_or_insert(self.now.saturating_add(wait_ms));
         } else {
             self.exchange.must_report = true;
         }

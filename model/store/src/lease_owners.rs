@@ -16,6 +16,7 @@ use super::limits::LEASES_MAX;
 use super::permission::{Caller, Permission, Required};
 use super::record::{KeyRange, LeaseId};
 use super::request::Request;
+use super::restore::Restore;
 use super::txn::Operation;
 use super::users::User;
 use super::write::{WithLease, Write};
@@ -86,6 +87,7 @@ fn attachments(request: &Request) -> Vec<(LeaseId, &Bytes)> {
             Operation::Put(put) => Some((put.lease, &put.key)),
             _ => None,
         })),
+        Request::Restore(Restore::Records(records)) => records.iter().map(|it| (it.lease, &it.key)).collect(),
         _ => Vec::new(),
     }
 }

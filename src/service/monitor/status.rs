@@ -7,6 +7,7 @@ use crate::service::auth::Authorizer;
 use crate::service::level::Gate;
 use crate::service::node::{About, Node};
 use crate::service::request::{Context, Error, Unavailable};
+use crate::service::store::Store;
 use crate::service::watch::Watches;
 use futures_util::future::OptionFuture;
 use metrics_exporter_prometheus::PrometheusHandle;
@@ -72,6 +73,7 @@ pub(crate) struct Monitor {
     pub(super) node: Arc<Node>,
     pub(super) auth: Arc<Authorizer>,
     pub(super) gate: Arc<Gate>,
+    store: Arc<Store>,
     watches: Watches,
     metrics: PrometheusHandle,
     sampler: Sampler,
@@ -84,11 +86,12 @@ impl Monitor {
         node: Arc<Node>,
         auth: Arc<Authorizer>,
         gate: Arc<Gate>,
+        store: Arc<Store>,
         watches: Watches,
         metrics: PrometheusHandle,
     ) -> Monitor {
         let sampler = Sampler::new(node.clone(), auth.clone());
-        Monitor { node, auth, gate, watches, metrics, sampler, latest_diagnosis: Arc::default() }
+        Monitor { node, auth, gate, store, watches, metrics, sampler, latest_diagnosis: Arc::default() }
     }
 
     /// Succeeds if this node is in contact with a quorum and has applied everything that was
@@ -123,7 +126,8 @@ impl Monitor {
             )
         });
         let (kind, why) = match (confirmed, refused) {
-            (Ok(_), None) => return Ok(()),
+            (Ok(_), None) if self.store.has_learned_lease_ages(context.deadline).await => return Ok(()),
+            (Ok(_), None) => (Unavailable::NotReady, "the node is asking its peers how old the leases are".into()),
             (Ok(_), Some(refused)) => (Unavailable::StoreRefused, refused),
             (Err(error), None) => (Unavailable::NotReady, error.to_string()),
             (Err(error), Some(refused)) => (Unavailable::NotReady, format!("{refused}; {error}")),

@@ -8,10 +8,10 @@ use crate::service::request::{Context, Error, IdempotencyKey, Unavailable};
 use paxos_model::mvcc::{self, Mvcc, Read, Request, Returned};
 use paxos_runtime::cluster::leases::Timers;
 use paxos_runtime::node::Consistency;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::spawn_blocking;
-use tokio::time::timeout_at;
+use tokio::time::{Instant, timeout_at};
 
 /// The most reads of many keys that one node runs at a time. Each keeps its result in memory.
 const SCANS_MAX: usize = 4;
@@ -23,13 +23,22 @@ pub(crate) struct Store {
     pub(super) gate: Arc<Gate>,
     /// How long each lease has left, by this node's clock.
     pub(super) lease_timers: Timers,
+    /// When a probe of readiness first found a quorum.
+    pub(super) first_probed: OnceLock<Instant>,
     /// One permit for each read of many keys that may still begin.
     scans: Arc<Semaphore>,
 }
 
 impl Store {
     pub(crate) fn new(node: Arc<Node>, auth: Arc<Authorizer>, gate: Arc<Gate>, lease_timers: Timers) -> Store {
-        Store { node, auth, gate, lease_timers, scans: Arc::new(Semaphore::new(SCANS_MAX)) }
+        Store {
+            node,
+            auth,
+            gate,
+            lease_timers,
+            first_probed: OnceLock::new(),
+            scans: Arc::new(Semaphore::new(SCANS_MAX)),
+        }
     }
 
     /// Does `request` through the log, once for its session or its idempotency key. The result of

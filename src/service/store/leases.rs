@@ -7,8 +7,8 @@ use paxos_runtime::node::Consistency;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a question about a lease waits for this node's timers to catch up with the others'.
-const CATCH_UP: Duration = Duration::from_secs(2);
+/// How long a request waits for this node's timers to catch up with the others'.
+const CATCH_UP: Duration = Duration::from_secs(3);
 
 /// A lease as one node sees it.
 pub(crate) struct LeaseState {
@@ -90,6 +90,20 @@ impl Store {
             })),
             other => Err(other),
         })
+    }
+
+    /// Whether this node has learned the ages of leases since its start, by the `deadline`. A
+    /// rolling restart must wait for that, or no node would know them in the end.
+    pub(crate) async fn has_learned_lease_ages(&self, deadline: Instant) -> bool {
+        let given_up = *self.first_probed.get_or_init(Instant::now) + CATCH_UP;
+        if Instant::now() >= given_up {
+            return true;
+        }
+        let state = self.gate.state_with_revisions(deadline).await;
+        let has_no_leases = state.is_ok_and(|state| state.is_none_or(|state| state.machine.leases().len() == 0));
+        has_no_leases
+            || !self.gate.catch_up(&self.lease_timers, given_up.min(deadline)).await
+            || Instant::now() < deadline
     }
 
     /// The IDs of all leases, in order.

@@ -215,7 +215,11 @@ pub(super) fn large_reports() -> Check {
         same!(ages.len(), wanted, "the number of ages of {leases} leases that are {apart_ms} ms apart");
         same!(Mvcc::size(&Maintenance::Ages(ages.clone()).into()), 8 + 24 * wanted, "the size of their report");
         apply(&mut state, Maintenance::Ages(ages));
-        timers.observe(0, Contact::Quorum, &state);
+        timers.reported(true);
+        for (ms, waits) in [(499, true), (leases as u64 / 64, true), (1, false)] {
+            timers.observe(ms, Contact::Quorum, &state);
+            same!(timers.is_catching_up(0, 3), waits, "whether questions wait after another {ms} ms");
+        }
         ensure!(timers.take_report().is_none(), "a node answers its own report of {leases} leases");
     }
     Ok(())

@@ -31,6 +31,11 @@ fn attach(key: &str) -> Request {
     written(key, WithLease::Existing(LEASE))
 }
 
+fn restore(key: &str, lease: LeaseId) -> Request {
+    let first = Record { create_revision: 1, mod_revision: 1, version: 1, ver: 9, ..Record::default() };
+    Request::Restore(Restore::Records(vec![Record { key: key.into(), lease, ..first }]))
+}
+
 /// What the users do with the lease of `alice`.
 fn uses() -> Vec<Command> {
     let of = |operations| Request::Txn(Txn::of(operations));
@@ -45,6 +50,8 @@ fn uses() -> Vec<Command> {
         call_by("bob", Request::Txn(if_exists("b", vec![put_leased("s", "y", LEASE)], vec![delete("s", "")]))),
         call_by("bob", Request::Revoke(LEASE)),
         call_by("carol", attach("c")),
+        call_by("carol", restore("c", LEASE)),
+        call_by("carol", restore("s", LEASE)),
         call_by("carol", Request::Revoke(LEASE)),
     ]
 }
@@ -56,6 +63,8 @@ fn is_done(store: &mut Mvcc, command: &Command) -> bool {
 /// Judges by replies alone. The list has the keys that the owner has attached since the grant.
 pub(super) fn stays_with_owner() -> Found {
     let mut store = raised();
+    // Records are restored only below the compacted revision.
+    store.leave_revisions_behind(0, 0);
     users().iter().for_each(|command| drop(store.apply(command)));
     let apply = |(store, attached): &mut (Mvcc, Vec<u8>), command: &Command| {
         let (Command::Call(call), true) = (command, is_done(store, command)) else { return Ok(()) };
@@ -154,10 +163,7 @@ fn leases_in_use() -> Check {
     let shared = rewrite(&mut store, "k");
     store.apply(&txn([put_leased("shared", "", shared), put_leased("attached", "", attached)]));
     store.apply(&call(Request::Renew(vec![renewed])));
-    let (create_revision, mod_revision, version, ver) = (1, 1, 1, 1);
-    let record =
-        Record { key: "r".into(), value: "".into(), create_revision, mod_revision, version, lease: restored, ver };
-    store.apply(&call(Request::Restore(Restore::Records(vec![record]))));
+    store.apply(&call(restore("r", restored)));
     (0..1100).for_each(|_| _ = rewrite(&mut store, "k"));
     let exist = [1, renewed, attached, restored, shared, unused].map(|id| store.lease(id).is_some());
     same!(exist, [true, true, true, true, true, false], "whether five leases in use and an unused one exist");

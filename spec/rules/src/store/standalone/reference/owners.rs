@@ -2,7 +2,7 @@
 
 use super::{Reference, keys, refuse_if};
 use paxos_model::mvcc::{
-    Bytes, Caller, Error, KeyRange, LeaseId, Operation, Request, Required, Response, WithLease, Write,
+    Bytes, Caller, Error, KeyRange, LeaseId, Operation, Request, Required, Response, Restore, WithLease, Write,
 };
 
 impl Reference {
@@ -22,6 +22,7 @@ impl Reference {
                 Operation::Put(put) => Some((put.lease, put.key.clone())),
                 _ => None,
             })),
+            Request::Restore(Restore::Records(all)) => puts.extend(all.iter().map(|it| (it.lease, it.key.clone()))),
             Request::Revoke(id) => {
                 if let Some([name, _]) = self.borrows(caller, *id) {
                     refuse_if(self.owners[id].1 || self.keys_of(*id).is_empty(), Error::LeaseOfAnotherUser(name, *id))?;
