@@ -67,7 +67,7 @@ STATE = {
 
 # The sorts of variables, by their first letters.
 SORT_OF = {
-    **dict.fromkeys("nm", Node),
+    **dict.fromkeys("lnm", Node),
     **dict.fromkeys("pqr", Quorum),
     **dict.fromkeys("bcd", Ballot),
     **dict.fromkeys("stu", Slot),
@@ -77,7 +77,7 @@ SORT_OF = {
 
 
 def variables(names: str) -> list[Any]:
-    return [z3.Const(name, SORT_OF[name]) for name in names.split()]
+    return [z3.Const(name, SORT_OF[name[0]]) for name in names.split()]
 
 
 def every(names: str, body: Callable[..., Any]) -> Any:
