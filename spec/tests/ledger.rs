@@ -172,6 +172,7 @@ fn scopes_of(judged_in: &str) -> BTreeSet<String> {
         "scopes in which members change" => those(&|scope| scope.judge().names_members),
         "scopes with stores for a new cluster" => those(&|scope| scope.bounds().contains("a new store at")),
         "scopes of identity" => set(paxos_rules::scopes::identity::scopes().iter().map(|scope| scope.name)),
+        "scopes of replacement" => set(paxos_rules::scopes::identity::replacement::scopes().iter().map(|it| it.name)),
         "scopes of level 2" => set(paxos_rules::scopes::level_2::scopes().iter().map(|scope| scope.name)),
         "scopes with a script" => with_store(those(&|scope| !scope.prefix.is_empty()), &|_| true),
         "scopes whose bounds say so" => those(&|scope| scope.bounds().contains("progress checked")),

@@ -33,6 +33,9 @@ impl Scopes {
         if let Some(scope) = identity::find(name) {
             return Some(Box::new(scope));
         }
+        if let Some(scope) = identity::replacement::find(name) {
+            return Some(Box::new(scope));
+        }
         if let Some(scope) = level_2::find(name) {
             return Some(Box::new(scope));
         }
@@ -50,6 +53,7 @@ impl Catalogue for Scopes {
     fn scopes(&self) -> Vec<ScopeInfo> {
         let without_replicas = standalone::all().into_iter().flat_map(|alone| alone.scopes());
         let of_identity = identity::scopes().into_iter().flat_map(|scope| scope.scopes());
+        let of_identity = of_identity.chain(identity::replacement::scopes().into_iter().flat_map(|it| it.scopes()));
         let of_level_2 = level_2::scopes().into_iter().flat_map(|scope| scope.scopes());
         let of_store = of_level_2.chain(messages::scopes().into_iter().map(|scope| info(&scope)));
         catalogue::scopes().iter().map(info).chain(of_identity).chain(of_store).chain(without_replicas).collect()

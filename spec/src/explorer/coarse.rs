@@ -158,19 +158,22 @@ impl<W: Described> Stepwise for CoarseScope<W> {
     }
 
     fn choices(&self, state: &Reached<W>) -> Vec<Choice<Reached<W>>> {
-        let choice = |set: usize, action: &W::Action| {
-            let next = if state.left[set] == 0 || state.has_panicked() {
+        let choice = |set: Option<usize>, action: &W::Action| {
+            let next = if set.is_some_and(|set| state.left[set] == 0) || state.has_panicked() {
                 Err(BEYOND_THE_BOUNDS)
             } else {
                 let mut next = state.after(action, false);
-                next.left[set] -= 1;
+                if let Some(set) = set {
+                    next.left[set] -= 1;
+                }
                 if next.by.as_ref().is_some_and(|by| by.is_idle(&next.world)) { Err(NO_EFFECT) } else { Ok(next) }
             };
             let (node, label) = W::headline(action);
             Choice { node, src: None, label, detail: Some(action.to_string()), next }
         };
         let sets = self.moves.iter().enumerate();
-        sets.flat_map(|(set, (_, actions))| actions.iter().map(move |action| choice(set, action))).collect()
+        let counted = sets.flat_map(|(set, (_, actions))| actions.iter().map(move |action| choice(Some(set), action)));
+        counted.chain(state.world.free_steps().iter().map(|action| choice(None, action))).collect()
     }
 
     fn moment(&self, state: &Reached<W>) -> Value {

@@ -52,6 +52,7 @@ pub(crate) fn meaning(name: &str) -> Option<&'static str> {
         "lost-voter-stays-out" => {
             "A node that has lost its disk, and so its promises, does not vote as if it had them."
         }
+        "counted-by-store" => "A promise or vote counts only for the disk that gave it, and never for its replacement.",
         "one-cluster-serves" => "Two clusters that can hear of each other never both serve under one name.",
         "healthy-is-not-fenced" => "No empty, copied, removed or foreign node can stop a healthy one.",
         "removed-is-nobody" => "The members do not listen to a node that was removed.",

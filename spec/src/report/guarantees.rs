@@ -136,6 +136,7 @@ pub(crate) const GUARANTEES: &[Guarantee] = &[
         property: "no-answered-write-lost",
         supporting: &[
             "lost-voter-stays-out",
+            "counted-by-store",
             "one-cluster-serves",
             "healthy-is-not-fenced",
             "removed-is-nobody",

@@ -29,8 +29,8 @@ const BEYOND: Slot = 2;
 const RUNS: Range<u64> = 0..3;
 /// Further ones.
 const MORE_RUNS: Range<u64> = 3..20;
-/// No node of the abstract protocol forgets a promise, so the proof does not cover a voter that
-/// keeps its number on a new disk. The check judges `agreement` in these scopes directly.
+/// No node of the abstract protocol forgets a promise, and these tests take a number for a node.
+/// The scopes of replacement check the refinement for a voter that keeps its number on a new disk.
 const FORGOTTEN_PROMISES: [&str; 2] = [
     "promise-of-a-lost-disk, in its beginning: stores the promise 0.0, but promised 4.1",
     "promise-of-a-lost-disk-in-a-snapshot, in its beginning: stores the promise 0.0, but promised 4.1",

@@ -11,5 +11,6 @@ mod progress;
 mod referee;
 mod refinement;
 mod refines;
+mod replacement;
 mod store;
 mod without_reductions;

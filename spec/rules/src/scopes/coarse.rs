@@ -36,6 +36,18 @@ pub trait Coarse: Clone + 'static {
     fn judge_recovery(&self, _hosts: &[usize]) -> Findings {
         Findings::default()
     }
+
+    /// The steps that are possible now, and count against no number of [`CoarseScope::moves`].
+    #[doc(hidden)]
+    fn free_steps(&self) -> Vec<Self::Action> {
+        Vec::new()
+    }
+
+    /// What bounds the free steps after `script`, in words; `None` if this world has none.
+    #[doc(hidden)]
+    fn free_bounds(_script: &[Self::Action]) -> Option<String> {
+        None
+    }
 }
 
 /// A world, a script, and the actions that may follow in every order.
@@ -111,7 +123,9 @@ impl<W: Coarse> CoarseScope<W> {
         let recovery = if self.recovering.is_empty() { "" } else { ", recovery checked" };
         let (hosts, moves) = (self.seats.len(), moves.join(" and "));
         let script = if self.script.is_empty() { "" } else { "a scripted beginning, then " };
-        format!("{hosts} hosts, {script}up to {moves} {} in every order{recovery}", W::STEPS)
+        let counted = (!moves.is_empty()).then(|| format!("up to {moves} {} in every order", W::STEPS));
+        let steps: Vec<String> = W::free_bounds(&self.script).into_iter().chain(counted).collect();
+        format!("{hosts} hosts, {script}{}{recovery}", steps.join(", "))
     }
 
     /// Visits every state, for `time` at most. Stops at the first violation.
@@ -133,15 +147,18 @@ impl<W: Coarse> CoarseScope<W> {
             && time.is_none_or(|time| start.elapsed() < time)
             && let Some(visit) = queue.pop_front()
         {
-            for (set, (_, actions)) in self.moves.iter().enumerate().filter(|(set, _)| visit.left[*set] > 0) {
-                for action in actions {
-                    let (mut world, mut left, mut path) = (visit.world.clone(), visit.left.clone(), visit.path.clone());
+            let sets = self.moves.iter().enumerate().filter(|(set, _)| visit.left[*set] > 0);
+            let counted = sets.flat_map(|(set, (_, actions))| actions.iter().map(move |action| (Some(set), action)));
+            let free = visit.world.free_steps();
+            for (set, action) in counted.chain(free.iter().map(|action| (None, action))) {
+                let (mut world, mut left, mut path) = (visit.world.clone(), visit.left.clone(), visit.path.clone());
+                if let Some(set) = set {
                     left[set] -= 1;
-                    path.push(action.clone());
-                    search.transitions += 1;
-                    if search.judge(&path, sought, || world.apply(action)) {
-                        queue.extend(self.reach(&mut search, Visit { world, left, path }, sought));
-                    }
+                }
+                path.push(action.clone());
+                search.transitions += 1;
+                if search.judge(&path, sought, || world.apply(action)) {
+                    queue.extend(self.reach(&mut search, Visit { world, left, path }, sought));
                 }
             }
         }
@@ -165,7 +182,7 @@ impl<W: Coarse> CoarseScope<W> {
         if earlier.len() == 1 && !self.recovering.is_empty() {
             search.judge(&visit.path, sought, || visit.world.judge_recovery(&self.recovering));
         }
-        visit.left.iter().any(|steps| *steps > 0).then_some(visit)
+        (visit.left.iter().any(|steps| *steps > 0) || W::free_bounds(&self.script).is_some()).then_some(visit)
     }
 
     fn report(&self, search: &Search<W>, why_incomplete: Option<String>, seconds: f64) -> ScopeReport {

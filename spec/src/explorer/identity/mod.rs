@@ -4,6 +4,7 @@
 //! `card.rs` describes a host, and `step.rs` describes an action.
 
 mod card;
+mod replacement;
 mod step;
 
 use super::coarse::{Described, Taken};

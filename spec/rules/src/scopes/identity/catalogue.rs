@@ -73,7 +73,7 @@ pub fn find(name: &str) -> Option<IdentityScope> {
 }
 
 /// The hosts with these digits.
-fn g(hosts: &str) -> Vec<usize> {
+pub(super) fn g(hosts: &str) -> Vec<usize> {
     hosts.bytes().map(|digit| usize::from(digit - b'0')).collect()
 }
 
@@ -93,7 +93,7 @@ fn scope(name: &'static str, description: &'static str, seats: Vec<Seat>, script
 }
 
 /// One more host, at another address, with the command line of host 1.
-fn with_twin(mut seats: Vec<Seat>) -> Vec<Seat> {
+pub(super) fn with_twin(mut seats: Vec<Seat>) -> Vec<Seat> {
     seats.push(seats[1].clone());
     seats
 }

@@ -14,7 +14,7 @@ use stateright::actor::Id;
 /// More chores than this in a row never end.
 const CHORES_MAX: usize = 64;
 /// A write that changes nothing. The vote for it saves what a node has decided.
-const SAVE: ActOf = Act::ExpireUnused(0);
+pub(super) const SAVE: ActOf = Act::ExpireUnused(0);
 
 impl Meeting<'_> {
     pub(super) fn do_chores(&mut self) {

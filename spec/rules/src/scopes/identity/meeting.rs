@@ -3,20 +3,21 @@
 //! nothing itself.
 
 use super::seen::Event;
-use super::world::{ActOf, World};
+use super::world::{ActOf, Host, World};
 use crate::properties::audit::{Audit, Tagged};
-use crate::properties::participants::Msg;
+use crate::properties::participants::{Msg, Stored};
 use paxos_model::identity::{Contact, Greeting, Participation, Record, Refusal, Standing, StoreNumber};
 use paxos_model::kv::{Command, Put, Query};
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::message::{Act, Done, Message, Outcome, OutcomeOf, Request};
-use paxos_model::replica::{Role, Timer};
+use paxos_model::replica::{Role, State, Timer};
+use paxos_model::trace::Input;
 use stateright::actor::{Actor, Command as Output, Id, Out};
 use std::borrow::Cow;
 use std::collections::{BTreeSet, VecDeque};
 
 /// The address of the clients.
-const CLIENT: usize = 1 << 10;
+pub(super) const CLIENT: usize = 1 << 10;
 /// How often hosts call again in one action, while each round changes a record.
 const CALLS_MAX: usize = 4;
 /// How many ballots a candidate begins in one action.
@@ -34,6 +35,18 @@ pub(super) struct Held {
     greeting: Greeting,
     is_at_its_address: bool,
     message: Msg,
+}
+
+/// One step of a replica.
+#[derive(Clone, Debug)]
+pub(super) struct Handled {
+    pub(super) host: usize,
+    /// The host that has sent the input, if one has.
+    pub(super) sender: Option<usize>,
+    pub(super) input: Input<Msg, Timer>,
+    /// The replica and its storage before the step, and after it.
+    pub(super) states: [(State<Audit>, Option<Stored>); 2],
+    pub(super) sends: Vec<(Id, Msg)>,
 }
 
 /// One end of an open connection.
@@ -212,31 +225,38 @@ impl<'a> Meeting<'a> {
         self.links.retain(|ends| ends.iter().all(&mut admits));
     }
 
-    fn receive(&mut self, host: usize, src: Id, message: Msg) {
+    /// `message` arrives from the host `sender`, or else from a client or a connection of the past.
+    pub(super) fn receive(&mut self, host: usize, (sender, src): (Option<usize>, Id), message: Msg) {
         if self.world.participation(host).takes_message(&message) {
-            self.handle(host, Some((src, message)), &Timer::Flush);
+            self.handle(host, sender, Input::Deliver { src, msg: message });
         }
     }
 
     pub(super) fn fire(&mut self, host: usize, timer: &Timer) {
         if self.world.participation(host).takes_timer(timer, self.world.hosts[host].state().executor.applied) {
-            self.handle(host, None, timer);
+            self.handle(host, None, Input::Timeout(timer.clone()));
         }
     }
 
-    /// One step of a replica: it handles the message, or else the timer.
-    fn handle(&mut self, host: usize, message: Option<(Id, Msg)>, timer: &Timer) {
+    /// One step of a replica.
+    fn handle(&mut self, host: usize, sender: Option<usize>, input: Input<Msg, Timer>) {
         let (node, before) = (self.world.node(host), self.world.view(host));
+        let copy = |at: &Host| (at.state().clone(), Some(at.disk().durable.clone()));
+        let mut noted = self.world.handled.is_some().then(|| (input.clone(), copy(&self.world.hosts[host]), vec![]));
         let World { seats, hosts, .. } = &mut *self.world;
         let process = hosts[host].process_mut();
         // A handler changes a state that it owns in place, which is faster than a copy.
         let (mut state, mut out) = (Cow::Owned(process.state.take().expect("no handler runs")), Out::new());
-        match message {
-            Some((src, message)) => seats[host].1.on_msg(node, &mut state, src, message, &mut out),
-            None => seats[host].1.on_timeout(node, &mut state, timer, &mut out),
+        match input {
+            Input::Deliver { src, msg } => seats[host].1.on_msg(node, &mut state, src, msg, &mut out),
+            Input::Timeout(timer) => seats[host].1.on_timeout(node, &mut state, &timer, &mut out),
+            Input::Start => unreachable!("the world starts its hosts"),
         }
         process.state = Some(state.into_owned());
         for output in out {
+            if let (Some((.., sends)), Output::Send(dst, message)) = (&mut noted, &output) {
+                sends.push((*dst, message.clone()));
+            }
             match output {
                 Output::Save(durable) => self.world.hosts[host].disk_mut().durable = durable,
                 Output::SetTimer(Timer::Flush, _) => _ = self.flushes.insert(host),
@@ -244,6 +264,9 @@ impl<'a> Meeting<'a> {
                 Output::Send(dst, message) => self.send(host, dst, message),
                 Output::SetTimer(..) | Output::CancelTimer(_) | Output::ChooseRandom(..) => {}
             }
+        }
+        if let (Some((input, state, sends)), Some(all)) = (noted, &mut self.world.handled) {
+            all.push(Handled { host, sender, input, states: [state, copy(&self.world.hosts[host])], sends });
         }
         let view = self.world.view(host);
         if view != before {
@@ -279,7 +302,7 @@ impl<'a> Meeting<'a> {
             } else if from == to || self.peers(to).any(|peer| peer == from) {
                 self.world.judge_delivery(from, to, &message);
                 self.world.findings.events.push(Event::Message([from, to]));
-                self.receive(to, self.world.node(from), message);
+                self.receive(to, (Some(from), self.world.node(from)), message);
             }
         }
         panic!("the hosts never stop sending");
@@ -357,7 +380,7 @@ impl<'a> Meeting<'a> {
         if !self.group.contains(&host) {
             return None;
         }
-        self.receive(host, CLIENT.into(), Message::Request { number: 0, timeout_ms: 1, request });
+        self.receive(host, (None, CLIENT.into()), Message::Request { number: 0, timeout_ms: 1, request });
         self.run();
         let answer = self.answer.take();
         for number in self.requests(host) {
@@ -438,7 +461,7 @@ impl<'a> Meeting<'a> {
             if self.world.hosts[to].process().identity.clone().admit(&greeting, contact, &view).is_ok() {
                 self.world.judge_late_delivery(greeting.node, to);
                 self.group = vec![to];
-                self.receive(to, greeting.node, message);
+                self.receive(to, (None, greeting.node), message);
                 self.deliver();
             }
         }

@@ -2,7 +2,7 @@
 //! replica.
 //!
 //! A [`World`] is a few hosts. Each has a disk, and a process with the real replica and the real
-//! identity. A search over single messages would not reach the end of a replacement, so an
+//! identity. A search over single messages would not get through several losses and copies, so an
 //! [`Action`] is coarse: some hosts shake hands, and exchange messages in order until nothing is
 //! left to do. Their connections end with the action.
 //!
@@ -17,6 +17,7 @@
 //! | `recovery.rs` | the property that every member comes to vote |
 //! | `seen.rs` | what the Explorer shows of a host and of an action |
 //! | `catalogue.rs` | the scopes |
+//! | `replacement/` | scopes in which the same hosts exchange single messages |
 
 mod action;
 mod catalogue;
@@ -25,6 +26,8 @@ mod judge;
 mod meeting;
 mod past;
 mod recovery;
+#[doc(hidden)]
+pub mod replacement;
 mod seen;
 mod world;
 

@@ -2,7 +2,7 @@
 
 use super::action::{Action, Founding};
 use super::judge::Findings;
-use super::meeting::{Held, Meeting};
+use super::meeting::{Handled, Held, Meeting};
 use super::past::{Judge, Past, disk_id, scrambled};
 use crate::properties::audit::{Audit, Tagged};
 use crate::properties::effect::digest;
@@ -132,6 +132,8 @@ pub struct World {
     pub(super) judge: Judge,
     /// What the judge has found in the present action.
     pub(super) findings: Findings,
+    /// The steps of the replicas, if somebody collects them.
+    pub(super) handled: Option<Vec<Handled>>,
 }
 
 impl World {
@@ -146,6 +148,7 @@ impl World {
             writes: 0,
             judge: Judge::default(),
             findings: Findings::default(),
+            handled: None,
         }
     }
 

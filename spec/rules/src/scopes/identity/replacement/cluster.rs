@@ -1,0 +1,322 @@
+//! The hosts of a [`World`] with a network of single messages between them.
+
+use super::network::{Key, Network, Sent, is_answer, is_counted, is_outdated};
+use super::refinement::{Account, BELOW_FLOOR};
+use super::step::Step;
+use crate::properties::audit::{Audit, Tagged};
+use crate::properties::effect::digest;
+use crate::properties::participants::Msg;
+use crate::scopes::identity::chores::SAVE;
+use crate::scopes::identity::meeting::{CLIENT, Meeting};
+use crate::scopes::identity::world::{ActOf, change_of_members};
+use crate::scopes::identity::{Action, Event, Findings, Seat, World};
+use paxos_model::identity::{self, Contact, Identity, Refusal};
+use paxos_model::kv::{Command, Put, Query};
+use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::configuration::Role as MemberRole;
+use paxos_model::replica::message::{Act, Message, Request};
+use paxos_model::replica::registration::Promotion;
+use paxos_model::replica::settings::Settings;
+use paxos_model::replica::{Role, State, Timer};
+use stateright::actor::{Actor, Command as Output, Id, Out};
+use std::borrow::Cow;
+use std::sync::Arc;
+
+/// What a possible step would do.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Effect {
+    /// Nothing, or it would exceed a bound: on slots, or of one round of reads in a ballot.
+    Idle,
+    /// It only adds messages to the network, or lets the replica send a `Fetch` again.
+    Sends,
+    Changes,
+}
+
+/// A few hosts, their messages, and what the judge remembers of them.
+#[derive(Clone, Debug)]
+pub struct Cluster {
+    world: World,
+    network: Network,
+    account: Account,
+    /// The hosts that take steps; none during the script.
+    active: Arc<[usize]>,
+    /// No leader proposes in this slot or above.
+    end: Slot,
+    /// A hash of each host.
+    digests: Vec<u64>,
+}
+
+impl Cluster {
+    pub(super) fn new(seats: &[Seat]) -> Cluster {
+        let mut world = World::new(seats);
+        world.handled = Some(Vec::new());
+        for (_, replica) in Arc::make_mut(&mut world.seats) {
+            // A snapshot truncates the whole log, and transfers count few ticks.
+            (replica.options.tail, replica.options.patience, replica.options.source_patience) = (0, 1, 1);
+        }
+        let (network, account, active) = Default::default();
+        Cluster { world, network, account, active, end: 0, digests: vec![0; seats.len()] }
+    }
+
+    /// The hosts.
+    pub fn world(&self) -> &World {
+        &self.world
+    }
+
+    /// The message that `step` would deliver.
+    pub fn message<'a>(&'a self, step: &'a Step) -> Option<&'a Msg> {
+        match step {
+            Step::Deliver(from, to, kind) => self.network.get(&(*from, *to, *kind)).map(|sent| &*sent.0),
+            Step::Stray(.., message) => Some(message),
+            _ => None,
+        }
+    }
+
+    pub(super) fn fingerprint(&self) -> u64 {
+        digest(&(&self.digests, &self.network, &self.account))
+    }
+
+    fn state(&self, host: usize) -> &State<Audit> {
+        self.world.hosts[host].state()
+    }
+
+    fn identity(&self, host: usize) -> &Identity {
+        &self.world.hosts[host].process().identity
+    }
+
+    /// A step that is impossible changes nothing.
+    pub(super) fn apply(&mut self, step: &Step) -> Findings {
+        let mut findings = Findings::default();
+        self.take(step, &mut findings);
+        // The judge of the coarse steps knows nothing of this network.
+        findings.events.append(&mut std::mem::take(&mut self.world.findings).events);
+        for handled in self.world.handled.replace(Vec::new()).unwrap_or_default() {
+            self.account.judge(&self.world, &handled, &mut findings);
+            for (dst, message) in &handled.sends {
+                for key in self.keys((handled.host, handled.sender), *dst, message) {
+                    self.network.insert(key, Sent::new(message));
+                }
+            }
+        }
+        if !self.active.is_empty() {
+            let mut network = std::mem::take(&mut self.network);
+            network.retain(|key, sent| self.stays(*key, &sent.0));
+            self.network = network;
+        }
+        for (host, at) in self.world.hosts.iter().enumerate() {
+            let is_touched = match step {
+                Step::Coarse(Action::Restart(restarted)) => host == *restarted,
+                Step::Coarse(_) | Step::Raise { .. } => true,
+                Step::Call(caller, callee) => host == *caller || host == *callee,
+                _ => host == step.host(),
+            };
+            if is_touched {
+                self.digests[host] = digest(&(&at.process, at.disk.as_ref().map(|disk| &disk.durable)));
+            }
+        }
+        findings
+    }
+
+    fn take(&mut self, step: &Step, findings: &mut Findings) {
+        match *step {
+            Step::Coarse(ref action) => {
+                if let Action::Restart(host) | Action::Replace(host, _) = action {
+                    self.account.forget(*host);
+                }
+                findings.events = self.world.apply(action).events;
+            }
+            Step::Raise { horizon, snapshot_every } => {
+                let (seat, replica) = &self.world.seats[0];
+                let of_file = Settings::of_file(replica.configurations.at(0), &replica.options);
+                let settings = Settings { cluster_id: 1, horizon, snapshot_every, ..of_file };
+                let group = Vec::from_iter(0..seat.file);
+                Meeting::connected(&mut self.world, &group).submit(0, Act::RaiseLevel(settings.into()));
+            }
+            Step::Open { ref hosts, slots } => {
+                let up = (0..self.world.hosts.len()).filter(|host| self.world.is_up(*host));
+                self.end = up.map(|host| self.state(host).durable.decided).max().unwrap_or(0) + slots;
+                self.active = hosts[..].into();
+            }
+            Step::Deliver(from, to, _) | Step::Stray(from, to, _) => {
+                if let Some(message) = self.message(step).filter(|_| self.is_open(from, to)).cloned() {
+                    findings.events.push(Event::Message([from, to]));
+                    let src = self.world.node(from);
+                    Meeting::of(&mut self.world, &[]).receive(to, (Some(from), src), message);
+                }
+            }
+            Step::Fire(host, ref timer) => Meeting::of(&mut self.world, &[]).fire(host, timer),
+            Step::Call(caller, callee) => {
+                let (identities, verdicts) = self.handshake(caller, callee);
+                findings.events.push(Event::Handshake([caller, callee], verdicts));
+                findings.seen.extend(verdicts.contains(&Err(Refusal::BelowFloor)).then_some(BELOW_FLOOR));
+                for (host, identity) in [caller, callee].into_iter().zip(identities) {
+                    self.world.hosts[host].process_mut().identity = identity;
+                }
+            }
+            Step::Chore(host) => {
+                if let Some(act) = self.chore(host) {
+                    self.request(host, Request::Write { session: None, act });
+                }
+            }
+            Step::Write(host) => {
+                let puts = vec![Put { key: "k".into(), val: host.to_string().into(), ver: None }];
+                let command = Tagged { tag: u8::MAX - host as u8, command: Command::Write { puts, atomic: true } };
+                self.request(host, Request::Write { session: None, act: Act::Apply(command) });
+            }
+            Step::Read(host) => {
+                self.request(host, Request::Read(Query::Keys { prefix: "".into(), start: "".into(), limit: 1 }));
+            }
+        }
+    }
+
+    fn request(&mut self, host: usize, request: Request<Tagged, Query>) {
+        let message = Message::Request { number: 0, timeout_ms: 1, request };
+        Meeting::of(&mut self.world, &[]).receive(host, (None, CLIENT.into()), message);
+    }
+
+    /// The links on which `host` sends `message` to the number `dst`, in a step that `cause` has
+    /// begun. An answer goes to the store that has asked, all else to each store of the number.
+    fn keys(&self, (host, cause): (usize, Option<usize>), dst: Id, message: &Msg) -> Vec<Key> {
+        let is_meant = |to: &usize| match cause {
+            _ if dst == self.world.node(host) => *to == host,
+            Some(asker) if is_answer(message) => *to == asker,
+            _ => true,
+        };
+        self.world.hosts_of(dst).filter(is_meant).map(|to| (host, to, message.properties().name)).collect()
+    }
+
+    /// Whether a message stays in flight. A promise or vote of a lost store always does.
+    fn stays(&self, (from, to, _): Key, message: &Msg) -> bool {
+        let is_of_lost = is_counted(message) && self.world.is_lost(from);
+        let is_current = || self.active.contains(&from) && !is_outdated(message, self.state(from), self.state(to));
+        self.active.contains(&to) && (is_of_lost || is_current())
+    }
+
+    /// The identities of the caller and the callee after a handshake, and their verdicts.
+    fn handshake(&self, caller: usize, callee: usize) -> ([Identity; 2], [Result<(), Refusal>; 2]) {
+        let [mut first, mut second] = [caller, callee].map(|host| self.identity(host).clone());
+        let ([of_first, of_second], contact) =
+            ([caller, callee].map(|host| self.world.view(host)), Contact::new(true, false));
+        let verdict = second.meet(&first.greet(self.world.node(callee), contact, &of_first), contact, &of_second);
+        let answer = second.greet(self.world.node(caller), contact, &of_second);
+        let own = first.answered((&answer, verdict), contact, &of_first);
+        ([first, second], [own, verdict])
+    }
+
+    /// Whether `host` takes part in handshakes. A lost store does not, so that nobody fences it.
+    fn shakes_hands(&self, host: usize) -> bool {
+        (self.active.is_empty() || self.active.contains(&host)) && !self.world.is_lost(host)
+    }
+
+    /// Whether messages pass between two hosts: both admit each other as they are now. A host that
+    /// shakes no hands keeps its connection until the other one refuses it.
+    fn is_open(&self, one: usize, other: usize) -> bool {
+        let admits = |host: usize, peer: usize| {
+            let (mut identity, contact) = (self.identity(host).clone(), Contact::new(true, false));
+            let greeting = self.identity(peer).greet(self.world.node(host), contact, &self.world.view(peer));
+            identity.admit(&greeting, contact, &self.world.view(host)).is_ok()
+        };
+        let is_content =
+            |host: usize, peer: usize| self.shakes_hands(peer) && !self.shakes_hands(host) || admits(host, peer);
+        one == other || is_content(one, other) && is_content(other, one)
+    }
+
+    /// The next act of a replacement, if `host` has one and waits for no other.
+    fn chore(&self, host: usize) -> Option<ActOf> {
+        let (view, state, world) = (self.world.view(host), self.state(host), &self.world);
+        let settings = view.settings.as_ref().filter(|_| state.gateway.writes.is_empty())?;
+        let successor = (0..world.hosts.len()).rfind(|host| world.is_up(*host) && world.past(*host).is_successor)?;
+        let (node, store) = (world.node(successor), self.identity(successor).record().store);
+        if let identity::Step::Submit(act) = self.identity(host).clone().replace(node, store, 0, &view) {
+            return Some(act);
+        }
+        if !matches!(state.role, Role::Leading(_)) {
+            return None;
+        }
+        if self.identity(host).owes_save(node, &view) {
+            return Some(SAVE);
+        }
+        let waits = settings.registration(node).is_some_and(|known| known.promotion != Promotion::Never);
+        let is_heard = || world.hosts_of(node).any(|peer| self.active.contains(&peer) && self.is_open(host, peer));
+        let is_due = waits && settings.complete_at() <= view.applied && is_heard();
+        change_of_members(settings, node, Some(MemberRole::Voter)).filter(|_| is_due)
+    }
+
+    /// Asks the replica what a delivery or a timer would do.
+    fn effect(&self, step: &Step) -> Effect {
+        let (host, before) = (step.host(), self.state(step.host()));
+        let (replica, node, takes) = (&self.world.seats[host].1, self.world.node(host), self.world.participation(host));
+        let (mut state, mut out, mut cause) = (Cow::Borrowed(before), Out::new(), None);
+        match (step, self.message(step)) {
+            (Step::Deliver(from, ..), Some(message)) if takes.takes_message(message) => {
+                cause = Some(*from);
+                replica.on_msg(node, &mut state, self.world.node(*from), message.clone(), &mut out);
+            }
+            (Step::Fire(_, timer), _) if takes.takes_timer(timer, before.executor.applied) => {
+                replica.on_timeout(node, &mut state, timer, &mut out);
+            }
+            _ => {}
+        }
+        let mut effect = Effect::Idle;
+        if let Cow::Owned(after) = &state
+            && after != before
+        {
+            let rounds = if let Role::Leading(leader) = &before.role { leader.round.max(1) } else { 1 };
+            if matches!(&after.role, Role::Leading(leader) if leader.next > self.end || leader.round > rounds) {
+                return Effect::Idle;
+            }
+            if !before.fetching || *after != (State { fetching: false, ..before.clone() }) {
+                return Effect::Changes;
+            }
+            effect = Effect::Sends;
+        }
+        for output in out {
+            match output {
+                Output::Save(durable) if durable != self.world.hosts[host].disk().durable => return Effect::Changes,
+                Output::Send(dst, message) => {
+                    for key in
+                        self.keys((host, cause), dst, &message).into_iter().filter(|key| self.stays(*key, &message))
+                    {
+                        match self.network.get(&key) {
+                            None => effect = Effect::Sends,
+                            Some(earlier) if *earlier.0 != message => return Effect::Changes,
+                            Some(_) => {}
+                        }
+                    }
+                }
+                _ => {}
+            }
+        }
+        effect
+    }
+
+    /// The deliveries, resend and flush timers, handshakes and chores that would have an effect.
+    ///
+    /// A step that only adds messages is taken first and alone: all other steps stay possible.
+    /// So is the delivery of a host's message to itself, which is a bound of these scopes.
+    pub(super) fn free_steps(&self) -> Vec<Step> {
+        let deliveries = self.network.keys().map(|(from, to, kind)| Step::Deliver(*from, *to, kind));
+        let timers =
+            self.active.iter().flat_map(|host| [Timer::Resend, Timer::Flush].map(|timer| Step::Fire(*host, timer)));
+        let mut steps = Vec::new();
+        for step in deliveries.chain(timers) {
+            match self.effect(&step) {
+                Effect::Idle => {}
+                _ if matches!(step, Step::Deliver(from, to, _) if !self.is_open(from, to)) => {}
+                Effect::Sends => return vec![step],
+                Effect::Changes if matches!(step, Step::Deliver(from, to, _) if from == to) => return vec![step],
+                Effect::Changes => steps.push(step),
+            }
+        }
+        let hosts = || self.active.iter().copied().filter(|host| self.shakes_hands(*host));
+        for (caller, callee) in hosts().flat_map(|caller| hosts().map(move |callee| (caller, callee))) {
+            let is_same =
+                |[first, second]: [Identity; 2]| first == *self.identity(caller) && second == *self.identity(callee);
+            if caller != callee && !is_same(self.handshake(caller, callee).0) {
+                steps.push(Step::Call(caller, callee));
+            }
+        }
+        steps.extend(hosts().filter(|host| self.chore(*host).is_some()).map(Step::Chore));
+        steps
+    }
+}

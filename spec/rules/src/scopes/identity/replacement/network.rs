@@ -1,0 +1,72 @@
+//! The messages in flight. Each may arrive at any time, any number of times, or never.
+//!
+//! Two kinds of losses keep the states few. A message is lost when the next one of its kind is sent
+//! on its link, and when it is outdated: see [`is_outdated`].
+
+use crate::messages::{Stance, row};
+use crate::properties::audit::Audit;
+use crate::properties::effect::digest;
+use crate::properties::participants::Msg;
+use paxos_model::replica::message::Message;
+use paxos_model::replica::{Role, State};
+use std::collections::BTreeMap;
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
+
+/// The sending host, the receiving host, and the kind of a message.
+pub(super) type Key = (usize, usize, &'static str);
+
+/// A message with its hash.
+#[derive(Clone, Debug)]
+pub(super) struct Sent(pub(super) Arc<Msg>, u64);
+
+impl Sent {
+    pub(super) fn new(message: &Msg) -> Sent {
+        Sent(Arc::new(message.clone()), digest(message))
+    }
+}
+
+impl Hash for Sent {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.1.hash(state);
+    }
+}
+
+pub(super) type Network = BTreeMap<Key, Sent>;
+
+/// Whether `message` is one that a candidate or a leader counts: a promise, a vote, or the
+/// confirmation of a read.
+pub(super) fn is_counted(message: &Msg) -> bool {
+    matches!(message, Message::Promise { .. } | Message::Accepted { .. } | Message::HeartbeatAck { round: 1.., .. })
+}
+
+/// Whether `message` answers the owner of a ballot.
+pub(super) fn is_answer(message: &Msg) -> bool {
+    matches!(row(message).stance, Stance::ToPoller(_) | Stance::ToCandidate(_) | Stance::ToLeader(_))
+}
+
+/// Whether the ballot or the slots of `message` are over, or it has no part in a replacement.
+pub(super) fn is_outdated(message: &Msg, sender: &State<Audit>, receiver: &State<Audit>) -> bool {
+    let (promised, decided) = (receiver.durable.promised, receiver.durable.decided);
+    let is_outbid = match row(message).stance {
+        Stance::Owns(ballot) | Stance::ToCandidate(ballot) | Stance::ToLeader(ballot) => ballot < promised,
+        Stance::Neutral | Stance::Polls(_) | Stance::ToPoller(_) => false,
+    };
+    is_outbid
+        || match message {
+            Message::Prepare { ballot } => *ballot == promised && !matches!(sender.role, Role::Preparing(_)),
+            Message::Promise { .. } => !matches!(receiver.role, Role::Preparing(_)),
+            Message::Accept { slot, .. } | Message::Accepted { slot, .. } => *slot < decided,
+            Message::HeartbeatAck { round, .. } => *round == 0,
+            Message::AskLevel { .. } => sender.gateway.writes.is_empty(),
+            Message::KnownLevel { .. } => receiver.gateway.writes.is_empty(),
+            Message::Forward { .. } => sender.gateway.writes.is_empty(),
+            Message::ReadIndex { .. } => sender.gateway.reads.is_empty(),
+            Message::ReadSlot { .. } => receiver.gateway.reads.is_empty(),
+            Message::Fetch { from, .. } => *from < sender.durable.decided,
+            Message::Decided { from, entries } => from + entries.len() as u64 <= decided,
+            Message::Part { slot, .. } => *slot <= decided,
+            Message::Compare { .. } | Message::Compared { .. } => true,
+            _ => false,
+        }
+}

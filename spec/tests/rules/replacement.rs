@@ -1,0 +1,100 @@
+//! Shows that the scopes of replacement need their assumption: an answer to the lost store does not
+//! reach its successor. A datagram names only the number of its receiver, so it can break that.
+
+use paxos_model::replica::executor::Executor;
+use paxos_model::replica::{Role, State, Timer};
+use paxos_rules::properties::audit::Audit;
+use paxos_rules::scopes::coarse::Coarse;
+use paxos_rules::scopes::identity::replacement::Step::{Call, Deliver, Fire, Open, Stray, Write};
+use paxos_rules::scopes::identity::replacement::{Cluster, Step};
+use paxos_rules::scopes::identity::{Action, Founding, Seat};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+const LOST: usize = 1;
+const LAGGING: usize = 4;
+const SUCCESSOR: usize = 5;
+
+struct Run {
+    cluster: Cluster,
+    violated: BTreeMap<&'static str, String>,
+}
+
+impl Run {
+    fn take(&mut self, steps: impl IntoIterator<Item = Step>) {
+        for step in steps {
+            for (property, why) in self.cluster.apply(&step).violated {
+                self.violated.entry(property).or_insert(why);
+            }
+        }
+    }
+
+    fn state(&self, host: usize) -> &State<Audit> {
+        self.cluster.world().seen(host).and_then(|seen| seen.running).expect("the host runs").0
+    }
+
+    /// Takes steps that are allowed and lead to a new state, until `is_done` holds.
+    fn until(&mut self, is_allowed: impl Fn(&Step) -> bool, is_done: impl Fn(&Run) -> bool) {
+        let mut seen = BTreeSet::new();
+        while !is_done(self) {
+            let is_new = |step: &Step| {
+                let mut next = self.cluster.clone();
+                next.apply(step);
+                seen.insert(next.fingerprint())
+            };
+            let step = self.cluster.free_steps().into_iter().filter(&is_allowed).find(is_new);
+            self.take([step.expect("some step is left")]);
+        }
+    }
+}
+
+#[test]
+fn promises_to_the_lost_store_that_reach_its_successor_break_agreement() {
+    let mut seats = Seat::cluster(5, 5, false);
+    seats.push(seats[LOST].clone());
+    let (mut run, all) = (Run { cluster: Cluster::new(&seats), violated: BTreeMap::new() }, Vec::from_iter(0..5));
+    run.take(all.iter().map(|host| Step::Coarse(Action::Empty(*host, Founding::Implicit))));
+    run.take([Action::Listen, Action::Run(all.clone())].map(Step::Coarse));
+    run.take([Step::Raise { horizon: 1, snapshot_every: 0 }, Step::Coarse(Action::Chores(all))]);
+
+    // The store that will be lost leads. Only one node votes for its proposal. Copies of three
+    // promises stay in the network.
+    run.take([Fire(LOST, Timer::Election)]);
+    run.take([0, 2, 3].map(|host| Deliver(LOST, host, "Prepare")));
+    let promises = [0, 2, 3].map(|host| Deliver(host, LOST, "Promise"));
+    let copies = promises.clone().map(|step| Arc::new(run.cluster.message(&step).expect("it is sent").clone()));
+    run.take(promises);
+    run.take([Write(LOST), Fire(LOST, Timer::Flush), Deliver(LOST, LAGGING, "Accept")]);
+    let (ballot, slot) = (run.state(LOST).durable.promised, run.state(LAGGING).durable.decided);
+    assert_eq!(run.state(LAGGING).durable.accepted.get(&slot), Some(&ballot));
+
+    // Three others decide another entry there, and replace the store. The successor learns of its
+    // promotion, but has neither promised nor voted.
+    let others = vec![0, 2, 3, SUCCESSOR];
+    let declared =
+        [Action::Empty(SUCCESSOR, Founding::RequireInit), Action::Replace(0, LOST), Action::Run(others.clone())];
+    run.take(declared.map(Step::Coarse));
+    run.take([Open { hosts: others, slots: 20 }]);
+    let is_promoted = |run: &Run| {
+        let Executor { settings, applied, .. } = &run.state(SUCCESSOR).executor;
+        settings
+            .as_ref()
+            .is_some_and(|all| all.latest().is_voter(LOST.into()) && (1..=*applied).contains(&all.complete_at()))
+    };
+    run.until(|step| !matches!(step, Deliver(_, SUCCESSOR, "Prepare" | "Accept") | Deliver(LOST, ..)), is_promoted);
+    assert!(run.violated.is_empty(), "{:?}", run.violated);
+
+    // It begins the same ballot, leads by the old promises, and clears its floor by its own vote.
+    run.take([0, 2, 3].map(|host| Call(SUCCESSOR, host)));
+    run.take(vec![Fire(SUCCESSOR, Timer::Election); ballot.round as usize]);
+    run.take([0, 2, 3].into_iter().zip(copies).map(|(host, promise)| Stray(host, SUCCESSOR, promise)));
+    assert!(matches!(&run.state(SUCCESSOR).role, Role::Leading(leader) if leader.ballot == ballot));
+    assert_eq!(run.violated["counted-by-store"], format!("host 5 leads in ballot {ballot}, in which host 1 has led"));
+    run.take([Write(SUCCESSOR), Fire(SUCCESSOR, Timer::Flush), Deliver(SUCCESSOR, SUCCESSOR, "Accept")]);
+
+    // Its heartbeat makes the lagging node take the lost store's proposal for decided.
+    run.take([Open { hosts: vec![LAGGING, SUCCESSOR], slots: 1 }, Call(SUCCESSOR, LAGGING)]);
+    run.take([Fire(SUCCESSOR, Timer::Resend), Deliver(SUCCESSOR, LAGGING, "Heartbeat")]);
+    assert!(run.state(LAGGING).durable.decided > slot);
+    assert_ne!(run.state(LAGGING).durable.log[&slot], run.state(0).durable.log[&slot]);
+}
