@@ -104,7 +104,6 @@ fn shown(text: &mut Text, run: &RunReport, ended: &[&ScopeReport], context: &Con
         for (guarantee, scopes) in &rows {
             text.row(guarantee.topic, guarantee.sentence, &scopes.len().to_string(), &thousands(states(scopes)));
         }
-        text.gap();
     }
     let held: BTreeSet<&str> = ended.iter().flat_map(|scope| having(scope, Verdict::Holds)).collect();
     let has_no_row = |name: &&str| !rows.iter().any(|(guarantee, _)| guarantee.has(name));
@@ -204,10 +203,11 @@ fn not_checked(text: &mut Text, ended: &[&ScopeReport], context: &Context<'_>) {
         );
     }
     text.say("- ", "The code around the replica: codecs, disks, sockets, TLS and HTTP are tested, not model checked.");
+    text.say("- ", "Not proved: copied disks, and `node replace` at level 0, in a pair or with --accept-lost-writes.");
     text.say(
         "- ",
-        "Assumed (spec/README.md): no node lies, no message is altered, synced data survives a crash undamaged, a lost \
-         or copied disk meets a peer that can tell, and for leases no clock runs fast.",
+        "Assumed (spec/README.md): no lying node, altered message or damage to synced data; a peer can tell a lost or \
+         copied disk; no datagram outlasts a `node replace`; for leases, no clock runs fast.",
     );
 }
 
