@@ -20,7 +20,8 @@ pub fn scopes() -> Vec<ReplacementScope> {
         during_promotion(),
         late_promise("replacement-late-promise", "A promise of the lost store arrives after its replacement.", 0),
         late_promise("replacement-in-a-snapshot", "As replacement-late-promise, and a snapshot tells of it.", 4),
-        old_leader(),
+        old_leader("replacement-old-leader", "A leader has missed the demotion, and meets the empty successor.", 3),
+        old_leader("replacement-old-leader-later", "As replacement-old-leader, once the successor has caught up.", 4),
         lost_store_runs(),
         lost_store_votes(),
         successor_leads(),
@@ -111,15 +112,16 @@ fn late_promise(name: &'static str, description: &'static str, snapshot_every: u
     }
 }
 
-fn old_leader() -> ReplacementScope {
-    let description = "A leader has missed the demotion, and meets the successor, which has just been admitted.";
-    let admitted = coarse([Chore(g("0235")), Chore(g("0235")), Chore(g("0235")), Run(g("0235"))]);
+/// Host 4 leads, and is cut off. The third chore registers the successor, and the fourth lets it
+/// catch up.
+fn old_leader(name: &'static str, description: &'static str, chores: usize) -> ReplacementScope {
+    let admitted = [vec![Coarse(Chore(g("0235"))); chores], vec![Coarse(Run(g("0235")))]].concat();
     let script: [&[Step]; 5] =
         [&raised("01234", 1, 0), &coarse([write("40123")]), &declared(5), &admitted, &open("45", 1)];
     ReplacementScope {
         moves: vec![(1, vec![Write(4), Read(4)])],
         witnesses: vec![BELOW_FLOOR],
-        ..scope("replacement-old-leader", description, 5, &script)
+        ..scope(name, description, 5, &script)
     }
 }
 

@@ -77,10 +77,10 @@ impl Account {
         let delivered = step.sender.zip(seen.delivered().map(|(_, message)| message));
         if let (Role::Leading(leader), Some((sender, message))) = (&before.role, delivered) {
             match message {
-                Message::Accepted { ballot, slot } if *ballot == leader.ballot => {
-                    if leader.proposals.contains_key(slot) {
-                        self.count(world, (*host, "vote", sender), *slot, findings);
-                    }
+                Message::Accepted { ballot, slot }
+                    if *ballot == leader.ballot && leader.proposals.contains_key(slot) =>
+                {
+                    self.count(world, (*host, "vote", sender), *slot, findings);
                 }
                 Message::HeartbeatAck { ballot, round } if *ballot == leader.ballot => {
                     for (slot, _) in leader.rounds.range(..=round).map(|(_, reads)| reads) {
