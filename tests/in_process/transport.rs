@@ -554,7 +554,9 @@ fn datagrams_carry_what_fits_and_tcp_the_rest() {
         let (theirs, rest) = postcard::take_from_bytes::<Hello>(&body).unwrap();
         assert_eq!((theirs, codec::decode(rest)), (hello(0, 1, 0), Some(message)));
     }
-    for message in [large(1200, 0), large(1 << 20, 0)] {
+    // No promise may outlast its connection: see `spec/tests/rules/replacement.rs`.
+    let promise = Message::Promise { ballot: Default::default(), first: 0, votes: Vec::new() };
+    for message in [large(1200, 0), large(1 << 20, 0), promise] {
         sender.send(1, &message);
         assert_eq!(next(&mut stream, seal), message);
     }

@@ -1,5 +1,5 @@
 //! Shows that the scopes of replacement need their assumption: an answer to the lost store does not
-//! reach its successor. A datagram names only the number of its receiver, so it can break that.
+//! reach its successor. A datagram names only the number of its receiver, so no promise goes in one.
 
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::{Role, State, Timer};

@@ -11,6 +11,7 @@ use crate::machine::Hosted;
 use crate::node::Peers;
 use crate::telemetry::log_throttle::dropped;
 use paxos_model::kv::Kv;
+use paxos_model::replica::message::Message;
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
@@ -59,7 +60,10 @@ impl<M: Hosted> Peers<M> for Network<M> {
                 dropped("too_large", format_args!("a message to a peer has more than {MESSAGE_MAX} bytes"));
                 continue;
             };
-            let by_udp = self.kind == Kind::Udp && encoded.len() <= udp::BODY_MAX;
+            // A datagram names only the number of its receiver. A late promise could reach the store
+            // that has replaced the candidate, and let it lead in the same ballot.
+            let is_promise = matches!(message, Message::Promise { .. });
+            let by_udp = self.kind == Kind::Udp && !is_promise && encoded.len() <= udp::BODY_MAX;
             let encoded: Arc<[u8]> = encoded.into();
             for dst in to.into_iter().filter(|dst| self.versions.can_read(*dst, &message)) {
                 let reached = by_udp.then(|| self.tcp.reached(dst)).flatten();
