@@ -67,6 +67,7 @@ class Search:
         record = json.loads(Path("spec/record.json").read_text())
         self._transitions: dict[str, int] = {scope["name"]: scope["generated_states"] for scope in record["scopes"]}
         self._store_scopes = set(record["searched"]["store_scopes"])
+        self.lists_of_cases = {scope for scope, bounds in program.scopes().items() if "fixed cases" in bounds}
 
     def meets(self, name: str, scope: str) -> bool:
         """Whether the mutant `name` is tried in `scope`."""
@@ -78,21 +79,23 @@ class Search:
         guess = self._transitions.get(scope, TRANSITIONS_UNRECORDED) / TRANSITIONS_A_SECOND
         return self.notes.cpu_seconds.get(scope, guess)
 
-    def run(self, names: list[str], also_probed: list[str], cost_max: float) -> list[str]:
+    def run(self, names: list[str], also_probed: list[str], cost_max: float, last: set[str]) -> list[str]:
         """Searches until each mutant is refuted or has passed. Returns the scopes that cost too much.
 
         A mutant begins in the scope that refuted it last. Then come the scopes that are cheap or
         refute many known bugs of the same files, so that few mutants are left for the large ones.
         One search of a scope without a mutant tells which of them need a search of their own there.
+        The scopes `last` get only the mutants that no other scope refutes.
         """
         notes, scopes, skipped = self.notes, self.program.scopes(), []
         # The file may have lost its `+store` since the last run.
-        for name in [name for name in names if not self.meets(name, notes.refuted_in.get(name, ""))]:
-            notes.refuted_in.pop(name, None)
+        for name in names:
+            if (scope := notes.refuted_in.get(name, "")) in last or not self.meets(name, scope):
+                notes.refuted_in.pop(name, None)
         for scope in scopes:
             self._search(scope, [name for name in names if notes.refuted_in.get(name) == scope])
         known = known_bugs({name.partition(":")[0] for name in names})
-        for scope in sorted(scopes, key=lambda scope: self.cost(scope) / (1 + 4 * known[scope])):
+        for scope in sorted(scopes, key=lambda scope: (scope in last, self.cost(scope) / (1 + 4 * known[scope]))):
             alive = [name for name in names if not notes.refutation(name) and self.meets(name, scope)]
             if alive and self.cost(scope) > cost_max:
                 skipped.append(scope)
@@ -108,6 +111,9 @@ class Search:
 
     def _search(self, scope: str, names: list[str]) -> None:
         notes, limit = self.notes, 1 + SLOWDOWN_MAX * self.cost(scope)
+        for name in names:
+            if notes.result(name, scope) not in (None, PASSES, GIVEN_UP, SAME, DIFFERS):
+                notes.refuted_in[name] = scope
         names = [name for name in names if notes.result(name, scope) in (None, DIFFERS)]
         if not names:
             return
@@ -139,6 +145,7 @@ def main() -> int:
     parser.add_argument("--list", action="store_true", help="list the mutants, and run nothing")
     parser.add_argument("--threads", type=int, default=os.cpu_count(), metavar="N", help="searches at a time")
     parser.add_argument("--seconds", type=float, default=math.inf, metavar="S", help="skip scopes that take longer")
+    parser.add_argument("--cases-last", action="store_true", help="count the mutants that only lists of cases refute")
     arguments = parser.parse_args()
     listed = survivors.parse(Path(survivors.FILE).read_text())
     files = [file.removeprefix("model/").replace("/src/", "/", 1) for file in arguments.files] or listed.files
@@ -160,14 +167,17 @@ def main() -> int:
         others = [name for name in listed.kinds if name in program.mutants]
         built = [name for name in names if name not in unviable]
         search = Search(program, notes, max(1, arguments.threads), listed.with_store)
-        skipped = search.run(built, others, arguments.seconds)
+        last = search.lists_of_cases if arguments.cases_last else set()
+        skipped = search.run(built, others, arguments.seconds, last)
 
     report = DIRECTORY / "report.txt"
     lines = (f"{name} (line {program.mutants[name].line}): {describe(name, notes)}\n" for name in names)
     report.write_text("".join(lines))
     survived = [name for name in names if not notes.refutation(name)]
     complaints = listed.complaints(files, survived)
-    counts = Counter(listed.kinds.get(name, "not listed") if name in survived else "refuted" for name in names)
+    counts = Counter(listed.kinds.get(name, "not listed") for name in survived)
+    scopes = (notes.refuted_in[name] for name in names if notes.refutation(name))
+    counts.update("refuted only by a list of cases" if scope in last else "refuted" for scope in scopes)
     summary = ", ".join(f"{count} {kind}" for kind, count in counts.most_common())
     print("", *complaints, f"{len(names)} mutants: {summary}; {os.path.relpath(report)} has each", sep="\n")
     if complaints:

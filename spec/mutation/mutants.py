@@ -158,8 +158,8 @@ def conditions(node: Node) -> Iterator[Mutant]:
 
 
 def operations(node: Node) -> Iterator[Mutant]:
-    # The parser takes the range `..*end` for a product.
-    if (new := OPERATORS.get(operator(node))) and not text(node).startswith("..*"):
+    # The parser takes the ranges `..*end` and `start..*end` for products.
+    if (new := OPERATORS.get(operator(node))) and not text(field(node, "left")).endswith(".."):
         yield variant(node, f"{quoted(node)} with {new}", field(node, "operator"), new)
     if operator(node) in ("+", "-"):
         right = field(node, "right")

@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from mutants import Mutant, mutants, numbered, steps, wrapped
+from survivors import source
 
 DIRECTORY = Path("target/mutation").absolute()
 CONSENSUS, STORE = Path("model/consensus/src"), Path("model/store/src")
@@ -32,12 +33,6 @@ class Run:
     is_whole: bool
     cpu_seconds: float
     stderr: str
-
-
-def source(file: str) -> Path:
-    """`store/range.rs` is `model/store/src/range.rs`."""
-    crate, _, below = file.partition("/")
-    return Path("model", crate, "src", below)
 
 
 class Program:
@@ -91,9 +86,10 @@ class Program:
             raise Failed("the mutants do not build; if one of them is to blame, list it as `unviable`")
         return hashlib.sha256(self._check.read_bytes()).hexdigest()
 
-    def scopes(self) -> list[str]:
-        """The default scopes."""
-        return re.findall(r"^(\S+) +default ", subprocess.check_output([self._check, "--list"], text=True), re.M)
+    def scopes(self) -> dict[str, str]:
+        """The default scopes with their bounds."""
+        listed = subprocess.check_output([self._check, "--list"], text=True)
+        return dict(re.findall(r"^(\S+) +default .*(?:\n +(.*))?", listed, re.M))
 
     def probe(self, scope: str, names: Iterable[str]) -> tuple[dict[str, bool], float]:
         """Searches `scope` without a mutant. Returns whether each of `names` could make a

@@ -52,7 +52,7 @@ class Mutation(unittest.TestCase):
         parse(wrapped(SOURCE, [numbered(mutant.wrap, number) for number, mutant in enumerate(mutants(SOURCE))]))
 
     def test_a_range_and_a_closure_are_no_operations(self):
-        found = mutants(b"fn f() -> T { g(..*end, |all| _ = all.len()) }")
+        found = mutants(b"fn f() -> T { g(..*end, *start..*end, |all| _ = all.len()) }")
         self.assertEqual(list(found), [])
 
     def test_the_list_must_name_exactly_the_survivors(self):
@@ -63,6 +63,17 @@ class Mutation(unittest.TestCase):
             ["survives, and is not listed: a.rs: f: returns 1", "is listed, and is no survivor: a.rs: f: returns 0"],
         )
 
+    def test_each_file_is_mutated_or_excused(self):
+        listed = survivors.parse("excused: So it is.\n- model/tests/\n- model/gone.rs\n[store/a.rs]\n[store/a.rs]")
+        self.assertEqual(
+            listed.misfiled(["model/store/src/a.rs", "model/store/src/b.rs", "model/tests/c.rs"]),
+            [
+                "is neither mutated nor excused: model/store/src/b.rs",
+                "is listed twice: model/store/src/a.rs",
+                "is listed, and does not exist: model/gone.rs",
+            ],
+        )
+
     def test_a_survivor_needs_a_reason(self):
-        for text in ("[a.rs]\n- f: returns 0", "[a.rs]\nharmless: So it is.\n- f: returns 0"):
+        for text in ("- model/a.rs", "[a.rs]\n- f: returns 0", "[a.rs]\nharmless: So it is.\n- f: returns 0"):
             self.assertRaises(ValueError, survivors.parse, text)
