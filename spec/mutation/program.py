@@ -111,7 +111,9 @@ class Program:
         with tempfile.TemporaryDirectory() as directory, tempfile.TemporaryFile() as output:
             command = [*limited, scope, *options.split()]
             # The backtrace of a mutant that panics takes longer than its search.
-            environment = os.environ | variables | {"RUST_BACKTRACE": "0"}
+            # So does the digest of the sources for the page of a counterexample, which is left out
+            # if the compiler does not answer.
+            environment = os.environ | variables | {"RUST_BACKTRACE": "0", "RUSTC": "false"}
             check = subprocess.Popen(command, cwd=directory, env=environment, stdout=subprocess.DEVNULL, stderr=output)
             _, status, usage = os.wait4(check.pid, 0)
             check.returncode = status = os.waitstatus_to_exitcode(status)

@@ -127,7 +127,9 @@ pub fn handler<A: Actor>(
         (matches!(after, Cow::Owned(_)).then(|| after.into_owned()), outputs)
     };
     let (after, mut outputs) = compared(HANDLER_RUNS_MAX, step, |(a, x), (b, y)| {
-        a == b && x.len() == y.len() && x.iter().zip(y.iter()).all(is_same)
+        // A copy that was not changed is the same state.
+        let [a, b] = [a, b].map(|after| after.as_ref().unwrap_or(&**state));
+        (std::ptr::eq(a, b) || a == b) && x.len() == y.len() && x.iter().zip(y.iter()).all(is_same)
     });
     if let Some(after) = after {
         *state = Cow::Owned(after);

@@ -75,6 +75,7 @@ fn queries() -> Vec<Query> {
         keys("", "", 0),
         keys("ab", "", 9),
         keys("a", "aa", 9),
+        keys("aa", "", 9),
         keys("b", "a", 9),
     ]
 }

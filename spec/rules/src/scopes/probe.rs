@@ -78,6 +78,8 @@ pub(super) struct Probe<'a> {
     situation: &'a str,
     inputs: Vec<Input<Msg, Timer>>,
     pub(super) will_flush: bool,
+    /// The timers that its last step has set, in order.
+    pub(super) timers: Vec<Timer>,
     /// The first undecided slot in the last value that it has saved.
     pub(super) saved: Option<Slot>,
     pub(super) state: State<Audit>,
@@ -93,7 +95,8 @@ impl<'a> Probe<'a> {
         situation: &'a str,
     ) -> Self {
         let state = started(replica, node, snapshot);
-        Probe { tally, replica, node, situation, inputs: Vec::new(), will_flush: false, saved: None, state }
+        let (inputs, timers) = (Vec::new(), Vec::new());
+        Probe { tally, replica, node, situation, inputs, will_flush: false, timers, saved: None, state }
     }
 
     fn take(&mut self, input: Input<Msg, Timer>) -> Sends {
@@ -104,7 +107,11 @@ impl<'a> Probe<'a> {
             self.state = state;
         }
         let mut sends = Vec::new();
+        self.timers.clear();
         for output in taken.outputs {
+            if let Output::SetTimer(timer, _) = &output {
+                self.timers.push(timer.clone());
+            }
             match output {
                 Output::Send(dst, message) => sends.push((dst.into(), message)),
                 Output::SetTimer(Timer::Flush, _) => self.will_flush = true,

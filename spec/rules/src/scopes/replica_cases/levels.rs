@@ -77,7 +77,7 @@ fn machine_told(cluster: &Cluster<'_>) -> Result<(), Broken> {
 
 /// A machine that only notes each raise.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-struct LevelsTold(Vec<u32>);
+pub(super) struct LevelsTold(Vec<u32>);
 
 impl StateMachine for LevelsTold {
     type Command = ();

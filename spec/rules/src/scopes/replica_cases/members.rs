@@ -1,7 +1,6 @@
 //! Cases of members that change, and of nodes that join.
 
-use super::{COMPLETE, Cluster, ballot, elected, has};
-use crate::properties::participants::Msg;
+use super::{COMPLETE, Cluster, ballot, elected, fetches, has};
 use crate::scopes::probe::{Broken, Probe, configuration, naming, openings, operation, proposes};
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::{Act, Entry, Message};
@@ -14,10 +13,6 @@ pub(super) fn cases(cluster: &Cluster<'_>) -> Result<(), Broken> {
     leaders(cluster)?;
     strangers(cluster)?;
     joiners(cluster)
-}
-
-fn fetches(message: &Msg) -> bool {
-    matches!(message, Message::Fetch { .. })
 }
 
 fn non_voters(cluster: &Cluster<'_>) -> Result<(), Broken> {

@@ -4,23 +4,30 @@
 //! Many of them only save time or messages, so that no guarantee depends on them. The cases say
 //! what each rule is meant to do. They do not show that the rule is right.
 
+mod elections;
+mod leading;
 mod levels;
 mod members;
+mod requests;
+mod sizes;
 mod stores;
+mod transfers;
 
 use super::probe::{Broken, Probe, Sends, Tally, applied, configuration, naming, receivers};
 use super::standalone::Alone;
 use crate::properties::audit::Audit;
 use crate::properties::participants::Msg;
+use paxos_model::kv::Query;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::executor::Executor;
+use paxos_model::replica::message::{Message, Request};
 use paxos_model::replica::settings::Settings;
 use paxos_model::replica::{Options, Replica, Timer};
 
 pub(super) const SCOPE: Alone = Alone {
     name: "replica-cases",
-    description: "Rules for members, joining, founding, comparison and recovery act as their cases say.",
+    description: "Rules of the replica that no other scope tells from a mutant act as their cases say.",
     bounds: "1 replica; fixed cases of single steps, on both sides of each condition",
     default: true,
     property: "steps-as-specified",
@@ -44,6 +51,21 @@ impl Cluster<'_> {
     fn start(&self, node: usize, snapshot: Executor<Audit>, situation: &'static str) -> Probe<'_> {
         self.tally.situation();
         Probe::start(self.tally, &self.listed, node, snapshot, situation)
+    }
+
+    /// Starts a node that has decided nothing, so that its options apply.
+    fn empty<'a>(&'a self, replica: &'a Replica<Audit>, node: usize, situation: &'static str) -> Probe<'a> {
+        self.tally.situation();
+        Probe::start(self.tally, replica, node, Executor::default(), situation)
+    }
+
+    fn options(&self) -> Options {
+        self.listed.options.clone()
+    }
+
+    /// A replica of the file with other options.
+    fn with(&self, options: Options) -> Replica<Audit> {
+        Replica::new(self.listed.configurations.at(0).clone(), options)
     }
 
     /// The state after `slots` slots, of which the first raises the level.
@@ -71,6 +93,23 @@ fn has(sends: &Sends, is_kind: impl Fn(&Msg) -> bool) -> bool {
     !receivers(sends, is_kind).is_empty()
 }
 
+/// The receiver and the kind of each message.
+fn to(sends: &Sends) -> Vec<(usize, &'static str)> {
+    sends.iter().map(|(dst, message)| (*dst, message.properties().name)).collect()
+}
+
+fn fetches(message: &Msg) -> bool {
+    matches!(message, Message::Fetch { .. })
+}
+
+fn heartbeat(leader: usize, decided: Slot) -> Msg {
+    Message::Heartbeat { ballot: ballot(leader), decided, round: 0 }
+}
+
+fn read(number: u64) -> Msg {
+    Message::Request { number, timeout_ms: 1000, request: Request::Read(Query::Get("k".into())) }
+}
+
 fn explore(tally: &Tally) -> Result<(), Broken> {
     let options = Options { pre_vote: false, pipeline: 1, batch_max: 2, snapshot_every: 0, ..Options::default() };
     let file = configuration(&[0, 1, 2], &[3]);
@@ -79,5 +118,10 @@ fn explore(tally: &Tally) -> Result<(), Broken> {
     let cluster = Cluster { tally, listed: Replica::new(file, options), joining, settings };
     members::cases(&cluster)?;
     stores::cases(&cluster)?;
-    levels::cases(&cluster)
+    levels::cases(&cluster)?;
+    elections::cases(&cluster)?;
+    leading::cases(&cluster)?;
+    requests::cases(&cluster)?;
+    transfers::cases(&cluster)?;
+    sizes::cases(&cluster)
 }

@@ -1,0 +1,294 @@
+//! Cases of the requests of a node's clients, and of their way to the leader.
+
+use super::{Cluster, elected, heartbeat, read, to};
+use crate::properties::audit::{Audit, Tagged};
+use crate::properties::participants::Msg;
+use crate::scopes::probe::{Broken, Probe, Sends, configuration, openings, operation};
+use paxos_model::kv::Query;
+use paxos_model::replica::executor::Executor;
+use paxos_model::replica::message::{
+    Act, Entry, Message, Operation, OperationId, Outcome, ReadId, Refusal, Request, SessionId,
+};
+use paxos_model::replica::{Options, Replica, Timer};
+use std::sync::Arc;
+
+pub(super) fn cases(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    writes(cluster)?;
+    reads(cluster)?;
+    resends(cluster)?;
+    relays(cluster)?;
+    incarnations(cluster)?;
+    own_sessions(cluster)?;
+    passed_over(cluster)
+}
+
+const CLIENT: usize = 9;
+
+/// A write in the node's session.
+fn write(number: u64) -> Msg {
+    Message::Request { number, timeout_ms: 1000, request: Request::Write { session: None, act: Act::OpenSession } }
+}
+
+/// A write in a client's session, which the node does not know.
+fn named_write(number: u64) -> Msg {
+    let id = OperationId { session: SessionId { slot: 99, position: 0 }, sequence: number };
+    let request = Request::Write { session: Some((id, 1)), act: Act::OpenSession };
+    Message::Request { number, timeout_ms: 1000, request }
+}
+
+/// The entry that opens the session of node 0.
+fn opening(incarnation: u64) -> Entry<Tagged> {
+    Entry::Batch([Operation::Open { node: 0.into(), incarnation }].into())
+}
+
+/// What node 1 is asked for: each operation by its number, and 0 for the opening of a session.
+fn forwarded(sends: &Sends) -> Vec<u64> {
+    let number = |operation: &Operation<Tagged>| match operation {
+        Operation::InSession { id, .. } => id.sequence,
+        Operation::Open { .. } => 0,
+    };
+    let of = |(dst, sent): &(usize, Msg)| match sent {
+        Message::Forward { operations, relayed: false } if *dst == 1 => operations.iter().map(number).collect(),
+        Message::ReadIndex { read, relayed: false } if *dst == 1 => vec![read.number],
+        _ => Vec::new(),
+    };
+    sends.iter().flat_map(of).collect()
+}
+
+/// The numbers of the requests that are answered.
+fn answered(sends: &Sends) -> Vec<u64> {
+    let number = |(_, sent): &(usize, Msg)| if let Message::Reply { number, .. } = sent { Some(*number) } else { None };
+    sends.iter().filter_map(number).collect()
+}
+
+fn follower<'a>(cluster: &'a Cluster<'_>, replica: &'a Replica<Audit>) -> Probe<'a> {
+    let mut node = cluster.empty(replica, 0, "node 0 has decided nothing");
+    node.deliver(1, heartbeat(1, 0));
+    node
+}
+
+/// Whether the node would flush if it heard a new leader now.
+fn has_waiting(node: &Probe<'_>) -> bool {
+    let mut node = node.clone();
+    node.deliver(2, heartbeat(2, node.state.durable.decided));
+    node.timers.contains(&Timer::Flush)
+}
+
+fn writes(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    let mut node = follower(cluster, &cluster.listed);
+    node.deliver(CLIENT, named_write(7));
+    node.expect(
+        "what it saves, and its timers",
+        (node.saved, &node.timers[..]),
+        (Some(0), &[Timer::Deadline(1), Timer::Flush]),
+    )?;
+    node.flush();
+    node.deliver(CLIENT, write(1));
+    node.expect("whether a request waits", has_waiting(&node), true)?;
+    let sends = node.flush();
+    node.expect("what it forwards", forwarded(&sends), vec![0])?;
+
+    let mut given_up = node.clone();
+    given_up.fire(Timer::Deadline(1));
+    given_up.expect("the timers that it sets for the other write", &given_up.timers[..], &[Timer::Flush])?;
+    given_up.fire(Timer::Deadline(2));
+    given_up.deliver(CLIENT, named_write(8));
+    let sends = given_up.flush();
+    given_up.expect("what it forwards, now that no write needs its session", forwarded(&sends), vec![8])?;
+    let sends = given_up.fire(Timer::Resend);
+    given_up.expect("what it forwards again", forwarded(&sends), vec![0, 8])?;
+
+    for (from, incarnation, should) in [(0, 0, vec![]), (1, 1, vec![1])] {
+        node.deliver(1, Message::Decided { from, entries: vec![opening(incarnation)] });
+        let sends = node.flush();
+        node.expect("what it forwards", forwarded(&sends), should)?;
+    }
+    node.expect("whether a request waits", has_waiting(&node), false)?;
+    node.deliver(1, Message::Decided { from: 2, entries: vec![opening(1)] });
+    for number in 2..=5 {
+        node.deliver(CLIENT, write(number));
+    }
+    let sends = node.flush();
+    node.expect("what it forwards, if a session keeps 4 results", forwarded(&sends), vec![2, 3, 4])?;
+
+    let replica = cluster.with(Options { requests_max: 2, ..cluster.options() });
+    let mut node = follower(cluster, &replica);
+    for (request, should) in [(read(1), vec![]), (write(2), vec![]), (read(3), vec![3]), (write(4), vec![4])] {
+        let sends = node.deliver(CLIENT, request);
+        node.expect("the requests that it refuses, if 2 may wait", answered(&sends), should)?;
+    }
+
+    let mut leader = elected(cluster.start(0, cluster.raised(1), "slot 0 has opened a session, and used it"));
+    let open = |incarnation| Operation::Open { node: 100.into(), incarnation };
+    for (operation, is_new) in
+        [(open(0), false), (open(1), false), (operation(0, Act::OpenSession), false), (open(2), true)]
+    {
+        let sends = leader.forward(&operation);
+        leader.expect("whether it proposes the operation", !sends.is_empty(), is_new)?;
+    }
+    Ok(())
+}
+
+fn reads(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    let mut node = follower(cluster, &cluster.listed);
+    for round in [1, 2] {
+        node.deliver(CLIENT, read(round));
+        node.expect("whether a request waits", has_waiting(&node), true)?;
+        let sends = node.flush();
+        node.expect("the rounds that it asks for", forwarded(&sends), vec![round])?;
+        node.expect("whether a request waits", has_waiting(&node), false)?;
+    }
+    let sends = node.fire(Timer::Resend);
+    node.expect("the rounds that it asks for again", forwarded(&sends), vec![1, 2])?;
+    node.deliver(CLIENT, read(3));
+    let index =
+        |incarnation, number, slot| Message::ReadSlot { read: ReadId { origin: 0.into(), incarnation, number }, slot };
+    for (message, should) in [
+        (index(0, 1, 0), vec![]),
+        (index(1, 1, 2), vec![]),
+        (index(1, 1, 1), vec![]),
+        (index(1, 2, 0), vec![2]),
+        (index(1, 1, 2), vec![]),
+        (Message::Decided { from: 0, entries: vec![Entry::Noop] }, vec![1]),
+        (
+            Message::Request { number: 4, timeout_ms: 1000, request: Request::LocalRead(Query::Get("k".into())) },
+            vec![4],
+        ),
+    ] {
+        let sends = node.deliver(1, message);
+        node.expect("the reads that it answers", answered(&sends), should)?;
+    }
+    Ok(())
+}
+
+fn resends(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    let mut node = cluster.start(0, cluster.raised(1), "node 0 lacks the entry that added node 4");
+    node.deliver(4, heartbeat(4, 1));
+    let before = node.state.clone();
+    let sends = node.fire(Timer::Resend);
+    node.expect("what it sends, and whether it changes", (to(&sends), node.state != before), (vec![], false))?;
+    node.deliver(CLIENT, read(1));
+    node.deliver(CLIENT, read(2));
+    node.flush();
+    let sends = node.fire(Timer::Resend);
+    let asked = (1..=4).flat_map(|peer| [(peer, "ReadIndex"), (peer, "Fetch")]);
+    node.expect("what it sends", to(&sends), asked.collect())?;
+
+    let options = Options { bytes_max: 64, ..cluster.options() };
+    let (small, alone) = (cluster.with(options.clone()), Replica::new(configuration(&[0], &[]), options));
+    for (replica, leads, should) in
+        [(&small, false, 1), (&small, true, 2), (&alone, true, 2), (&cluster.joining, false, 0)]
+    {
+        let node = cluster.empty(replica, 0, "a message takes one operation; the node has two, no or unknown peers");
+        let mut node = if leads { elected(node) } else { node };
+        node.deliver(CLIENT, named_write(1));
+        node.deliver(CLIENT, named_write(2));
+        node.fire(Timer::Resend);
+        let refuses = |(_, sent): &(usize, Msg)| {
+            matches!(sent, Message::Reply { outcome: Outcome::Refused(Refusal::Deadline), .. })
+        };
+        let handed_on =
+            [1, 2].into_iter().filter(|number| !node.fire(Timer::Deadline(*number)).iter().any(refuses)).count();
+        node.expect("the writes that it has handed on", handed_on, should)?;
+    }
+    Ok(())
+}
+
+fn relays(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    let kinds: [fn(bool) -> Msg; 2] = [
+        |relayed| Message::Forward { operations: [operation(1, Act::OpenSession)].into(), relayed },
+        |relayed| Message::ReadIndex { read: ReadId { origin: 2.into(), incarnation: 1, number: 1 }, relayed },
+    ];
+    let mut node = follower(cluster, &cluster.listed);
+    for message in kinds {
+        for (src, relayed, should) in [(2, false, vec![(1, message(true))]), (2, true, vec![]), (1, false, vec![])] {
+            let sends = node.deliver(src, message(relayed));
+            node.expect("what it relays", sends, should)?;
+        }
+    }
+    Ok(())
+}
+
+/// A new store skips all numbers that the store before it may have used.
+fn incarnations(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    for (stored, should) in [(7, 8), (6, 8 + (1 << 32))] {
+        let mut snapshot = Executor::default();
+        snapshot.apply(0, &opening(7), cluster.settings.latest());
+        let mut node = cluster.start(0, snapshot, "incarnation 7 has a session, and the store has counted to 7 or 6");
+        Arc::make_mut(&mut node.state.durable).incarnation = stored;
+        node.deliver(CLIENT, write(1));
+        node.expect("its incarnation", node.state.durable.incarnation, should)?;
+    }
+    Ok(())
+}
+
+/// The operation of node 0 with this number in the session that slot 0 has opened.
+fn own(sequence: u64, acknowledged_below: u64) -> Operation<Tagged> {
+    let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence };
+    Operation::InSession { id, by_node: true, acknowledged_below, act: Act::OpenSession }
+}
+
+fn own_sessions(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    let decided = |from, operations: Vec<_>| Message::Decided { from, entries: vec![Entry::Batch(operations.into())] };
+    let mut node = follower(cluster, &cluster.listed);
+    node.deliver(CLIENT, write(1));
+    node.deliver(CLIENT, write(2));
+    node.flush();
+    node.deliver(1, Message::Decided { from: 0, entries: vec![opening(1)] });
+    node.flush();
+
+    let mut beside = node.clone();
+    beside.deliver(1, decided(1, vec![own(1, 1)]));
+    let session = Some((OperationId { session: SessionId { slot: 0, position: 0 }, sequence: 1 }, 1));
+    let request = Request::Write { session, act: Act::OpenSession };
+    beside.deliver(CLIENT, Message::Request { number: 3, timeout_ms: 1000, request });
+    beside.flush();
+    beside.deliver(CLIENT, write(4));
+    let (sends, operations) = (beside.flush(), [own(3, 2)].into());
+    let should = vec![(1, Message::Forward { operations, relayed: false })];
+    beside.expect("what it forwards, while a client names its session", sends, should)?;
+
+    for request in [read(3), write(3)] {
+        let mut node = node.clone();
+        node.deliver(CLIENT, request);
+        node.deliver(1, decided(1, openings(4).chain([own(1, 1)]).collect()));
+        node.flush();
+        node.expect("its incarnation", node.state.gateway.incarnation, Some(2))?;
+        node.fire(Timer::Deadline(3));
+        node.deliver(CLIENT, named_write(4));
+        let sends = node.flush();
+        node.expect("what it forwards, after its session was evicted", forwarded(&sends), vec![4])?;
+        node.deliver(1, decided(2, vec![own(2, 1)]));
+        node.expect("its incarnation", node.state.gateway.incarnation, Some(2))?;
+    }
+    Ok(())
+}
+
+/// A snapshot ends only the writes that were handed on in a session of the node that it lacks.
+fn passed_over(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    let installs = |node: &mut Probe<'_>, first: Entry<Tagged>| {
+        let mut snapshot = Executor::<Audit>::default();
+        snapshot.apply(0, &first, cluster.settings.latest());
+        node.deliver(1, Message::Part { slot: 5, after: None, pieces: snapshot.pieces(None).collect(), last: true })
+    };
+    let replica = cluster.with(Options { bytes_max: 64, ..cluster.options() });
+    let mut node = follower(cluster, &replica);
+    node.deliver(CLIENT, write(1));
+    node.flush();
+    let mut opens = node.clone();
+    installs(&mut opens, opening(0));
+    opens.expect("whether it takes the session of an earlier incarnation", opens.will_flush, false)?;
+
+    node.deliver(1, Message::Decided { from: 0, entries: vec![opening(1)] });
+    node.deliver(CLIENT, named_write(2));
+    node.flush();
+    // This write gets its number, but only the oldest one fits into the message.
+    node.deliver(CLIENT, write(3));
+    node.fire(Timer::Resend);
+    for (first, should) in [(opening(1), vec![]), (Entry::Noop, vec![1])] {
+        let mut node = node.clone();
+        let sends = installs(&mut node, first);
+        node.expect("the writes whose outcome it cannot know", answered(&sends), should)?;
+    }
+    Ok(())
+}

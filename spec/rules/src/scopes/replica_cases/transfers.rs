@@ -1,0 +1,203 @@
+//! Cases of snapshots that are sent and received.
+
+use super::{Cluster, ballot, elected, fetches, has, heartbeat, to};
+use crate::properties::audit::Audit;
+use crate::properties::participants::Msg;
+use crate::scopes::probe::{Broken, Probe, Sends, openings, receivers};
+use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::executor::Executor;
+use paxos_model::replica::message::{Arrived, Entry, Message, SessionId};
+use paxos_model::replica::snapshot_items::{SnapshotKey, SnapshotKeyOf};
+use paxos_model::replica::{Options, Replica, Timer};
+
+pub(super) fn cases(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    pauses(cluster)?;
+    progress(cluster)?;
+    kept(cluster)?;
+    later_snapshots(cluster)?;
+    chunks(cluster)?;
+    installs(cluster)
+}
+
+/// A snapshot of four sessions, each an item of 64 bytes.
+fn snapshot(cluster: &Cluster<'_>, slot: Slot) -> Executor<Audit> {
+    let mut executor = Executor::default();
+    executor.apply(0, &Entry::Batch(openings(4).collect()), cluster.settings.latest());
+    Executor { applied: slot, ..executor }
+}
+
+/// The key of the last item of the first chunk.
+const HALF: Option<SnapshotKeyOf<Audit>> = Some(SnapshotKey::Session(SessionId { slot: 0, position: 1 }));
+
+/// The first or the last of the two chunks of a snapshot.
+fn chunk(cluster: &Cluster<'_>, slot: Slot, last: bool) -> Msg {
+    let after = HALF.filter(|_| last);
+    let pieces = snapshot(cluster, slot).pieces(after.as_ref()).take(2).collect();
+    Message::Part { slot, after, pieces, last }
+}
+
+fn options(cluster: &Cluster<'_>) -> Options {
+    Options { bytes_max: 128, snapshot_every: 3, tail: 0, patience: 60, source_patience: 3, ..cluster.options() }
+}
+
+fn sender<'a>(cluster: &'a Cluster<'_>, replica: &'a Replica<Audit>) -> Probe<'a> {
+    cluster.tally.situation();
+    Probe::start(cluster.tally, replica, 0, snapshot(cluster, 3), "node 0 has a snapshot of slot 3, in two chunks")
+}
+
+/// Asks for the log, with the first chunk of the snapshot of `has_half`.
+fn fetch(from: Slot, has_half: Option<Slot>) -> Msg {
+    Message::Fetch { from, arriving: has_half.map(|slot| Arrived { slot, after: HALF }) }
+}
+
+/// Lets the node decide `count` more slots, of 64 bytes each.
+fn decide(node: &mut Probe<'_>, count: usize) {
+    let entries = vec![Entry::Batch(openings(1).collect()); count];
+    node.deliver(3, Message::Decided { from: node.state.durable.decided, entries });
+}
+
+fn pauses(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    let replica = cluster.with(options(cluster));
+    let mut node = sender(cluster, &replica);
+    let sends = node.deliver(1, fetch(0, None));
+    node.expect("its answer", sends, vec![(1, chunk(cluster, 3, false))])?;
+    let answers = |_: &u32| {
+        node.fire(Timer::Resend);
+        !node.deliver(1, fetch(0, None)).is_empty()
+    };
+    let ticks: Vec<u32> = (1..50).filter(answers).collect();
+    node.expect("the resend ticks after which it sends the chunk again", ticks, vec![1, 2, 4, 8, 16, 32, 48])
+}
+
+fn progress(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    let replica = cluster.with(options(cluster));
+    let mut node = sender(cluster, &replica);
+    decide(&mut node, 2);
+    for (from, should) in [(0, Some(0)), (3, Some(0)), (3, Some(1)), (4, Some(0)), (3, Some(1)), (5, None)] {
+        node.fire(Timer::Resend);
+        node.deliver(1, fetch(from, None));
+        let silent = node.state.serving.values().next().map(|transfer| transfer.silent);
+        node.expect("the resend ticks that it has waited for node 1", silent, should)?;
+    }
+    Ok(())
+}
+
+/// Which part of the log outlasts the next snapshot.
+fn kept(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    // Node 1 has 128 bytes of the snapshot, and node 2 has none. Both need 192 bytes of the log.
+    for (kept_bytes, should) in [(192, vec![1, 2]), (191, vec![1]), (64, vec![1]), (63, vec![])] {
+        let replica = cluster.with(Options { kept_bytes, ..options(cluster) });
+        let mut node = sender(cluster, &replica);
+        node.deliver(1, fetch(0, Some(3)));
+        node.deliver(2, fetch(0, None));
+        decide(&mut node, 3);
+        let served: Vec<usize> = node.state.serving.keys().map(|node| (*node).into()).collect();
+        node.expect(&format!("the nodes for which it keeps the log, within {kept_bytes} bytes"), served, should)?;
+    }
+    let replica = cluster.with(options(cluster));
+    let mut node = sender(cluster, &replica);
+    decide(&mut node, 2);
+    for (src, from) in [(1, 0), (2, 0), (2, 4)] {
+        node.deliver(src, fetch(from, None));
+    }
+    decide(&mut node, 1);
+    node.expect("the first slot of its log", node.state.durable.first(), 3)?;
+
+    let replica = cluster.with(Options { tail: 3, tail_bytes: 128, ..options(cluster) });
+    let mut node = sender(cluster, &replica);
+    decide(&mut node, 3);
+    node.expect("the first slot of a tail of 128 bytes", node.state.durable.first(), 4)
+}
+
+/// A sender goes on with its snapshot, unless the receiver has a part of the latest one.
+fn later_snapshots(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    let replica = cluster.with(options(cluster));
+    let mut node = sender(cluster, &replica);
+    node.deliver(1, fetch(0, None));
+    decide(&mut node, 3);
+    node.fire(Timer::Resend);
+    for (has_half, should) in [(3, (3, HALF)), (6, (6, HALF)), (9, (3, None))] {
+        let mut node = node.clone();
+        let begins = |(_, sent)| if let Message::Part { slot, after, .. } = sent { Some((slot, after)) } else { None };
+        let sent = node.deliver(1, fetch(0, Some(has_half))).into_iter().find_map(begins);
+        node.expect("where its next chunk begins", sent, Some(should))?;
+    }
+    Ok(())
+}
+
+fn chunks(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    let replica = cluster.with(options(cluster));
+    let empty = cluster.empty(&replica, 0, "node 0 has decided nothing, and waits 3 resend ticks for a chunk");
+    let mut receiver = empty.clone();
+    receiver.deliver(1, chunk(cluster, 6, false));
+    // The sender of the first chunk is forgotten in a restart.
+    for (ticks, knows_sender, src, slot, last, is_taken) in [
+        (0, true, 1, 9, false, true),
+        (0, true, 2, 9, false, false),
+        (0, false, 2, 9, false, true),
+        (0, true, 1, 3, false, false),
+        (2, true, 2, 3, false, false),
+        (3, true, 2, 3, false, true),
+        (3, true, 2, 3, true, false),
+        (3, true, 2, 6, false, false),
+    ] {
+        let mut node = receiver.clone();
+        node.state.source = node.state.source.filter(|_| knows_sender);
+        (0..ticks).for_each(|_| drop(node.fire(Timer::Resend)));
+        let sends = node.deliver(src, chunk(cluster, slot, last));
+        let should = Sends::from_iter(is_taken.then(|| (src, fetch(0, Some(slot)))));
+        node.expect("its answer", sends, should)?;
+        node.expect("the resend ticks that it has waited", node.state.stalled, if is_taken { 0 } else { ticks })?;
+    }
+    let mut node = receiver.clone();
+    for should in [None, Some(1), Some(2), Some(2), Some(2)] {
+        let sends = node.deliver(2, heartbeat(2, 6));
+        node.expect("whom it asks for the rest", receivers(&sends, fetches).pop_first(), should)?;
+        node.fire(Timer::Resend);
+    }
+    for (slots, is_arriving) in [(5, true), (1, false)] {
+        decide(&mut receiver, slots);
+        let is = (receiver.state.durable.arriving.is_some(), receiver.state.source.is_some());
+        receiver.expect("whether it keeps the chunk, and its sender", is, (is_arriving, is_arriving))?;
+    }
+    let mut leader = elected(empty);
+    let sends = leader.deliver(1, chunk(cluster, 6, true));
+    leader.expect("its answer to a chunk that is not the first", to(&sends), vec![])?;
+    for (ticks, src, slot, asks) in [(0, 1, 6, true), (0, 1, 6, false), (1, 2, 3, false), (0, 1, 6, true)] {
+        (0..ticks).for_each(|_| drop(leader.fire(Timer::Resend)));
+        let sends = leader.deliver(src, chunk(cluster, slot, false));
+        leader.expect("whether it asks for the rest, as a leader", has(&sends, fetches), asks)?;
+    }
+    Ok(())
+}
+
+fn installs(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    let mut empty = cluster.empty(&cluster.listed, 0, "node 0 has decided nothing");
+    let mut node = empty.clone();
+    node.deliver(1, heartbeat(1, 0));
+    for slot in [2, 3] {
+        node.deliver(1, Message::Accept { ballot: ballot(1), slot, entry: Entry::Noop });
+    }
+    node.deliver(1, chunk(cluster, 3, false));
+    let sends = node.deliver(1, chunk(cluster, 3, true));
+    node.expect(
+        "its answer, and its leader",
+        (sends, node.state.following),
+        (vec![(1, fetch(3, None))], Some(ballot(1))),
+    )?;
+    let durable = &node.state.durable;
+    let slots: Vec<Slot> = durable.accepted.keys().chain(durable.log.keys()).copied().collect();
+    node.expect("the slots of its votes and of its log", slots, vec![3, 3])?;
+    let sends = node.deliver(1, chunk(cluster, 3, false));
+    node.expect("its answer", to(&sends), vec![])?;
+    let sends = node.deliver(1, heartbeat(1, 9));
+    node.expect("whether it asks for more", has(&sends, fetches), true)?;
+
+    empty.fire(Timer::Election);
+    empty.deliver(1, Message::Promise { ballot: empty.ballot(), first: 3, votes: Vec::new() });
+    for last in [false, true] {
+        empty.deliver(1, chunk(cluster, 3, last));
+        empty.expect("whether it leads", empty.leads(), last)?;
+    }
+    Ok(())
+}
