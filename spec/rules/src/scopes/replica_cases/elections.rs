@@ -202,7 +202,8 @@ fn heeds(node: &Probe<'_>, src: usize, message: Msg) -> bool {
 /// A ballot belongs to its sender, only a voter begins one, and no number is near an overflow.
 fn forgeries(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let mut node = cluster.empty(&cluster.listed, 0, "the cluster is at level 0; node 3 is a learner");
-    let kinds: [(fn(Ballot) -> Msg, bool); 5] = [
+    type InBallot = fn(Ballot) -> Msg;
+    let kinds: [(InBallot, bool); 5] = [
         (|ballot| Message::PreVote { ballot, promised: Ballot::default() }, false),
         (|ballot| Message::Prepare { ballot }, false),
         (|ballot| Message::Accept { ballot, slot: 0, entry: Entry::Noop }, false),
