@@ -4,6 +4,8 @@ use super::judged::Judged;
 use super::sequential::{Itself, OpOf, RetOf, Store};
 use crate::display::{Fields, Words};
 use crate::scopes::ScopeOf;
+use crate::scopes::referee::Referee;
+use crate::scopes::witness::WitnessRule;
 use paxos_model::kv::{self, Kv, Put, Written};
 use paxos_model::machine::StateMachine;
 use serde::Serialize;
@@ -65,6 +67,12 @@ pub trait Specified: Judged {
     /// Whether a reply says that the command changed nothing, because its client knew too little.
     fn is_conflict(_reply: &Self::Reply) -> bool {
         false
+    }
+
+    /// What must happen in `scope` beside [`ScopeOf::witnesses`], which know no machine.
+    #[doc(hidden)]
+    fn witnesses(_scope: &ScopeOf<Self>) -> Vec<WitnessRule<Referee<Self>, Self>> {
+        Vec::new()
     }
 }
 

@@ -3,7 +3,7 @@
 
 use super::ScopeOf;
 use super::prefix::{BEGINNING, Beginning, Played};
-use super::witness::{self, Witness, WitnessRule};
+use super::witness::{self, WitnessRule};
 use crate::engine::{
     self, Cost, Depends, Ghost, Local, Observed, Part, Predicate, StepRecord, StepView, TopicFacts, View,
 };
@@ -74,6 +74,7 @@ impl Demand {
 pub struct Referee<M: Specified = Kv> {
     scope: ScopeOf<M>,
     judge: Judge<M>,
+    witnesses: Vec<WitnessRule<Referee<M>, M>>,
     demands: Vec<Demand>,
     schedules: Memo<M>,
     progress: DashMap<(usize, SmallVec<[u32; 5]>), bool, FxBuildHasher>,
@@ -95,9 +96,12 @@ impl<M: Specified> Referee<M> {
         let recovery = scope.recovers().then_some(Demand::Recovery);
         let asked = [Some(Demand::TimersSet), progress, successors, founding, recovery, Some(Demand::Invariant)];
         let demands = asked.into_iter().flatten().collect();
+        let common = scope.witnesses.iter().map(|witness| Self::WITNESSES[*witness as usize]);
+        let witnesses = common.chain(M::witnesses(&scope)).collect();
         Referee {
             scope,
             judge,
+            witnesses,
             demands,
             schedules,
             progress: DashMap::default(),
@@ -344,23 +348,24 @@ impl<M: Specified> Ghost<ParticipantOf<M>> for Referee<M> {
     }
 
     fn predicates(&self) -> Vec<Predicate> {
-        let witness = |witness: &Witness| {
-            let (name, depends, _) = Self::WITNESSES[*witness as usize];
-            Predicate { name, expectation: Expectation::Sometimes, depends }
+        let witness = |&(name, depends, _): &WitnessRule<Self, M>| Predicate {
+            name,
+            expectation: Expectation::Sometimes,
+            depends,
         };
         let always = |demand: &Demand| {
             let (name, depends) = demand.property();
             Predicate { name, expectation: Expectation::Always, depends }
         };
-        self.scope.witnesses.iter().map(witness).chain(self.demands.iter().map(always)).collect()
+        self.witnesses.iter().map(witness).chain(self.demands.iter().map(always)).collect()
     }
 
     #[inline(never)]
     fn evaluate(&self, index: usize, view: &View<'_, ParticipantOf<M>, Self>) -> bool {
-        if let Some(witness) = self.scope.witnesses.get(index) {
-            return Self::WITNESSES[*witness as usize].2(view, &self.scope);
+        if let Some((_, _, holds)) = self.witnesses.get(index) {
+            return holds(view, &self.scope);
         }
-        match self.demands[index - self.scope.witnesses.len()] {
+        match self.demands[index - self.witnesses.len()] {
             Demand::Progress => self.makes_progress(view),
             Demand::Successors => Self::complete_too_early(view).is_none(),
             Demand::Founding => self.founded_wrongly(view).is_none(),
@@ -407,7 +412,7 @@ impl<M: Specified> Ghost<ParticipantOf<M>> for Referee<M> {
     }
 
     fn evaluate_at(&self, index: usize, local: &Local<ParticipantOf<M>>) -> bool {
-        if matches!(self.demands[index - self.scope.witnesses.len()], Demand::Recovery) {
+        if matches!(self.demands[index - self.witnesses.len()], Demand::Recovery) {
             let key = (local.node, digest(&local.stored));
             return *self.recovered.entry(key).or_insert_with(|| self.not_recovered(local).is_none());
         }

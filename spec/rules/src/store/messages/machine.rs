@@ -4,6 +4,9 @@ use crate::display::{Fields, Words};
 use crate::properties::judged::Judged;
 use crate::properties::sequential::{OpOf, RetOf};
 use crate::properties::specified::Specified;
+use crate::scopes::ScopeOf;
+use crate::scopes::referee::Referee;
+use crate::scopes::witness::WitnessRule;
 use crate::store::standalone::requests::{put, txn};
 use crate::store::standalone::{Reference, brief, raised};
 use paxos_model::kv::Kv;
@@ -29,7 +32,7 @@ impl Default for RaisedStore {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Question {
     Read(Caller, Read),
-    /// The first poll of a watch of all keys, from this revision on.
+    /// One poll of a watch of all keys, whose cursor is at this revision.
     Watch(Revision),
 }
 
@@ -37,8 +40,8 @@ pub enum Question {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Shown {
     Read(Answer),
-    /// Each event with its previous record, and the progress.
-    Events(Vec<(Record, Option<Record>)>, Option<Revision>),
+    /// Each event with its previous record, the cursor after them, and the progress.
+    Events(Vec<(Record, Option<Record>)>, Revision, Option<Revision>),
     WatchEnded(Error),
 }
 
@@ -62,7 +65,8 @@ impl StateMachine for RaisedStore {
             Question::Watch(start) => {
                 let polled = self.0.poll(&Caller::Anonymous, &self.0.watch(KeyRange::all(), *start), usize::MAX);
                 polled.map_or_else(Shown::WatchEnded, |batch| {
-                    Shown::Events(batch.events.into_iter().map(|it| (it.record, it.previous)).collect(), batch.progress)
+                    let events = batch.events.into_iter().map(|it| (it.record, it.previous));
+                    Shown::Events(events.collect(), batch.cursor.next, batch.progress)
                 })
             }
         }
@@ -143,6 +147,10 @@ impl Specified for RaisedStore {
     fn question(_: u8) -> Question {
         Question::Read(Caller::Anonymous, Read::Get("k".into()))
     }
+
+    fn witnesses(scope: &ScopeOf<Self>) -> Vec<WitnessRule<Referee<Self>, Self>> {
+        super::faults::witnesses(scope)
+    }
 }
 
 /// The reference store, which does one operation at a time.
@@ -169,7 +177,11 @@ impl SequentialSpec for Specification {
             OpOf::Query(Question::Watch(start)) if *start < compacted => Shown::WatchEnded(Error::Compacted(compacted)),
             OpOf::Query(Question::Watch(start)) => {
                 let events = self.0.events(*start).map(|(new, old)| (new.clone(), old.cloned()));
-                Shown::Events(events.collect(), (*start <= revision + 1).then_some(revision))
+                Shown::Events(
+                    events.collect(),
+                    (revision + 1).max(*start),
+                    (*start <= revision + 1).then_some(revision),
+                )
             }
         })
     }

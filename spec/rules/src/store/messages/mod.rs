@@ -1,10 +1,13 @@
 //! Runs the store on three real replicas in the engine, one message at a time.
 //!
 //! Each feature has two commands that conflict, and a read that shows their order. Each feature
-//! meets each set of faults. All properties of consensus apply, and `linearizable` compares the
-//! answers with the reference store. The two commands race only in the scope with batches, and
-//! elsewhere follow each other. These scopes have no time: an expiry is a command like any other.
+//! meets each fault in a scope of its own, with a witness from `faults.rs`. In all of them messages
+//! may also be lost, repeated and reordered. All properties of consensus apply, and `linearizable`
+//! compares the answers with the reference store. The two commands race only in the scope with
+//! batches, and elsewhere follow each other. These scopes have no time: an expiry is a command like
+//! any other.
 
+mod faults;
 mod machine;
 
 pub use machine::{Question, RaisedStore};
@@ -25,12 +28,19 @@ type Item = ItemOf<RaisedStore>;
 
 /// The first client, which follows the replicas.
 const CLIENT: usize = 3;
+/// The tags of the commands.
+const FIRST: u8 = 1;
+const SECOND: u8 = 2;
+const LAST_OF_SETUP: u8 = 3;
+const FIRST_OF_SETUP: u8 = 4;
 
 struct Feature {
     /// The names of its scopes.
-    names: [&'static str; 6],
+    names: [&'static str; 9],
     /// These are done before the search.
-    setup: Vec<Command>,
+    setup: [Command; 2],
+    /// This is asked between them, at another node than `question`.
+    earlier_question: Option<Question>,
     commands: [Command; 2],
     question: Question,
 }
@@ -42,6 +52,9 @@ macro_rules! names {
             concat!($feature, "-restart"),
             concat!($feature, "-snapshot"),
             concat!($feature, "-batch"),
+            concat!($feature, "-loss"),
+            concat!($feature, "-duplicate"),
+            concat!($feature, "-reordering"),
             concat!($feature, "-new-leader-all-links"),
             concat!($feature, "-restart-all-links"),
         ]
@@ -58,25 +71,30 @@ fn features() -> [Feature; 4] {
     [
         Feature {
             names: names!("transactions"),
-            setup: vec![txn([put("a", "0")])],
+            setup: [txn([put("b", "0")]), toggle("0")],
+            earlier_question: None,
             commands: [toggle("1"), toggle("2")],
             question: Question::Read(Caller::Anonymous, all()),
         },
         Feature {
             names: names!("watches"),
-            setup: vec![txn([put("a", "0")])],
-            commands: [txn([delete("a", ""), put("b", "1")]), call(Request::Compact(3))],
+            setup: [txn([put("a", "0")]), txn([delete("a", ""), put("b", "1")])],
+            earlier_question: Some(Question::Watch(1)),
+            commands: [call(Request::Compact(3)), txn([put("a", "2"), delete("b", "")])],
+            // The watch resumes: its first poll has shown revision 2.
             question: Question::Watch(3),
         },
         Feature {
             names: names!("leases"),
-            setup: vec![call(Request::Grant { id: 1, ttl: 5 }), txn([put_leased("a", "0", 1)])],
+            setup: [call(Request::Grant { id: 1, ttl: 5 }), txn([put_leased("a", "0", 1)])],
+            earlier_question: None,
             commands: [call(Request::Renew(vec![1])), Maintenance::Expire(vec![Expiry { lease: 1, serial: 1 }]).into()],
             question: Question::Read(Caller::Anonymous, Read::Lease { id: 1, keys: true }),
         },
         Feature {
             names: names!("permissions"),
-            setup: vec![first_token("one", true), permit("write:")],
+            setup: [first_token("one", true), permit("write:")],
+            earlier_question: None,
             commands: [permit("read:b"), call_by("t", Request::Txn(Txn::of(vec![put("a", "1")])))],
             question: Question::Read(Caller::Token("t".into()), all()),
         },
@@ -88,29 +106,44 @@ fn tagged(tag: u8, command: &Command, nodes: &[usize]) -> Item {
 }
 
 impl Feature {
-    fn command(&self, index: u8, nodes: &[usize]) -> Item {
-        tagged(index + 1, &self.commands[usize::from(index)], nodes)
+    fn first(&self, nodes: &[usize]) -> Item {
+        tagged(FIRST, &self.commands[0], nodes)
     }
 
-    fn read(&self, node: usize) -> Item {
-        item(WantOf::Read(self.question.clone()), &[node])
+    fn second(&self, node: usize) -> Item {
+        tagged(SECOND, &self.commands[1], &[node])
     }
 
-    /// Node 0 leads. A client has opened a session and done the setup, and goes on with `script`.
-    fn scope(&self, index: usize, description: &'static str, script: Vec<Item>) -> Scope {
-        let setup = (10..).zip(&self.setup).map(|(tag, command)| tagged(tag, command, &[0]));
-        let done = Vec::from_iter([item(WantOf::Session, &[0])].into_iter().chain(setup));
+    /// Opens a session and does the setup, whose last command goes to node `last`.
+    fn setup(&self, reader: usize, last: usize) -> Vec<Item> {
+        let mut items = vec![item(WantOf::Session, &[0]), tagged(FIRST_OF_SETUP, &self.setup[0], &[0])];
+        let other = usize::from(reader == 0);
+        items.extend(self.earlier_question.clone().map(|question| item(WantOf::Read(question), &[other])));
+        items.push(tagged(LAST_OF_SETUP, &self.setup[1], &[last]));
+        items
+    }
+
+    /// Node 0 leads. A client has done the setup, goes on with `commands`, and then reads at `reader`.
+    fn scope(&self, index: usize, description: &'static str, commands: Vec<Item>, reader: usize) -> Scope {
+        let setup = self.setup(reader, 0);
+        let read = item(WantOf::Read(self.question.clone()), &[reader]);
         Scope {
             elections: vec![0, 0, 0],
             restarts: Some(0),
             restarting: Vec::new(),
-            rounds: 1,
-            slots: done.len() as u64 + 4,
-            prefix: [vec![elect()], vec![Play::Admit(CLIENT); done.len()]].concat(),
-            clients: vec![ClientOf::Script([done, script].concat())],
+            rounds: 1 + u64::from(self.earlier_question.is_some()),
+            // Two sessions, four commands, and one slot to spare.
+            slots: 7,
+            prefix: [vec![elect()], vec![Play::Admit(CLIENT); setup.len()]].concat(),
+            clients: vec![ClientOf::Script([setup, commands, vec![read]].concat())],
             witnesses: vec![CommandDone, ReadAnswered],
             ..base(self.names[index], description)
         }
+    }
+
+    /// Like [`Feature::scope`], with both commands at the leader.
+    fn at_leader(&self, index: usize, description: &'static str, reader: usize) -> Scope {
+        self.scope(index, description, vec![self.first(&[0]), self.second(0)], reader)
     }
 
     fn new_leader(&self) -> Scope {
@@ -119,7 +152,7 @@ impl Feature {
             elections: vec![0, 0, 1],
             losses: Losses::Chain,
             witnesses: vec![Recovered, RetryAnswered, ReadAnswered],
-            ..self.scope(0, description, vec![self.command(0, &[0, 2]), self.command(1, &[2]), self.read(2)])
+            ..self.scope(0, description, vec![self.first(&[0, 2]), self.second(2)], 2)
         }
     }
 
@@ -129,13 +162,13 @@ impl Feature {
             restarts: Some(1),
             restarting: vec![1],
             losses: Losses::HeartbeatsToThird,
-            ..self.scope(1, description, vec![self.command(0, &[0]), self.command(1, &[0]), self.read(1)])
+            ..self.at_leader(1, description, 1)
         }
     }
 
     fn snapshot(&self) -> Scope {
         let description = "A follower receives the store in chunks, may restart, and answers a read from it.";
-        let missed = vec![Play::AdmitWithout(CLIENT, vec![2]); self.setup.len() + 2];
+        let missed = vec![Play::AdmitWithout(CLIENT, vec![2]); self.setup(2, 0).len() + 1];
         Scope {
             restarts: Some(1),
             restarting: vec![2],
@@ -147,15 +180,39 @@ impl Feature {
             ]
             .concat(),
             witnesses: vec![Installed, ReadAnswered],
-            ..self.scope(2, description, vec![self.command(0, &[0]), self.command(1, &[0]), self.read(2)])
+            ..self.at_leader(2, description, 2)
         }
     }
 
     fn batch(&self) -> Scope {
         let description = "The store gets the commands of two clients in either order, also within one entry.";
-        let mut scope = self.scope(3, description, vec![self.command(0, &[0]), self.read(0)]);
-        scope.clients.push(ClientOf::Script(vec![self.command(1, &[0])]));
+        let mut scope = self.scope(3, description, vec![self.first(&[0])], 0);
+        scope.clients.push(ClientOf::Script(vec![self.second(0)]));
         Scope { options: Options { batch_max: 2, ..options() }, losses: Losses::HeartbeatsToThird, ..scope }
+    }
+
+    fn loss(&self) -> Scope {
+        let description = "A follower has lost all messages about one command of the store, and answers a read.";
+        let mut scope = self.at_leader(4, description, 1);
+        scope.prefix.push(Play::AdmitWithout(CLIENT, vec![1]));
+        Scope { losses: Losses::HeartbeatsToThird, ..scope }
+    }
+
+    /// The first command undoes the last one of the setup, so it shows if that is done again.
+    fn duplicate(&self) -> Scope {
+        let description = "A follower forwards a command of the store, and a copy arrives after the next command.";
+        let mut scope = self.scope(5, description, Vec::new(), 0);
+        let read = item(WantOf::Read(self.question.clone()), &[0]);
+        scope.clients = vec![ClientOf::Script([self.setup(0, 1), vec![self.first(&[0]), read]].concat())];
+        scope.prefix.pop();
+        Scope { losses: Losses::Third, ..scope }
+    }
+
+    fn reordering(&self) -> Scope {
+        let description = "A follower gets the messages about two commands of the store in any order, and a read.";
+        let mut scope = self.at_leader(6, description, 1);
+        scope.prefix.extend(vec![Play::AdmitUnheard(CLIENT, vec![1]); 2]);
+        Scope { losses: Losses::HeartbeatsToThird, ..scope }
     }
 }
 
@@ -164,8 +221,10 @@ pub fn scopes() -> Vec<Scope> {
     let description = "As the scope without \"-all-links\", where every message may arrive.";
     let larger = |name, scope| Scope { name, description, default: false, losses: Losses::None, ..scope };
     let of_feature = |it: &Feature| {
-        let larger = [larger(it.names[4], it.new_leader()), larger(it.names[5], it.restart())];
-        [it.new_leader(), it.restart(), it.snapshot(), it.batch()].into_iter().chain(larger)
+        let larger = [larger(it.names[7], it.new_leader()), larger(it.names[8], it.restart())];
+        [it.loss(), it.duplicate(), it.reordering(), it.new_leader(), it.restart(), it.snapshot(), it.batch()]
+            .into_iter()
+            .chain(larger)
     };
     features().iter().flat_map(of_feature).collect()
 }
