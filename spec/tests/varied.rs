@@ -1,35 +1,22 @@
-//! Generates `spec/tables/varied.md`: which scope varies each field and each constant of the store.
+//! Generates `spec/tables/varied.md`: which scope varies each field and each constant of the model.
+
+mod consensus;
+mod identity;
+mod store;
+mod values;
 
 use crate::ledger::{assert_generated, read, root};
-use paxos_model::mvcc::{
-    Caller, Command, ItemKey, Maintenance, Operation, Read, Relation, Request, Restore, SortOrder, SortTarget,
-    TableItem, Target, TokenChange, UserChange, Versions, WithLease,
-};
-use paxos_rules::scopes::standalone;
-use paxos_rules::store::standalone::fields::{self, Seen};
+use paxos_rules::scopes::{fields, standalone};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
+use std::path::Path;
+use values::{Layout, Seen};
 
 const PAGE: &str = "spec/tables/varied.md";
-/// The fields that need not vary fully, by a part of their paths, and why.
-const EXCUSED: &[(&str, &str)] = &[
-    (".checksum", "has 32 bits"),
-    ("Command.RaiseFloor", "refused at level 2; see `store-below-level-2`"),
-    ("Command.Write", "refused at level 2; see `store-below-level-2`"),
-    (".index", "has 32 bits; `store-capacity` reaches the largest revision, with 17"),
-    (".level", "is 2 or 3, and stays so in a scope"),
-    (".history_bytes", "**not covered**: more bits take 4 GiB of history"),
-    (".account.tokens", "a user has two at most"),
-];
-/// The constants whose value no scope needs to tell from the next lower one, and why.
-const FREE: [(&str, &str); 6] = [
-    ("DRAFT", "a name"),
-    ("NEWEST_LEVEL", "a name; `store-at-level-2` and `store-owners` tell the levels apart"),
-    ("LEVEL", "a name; each scope begins with the raise to it"),
-    ("NOBODY", "a marker"),
-    ("TABLE_FOLLOWS", "a marker; the stores of the releases fix it"),
-    ("VISIT_BYTES", "only decides where a batch of events ends"),
-];
+/// This scope only compares a run with itself, so it counts for nothing but the width of numbers.
+const ONLY_WIDTH: &str = "wide-numbers";
+/// The excuse of a field that names a node.
+const NODE: &str = "a node number, below 2^16; only `settings-operations` has large ones";
 
 /// The variants of an enum, which serde lists when it meets an unknown one.
 fn variants<T: DeserializeOwned>() -> Vec<String> {
@@ -39,77 +26,105 @@ fn variants<T: DeserializeOwned>() -> Vec<String> {
     all
 }
 
-#[test]
-fn every_field_of_requests_and_of_stored_items_is_varied() {
-    let mut all = BTreeMap::<String, Vec<(&str, Seen)>>::new();
-    for scope in standalone::all().into_iter().filter(|scope| scope.property == "store-as-specified") {
-        for (path, seen) in fields::record(|| assert_eq!((scope.explore)().broken, None)) {
-            all.entry(path).or_default().push((scope.name, seen));
-        }
-    }
-    let mut holes = Vec::new();
-    for (path, variants) in [
-        ("Command", variants::<Command>()),
-        ("Command.Call.caller", variants::<Caller>()),
-        ("Command.Maintain", variants::<Maintenance>()),
-        ("Request", variants::<Request>()),
-        ("Request.Restore", variants::<Restore>()),
-        ("Request.Users.change", variants::<UserChange>()),
-        ("Request.Users.change.Set.token", variants::<TokenChange>()),
-        ("Request.Write.lease", variants::<WithLease>()),
-        ("Request.Write.one_of", variants::<Versions>()),
-        ("Request.Write.none_of", variants::<Versions>()),
-        ("Read", variants::<Read>()),
-        ("Operation", variants::<Operation>()),
-        ("Range.sort_order", variants::<SortOrder>()),
-        ("Range.sort_target", variants::<SortTarget>()),
-        ("Txn.compares[].relation", variants::<Relation>()),
-        ("Txn.compares[].target", variants::<Target>()),
-        ("ItemKey", variants::<ItemKey>()),
-        ("TableItem", variants::<TableItem>()),
-    ] {
-        let missing = variants.iter().filter(|it| !all[path].iter().any(|(_, seen)| seen.variants.contains(*it)));
-        holes.extend(missing.map(|variant| format!("{path} is never {variant}\n")));
-    }
-    let mut table = String::from("\n| field | values | length or width | note |\n|---|---|---|---|\n");
-    for (path, scopes) in &all {
-        // The first scope that has `enough`, or else the one with the most. Searches come first.
-        let best = |enough: usize, of: fn(&Seen) -> Option<usize>| {
-            let counts = scopes.iter().rev().filter_map(|(name, seen)| Some((of(seen)?, *name)));
-            counts.max_by_key(|(count, _)| enough.min(*count)).map(|(count, name)| (count >= enough, count, name))
-        };
-        let (is_varied, values, scope) = best(2, |seen| Some(seen.values.len())).unwrap();
-        let length = best(3, |seen| seen.length).map(|it| (it, "elements"));
-        let extent = length.or(best(33, |seen| seen.bits.map(|bits| bits as usize)).map(|it| (it, "bits")));
-        let is_enough = is_varied && extent.is_none_or(|((is_enough, ..), _)| is_enough);
-        let extent = extent.map_or(String::new(), |((_, count, scope), unit)| format!("{count} {unit} in `{scope}`"));
-        let note = EXCUSED.iter().find(|(part, _)| !is_enough && path.contains(part)).map_or("", |it| it.1);
-        let row = format!("| `{path}` | {values} in `{scope}` | {extent} | {note} |\n");
-        holes.extend((!is_enough && note.is_empty()).then(|| row.clone()));
-        table += &row;
-    }
-    assert!(holes.is_empty(), "give these two values, three elements or more than 32 bits:\n{}", holes.concat());
-    assert_generated(PAGE, "fields", &table);
+/// Parts of the paths of fields, each with the reason for an exception.
+type Notes = &'static [(&'static str, &'static str)];
+
+/// What each field has been in each scope, by its path.
+struct Fields {
+    layout: &'static Layout,
+    all: BTreeMap<String, Vec<(&'static str, Seen)>>,
 }
 
-#[test]
-fn every_constant_of_the_store_has_a_mutant() {
-    let mutants = mutant_patch::table::read_all(&root(), paxos_spec::mutants::DIRECTORY).unwrap();
-    let mut rows = Vec::new();
-    for file in std::fs::read_dir(root().join("model/store/src")).unwrap() {
-        for line in read(file.unwrap().path().to_str().unwrap()).lines() {
-            let declared = line.split_once("const ").and_then(|(_, rest)| rest.split_once(": "));
-            // Numbers have no type parameters.
-            let Some((name, _)) = declared.filter(|(_, rest)| !rest.split('=').next().unwrap().contains('<')) else {
-                continue;
-            };
-            let wanted = name.to_lowercase().replace('_', "-") + "-less-one";
-            let scope = mutants.iter().find(|it| it.name == wanted).and_then(|it| it.scope.as_ref());
-            let free = FREE.iter().find(|it| it.0 == name).map(|(_, why)| format!("none: {why}"));
-            let told = scope.map(|scope| format!("`{scope}`")).or(free);
-            rows.push(format!("| `{name}` | {} |\n", told.unwrap_or_else(|| panic!("add the mutant {wanted}"))));
+impl Fields {
+    fn new(layout: &'static Layout) -> Fields {
+        Fields { layout, all: BTreeMap::new() }
+    }
+
+    /// Adds the values that `run` notes.
+    fn add(&mut self, scope: &'static str, run: impl FnOnce()) {
+        let mut noted = fields::record(run);
+        noted.retain(|(name, _)| self.layout.roots.contains(name));
+        if scope == ONLY_WIDTH {
+            // It notes thousands of values that are much alike. The first of each variant suffice.
+            let mut counts = BTreeMap::<_, usize>::new();
+            noted.retain(|(name, value)| {
+                let count =
+                    counts.entry((*name, value.as_object().and_then(|it| it.keys().next().cloned()))).or_default();
+                *count += 1;
+                *count <= 600
+            });
+        }
+        for (path, mut seen) in values::fields(self.layout, &noted) {
+            if scope == ONLY_WIDTH {
+                seen = Seen { bits: seen.bits, ..Seen::default() };
+            }
+            self.all.entry(path).or_default().push((scope, seen));
         }
     }
+
+    fn add_standalone(&mut self, name: &'static str) {
+        self.add(name, || assert_eq!((standalone::find(name).unwrap().explore)().broken, None));
+    }
+
+    /// Fails unless all variants of the `enums` occur, every field varies, and the page says so.
+    /// The fields that cannot be long or wide are `bounded`, and those that need not even vary are
+    /// `excused`.
+    fn assert_varied(&self, section: &str, enums: &[(&str, Vec<String>)], bounded: Notes, excused: Notes) {
+        let mut holes = Vec::new();
+        for (path, variants) in enums {
+            let occurs = |variant: &&String| self.all[*path].iter().any(|(_, seen)| seen.variants.contains(*variant));
+            holes.extend(variants.iter().filter(|it| !occurs(it)).map(|it| format!("{path} is never {it}\n")));
+        }
+        let mut table = String::from("\n| field | values | length or width | note |\n|---|---|---|---|\n");
+        for (path, scopes) in &self.all {
+            // The first scope that has `enough`, or else the one with the most. Searches come first.
+            let best = |enough: usize, of: fn(&Seen) -> Option<usize>| {
+                let counts = scopes.iter().rev().filter_map(|(name, seen)| Some((of(seen)?, *name)));
+                counts.max_by_key(|(count, _)| enough.min(*count)).map(|(count, name)| (count >= enough, count, name))
+            };
+            let (is_varied, values, scope) = best(2, |seen| Some(seen.values.len())).unwrap();
+            let length = best(3, |seen| seen.length).map(|it| (it, "elements"));
+            let extent = length.or(best(33, |seen| seen.bits).map(|it| (it, "bits")));
+            let is_enough = is_varied && extent.is_none_or(|((is_enough, ..), _)| is_enough);
+            let extent =
+                extent.map_or(String::new(), |((_, count, scope), unit)| format!("{count} {unit} in `{scope}`"));
+            let note = bounded.iter().filter(|_| is_varied).chain(excused).find(|(part, _)| path.contains(part));
+            let note = note.filter(|_| !is_enough).map_or("", |it| it.1);
+            let row = format!("| `{path}` | {values} in `{scope}` | {extent} | {note} |\n");
+            holes.extend((!is_enough && note.is_empty()).then(|| row.clone()));
+            table += &row;
+        }
+        assert!(holes.is_empty(), "give these two values, three elements or more than 32 bits:\n{}", holes.concat());
+        assert_generated(PAGE, section, &table);
+    }
+}
+
+/// Fails unless each numeric constant below `directory` has a mutant, and the page names its scope.
+/// The `free` ones need none: their names, and why.
+fn assert_constants(section: &str, directory: &str, free: &[(&str, &str)]) {
+    let mut mutants = mutant_patch::table::read_all(&root(), paxos_spec::mutants::DIRECTORY).unwrap();
+    mutants.retain(|mutant| mutant.edits.iter().all(|edit| edit.file.starts_with(directory)));
+    let row = |name: String| {
+        let bug = format!("`{name}` is one less");
+        let scope = mutants.iter().find(|it| it.bug == bug).and_then(|it| it.scope.as_ref());
+        let why = free.iter().find(|it| it.0 == name).map(|(_, why)| format!("none: {why}"));
+        let told = scope.map(|scope| format!("`{scope}`")).or(why);
+        format!("| `{name}` | {} |\n", told.unwrap_or_else(|| panic!("add a mutant whose bug is: {bug}")))
+    };
+    let mut rows = Vec::from_iter(constants(&root().join(directory)).into_iter().map(row));
     rows.sort();
-    assert_generated(PAGE, "constants", &format!("\n| constant | scope |\n|---|---|\n{}", rows.concat()));
+    assert_generated(PAGE, section, &format!("\n| constant | scope |\n|---|---|\n{}", rows.concat()));
+}
+
+/// The names of the numeric constants in a file or a directory, outside of tests.
+fn constants(path: &Path) -> Vec<String> {
+    if path.is_dir() {
+        return path.read_dir().unwrap().flat_map(|file| constants(&file.unwrap().path())).collect();
+    }
+    let number = |line: &str| {
+        let (name, rest) = line.split_once("const ")?.1.split_once(": ")?;
+        let kind = rest.split_once(" =")?.0;
+        (kind != "bool" && kind.chars().all(char::is_alphanumeric)).then(|| name.into())
+    };
+    read(path.to_str().unwrap()).lines().take_while(|line| *line != "mod tests {").filter_map(number).collect()
 }

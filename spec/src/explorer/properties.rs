@@ -96,6 +96,7 @@ pub(crate) fn meaning(name: &str) -> Option<&'static str> {
         "steps-as-specified" => "In each listed case, a node takes exactly the step that the case describes.",
         "machine-as-specified" => "The key-value store does what a naive one does, for each command in each state.",
         "store-as-specified" => "The store with revisions replies, reads and watches as a naive one does.",
+        "same-when-wide" => "A node acts on numbers of 61 bits as it does on small ones.",
         "same-as-released" => "Below feature level 2, the store is the released one to the byte.",
         "differing-state-stops" => "Exactly those nodes stop whose state differs from that of a majority.",
         "machine-laws" => "The state machine is deterministic, and its snapshots and sizes are right.",

@@ -8,6 +8,7 @@
 
 mod ranges;
 
+use super::fields;
 use super::standalone::scope::{Alone, Found, time_is_up};
 use crate::display;
 use crate::properties::audit::Audit;
@@ -184,6 +185,7 @@ fn explore() -> Found {
                     lost.has_lost = true;
                     lost.path.push(format!("{told} is lost"));
                     next.path.push(format!("{told} arrives"));
+                    fields::note("Message", || &msg);
                     next.take(&replica, dst.into(), Input::Deliver { src, msg }, compares);
                     found.generated += 2;
                     pending.extend([lost, next]);

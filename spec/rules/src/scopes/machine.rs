@@ -5,11 +5,12 @@
 //! Checks with replicas can afford only a few commands, because each command multiplies their
 //! states. This check can afford many:
 //!
-//! - writes of up to two puts, atomic or not;
+//! - writes of up to two puts, and one of three, atomic or not;
 //! - puts without a version, with a small version, and with a version around the upper limits;
 //! - deletes, and garbage collection of the tombstones that they leave;
 //! - raising the floor, which is the version reported for absent keys.
 
+use super::fields;
 use super::standalone::scope::{Alone, Found, time_is_up};
 use crate::display::{self, Words, listed};
 use crate::properties::sequential::{Op, Ret, Store};
@@ -23,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 pub const SCOPE: Alone = Alone {
     name: "key-value-machine",
     description: "The state machine does what a naive store does, for every command in every state.",
-    bounds: "no replicas; 2 keys, versions up to 3 and the two highest, commands of one and two puts, collection",
+    bounds: "no replicas; 2 keys, versions up to 3 and the two highest, commands of up to three puts, collection",
     default: true,
     property: "machine-as-specified",
     explore,
@@ -55,11 +56,15 @@ pub fn commands() -> Vec<Command> {
     let mut all: Vec<Command> = puts.iter().map(|put| write(&[put], false)).collect();
     for atomic in [false, true] {
         all.push(write(&[], atomic));
+        // Only the middle put names a version, so only it can conflict.
+        let three = [("a", None), ("ab", Some(2)), ("a", None)];
+        let puts = three.map(|(key, ver)| Put { key: key.into(), val: "x".into(), ver }).into();
+        all.push(Command::Write { puts, atomic });
         for first in &low {
             all.extend(low.iter().map(|second| write(&[first, second], atomic)));
         }
     }
-    all.extend([0, 1, 2].map(|keep| Command::Collect { keep }));
+    all.extend([0, 1, 2, 1 << 32].map(|keep| Command::Collect { keep }));
     all.extend([1, 3, FLOOR_MAX + 1].map(|to| Command::RaiseFloor { to }));
     all
 }
@@ -88,12 +93,14 @@ pub fn carry_out(machine: &mut Kv, store: &mut Store, command: &Command) -> Opti
 }
 
 fn replies_otherwise(machine: &mut Kv, store: &mut Store, command: &Command) -> Option<String> {
+    fields::note("Command", || command);
     let (reply, wanted) = (Ret::Reply(machine.apply(command)), store.invoke(&Op::Command(command.clone())));
     (reply != wanted).then(|| format!("the machine replies `{}` instead of `{}`", reply.in_words(), wanted.in_words()))
 }
 
 fn answers_otherwise(machine: &Kv, store: &mut Store) -> Option<String> {
     queries().into_iter().find_map(|query| {
+        fields::note("Query", || &query);
         let (answer, wanted) = (Ret::Answer(machine.query(&query)), store.invoke(&Op::Query(query.clone())));
         (answer != wanted).then(|| {
             let (query, answer, wanted) = (display::query(&query), answer.in_words(), wanted.in_words());
@@ -109,6 +116,7 @@ fn falls_apart(machine: &Kv) -> Option<String> {
     let items: Vec<_> = machine.items(None).collect();
     let mut whole = Kv::default();
     for (index, (place, item)) in items.iter().enumerate() {
+        fields::note("Item", || (place, item));
         if !machine.items(Some(place)).eq(items[index + 1..].iter().cloned()) {
             return Some(format!("a snapshot that resumes after {} has the wrong items", Kv::place(place)));
         }

@@ -17,6 +17,8 @@ pub mod combinations;
 pub mod comparisons;
 pub mod display;
 pub mod explanation;
+#[doc(hidden)]
+pub mod fields;
 pub mod identity;
 mod identity_cases;
 pub mod laws;
@@ -32,6 +34,7 @@ pub mod run;
 pub mod shortest;
 pub mod standalone;
 pub mod story;
+mod widths;
 pub mod witness;
 
 #[allow(deprecated, reason = "programs of the first release use them")]

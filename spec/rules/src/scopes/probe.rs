@@ -1,6 +1,7 @@
 //! Drives one replica by hand, for scopes that list their situations and compare what the replica
 //! does in each with what it should do.
 
+use super::fields;
 use super::standalone::scope::{Found, time_is_up};
 use crate::display;
 use crate::engine::panic_text;
@@ -116,10 +117,14 @@ impl<'a> Probe<'a> {
                 Output::Send(dst, message) => sends.push((dst.into(), message)),
                 Output::SetTimer(Timer::Flush, _) => self.will_flush = true,
                 Output::CancelTimer(Timer::Flush) => self.will_flush = false,
-                Output::Save(stored) => self.saved = Some(stored.decided),
+                Output::Save(stored) => {
+                    fields::note("Durable", || &stored);
+                    self.saved = Some(stored.decided);
+                }
                 Output::SetTimer(..) | Output::CancelTimer(_) | Output::ChooseRandom(..) => {}
             }
         }
+        sends.iter().for_each(|(_, sent)| fields::note("Message", || sent));
         sends
     }
 
@@ -133,6 +138,7 @@ impl<'a> Probe<'a> {
     }
 
     pub(super) fn deliver(&mut self, src: usize, msg: Msg) -> Sends {
+        fields::note("Message", || &msg);
         self.take(Input::Deliver { src: src.into(), msg })
     }
 

@@ -5,7 +5,7 @@ pub mod scope;
 
 pub use scope::{Alone, Found};
 
-use super::{anywhere, comparisons, identity_cases, machine, membership, replica_cases};
+use super::{anywhere, comparisons, identity_cases, machine, membership, replica_cases, widths};
 
 /// The scopes of this kind that release 0.2.0 has. [`all`] lists every one.
 pub const ALL: [Alone; 7] = [
@@ -20,7 +20,7 @@ pub const ALL: [Alone; 7] = [
 
 /// All scopes of this kind.
 pub fn all() -> Vec<Alone> {
-    let cases = [replica_cases::SCOPE, identity_cases::SCOPE];
+    let cases = [replica_cases::SCOPE, identity_cases::SCOPE, widths::SCOPE];
     ALL.into_iter()
         .chain(membership::SCOPES)
         .chain(cases)

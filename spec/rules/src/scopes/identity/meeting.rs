@@ -6,6 +6,7 @@ use super::seen::Event;
 use super::world::{ActOf, Host, World};
 use crate::properties::audit::{Audit, Tagged};
 use crate::properties::participants::{Msg, Stored};
+use crate::scopes::fields;
 use paxos_model::identity::{Contact, Greeting, Participation, Record, Refusal, Standing, StoreNumber};
 use paxos_model::kv::{Command, Put, Query};
 use paxos_model::replica::ballot::{Ballot, Slot};
@@ -189,6 +190,8 @@ impl<'a> Meeting<'a> {
             None => identity.meet(greeting, contact, &view),
             Some(verdict) => identity.answered((greeting, verdict), contact, &view),
         };
+        fields::note("Handshake", || (greeting.node, greeting.store, greeting.cluster, &greeting.testimony));
+        fields::note("Record", || identity.record());
         match own {
             Ok(()) => {
                 self.admitted.insert((host, peer));

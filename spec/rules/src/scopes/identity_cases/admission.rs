@@ -1,6 +1,7 @@
 //! With which peers a node talks, and which stores it pins.
 
 use super::{COMPLETE, OTHER, OWN, PEER, SINCE, Tables, pin, runs};
+use crate::scopes::fields;
 use paxos_model::identity::Holder::{Admitted, Expected, Forced, Met, Registered};
 use paxos_model::identity::Refusal::{
     BelowFloor, Copy, Displaced, Excluded, NotAdmittedYet, OtherCluster, OtherStore, PeerExcluded, Removed, Stranger,
@@ -13,7 +14,11 @@ pub(super) fn cases(tables: &Tables<'_>) {
 }
 
 fn verdicts(tables: &Tables<'_>) {
-    let t = tables.ask("the verdict", |c| c.identity().admit(&c.greeting(), c.contact, &c.view));
+    let t = tables.ask("the verdict", |c| {
+        let verdict = c.identity().admit(&c.greeting(), c.contact, &c.view);
+        fields::note("Verdict", || verdict.err());
+        verdict
+    });
     t.is("a member", Ok(()));
     t.case("the node's own number", |c| c.peer.node = 0.into(), Err(Stranger));
     t.case("a number that the log has not given out", |c| c.peer.node = 3.into(), Ok(()));

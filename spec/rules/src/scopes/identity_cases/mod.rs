@@ -11,6 +11,7 @@ mod fencing;
 mod replacement;
 mod starting;
 
+use super::fields;
 use super::probe::{Broken, Tally, applied, configuration, naming};
 use super::standalone::Alone;
 use paxos_model::identity::{
@@ -201,6 +202,9 @@ impl<T: PartialEq + Debug> Table<'_, T> {
     fn is(&self, situation: &str, should: T) {
         self.tables.tally.situation();
         self.tables.tally.step(1);
+        let Case { record, peer, told, .. } = &self.base;
+        fields::note("Record", || record);
+        fields::note("Handshake", || (peer.node, peer.store, peer.cluster, told));
         let (is, line) = ((self.answer)(&self.base), Location::caller());
         if is != should {
             let why = format!("{}: {is:?}, but it should be {should:?}", self.question);

@@ -2,6 +2,7 @@
 
 use super::{Case, OTHER, OWN, Tables};
 use crate::properties::audit::Audit;
+use crate::scopes::fields;
 use paxos_model::identity::Origin::{Existing, Implicit};
 use paxos_model::identity::{ABANDONED_MAX, Abandoned, Addresses, Calling, Opened};
 use paxos_model::replica::durable::Durable;
@@ -38,6 +39,7 @@ fn started(case: &Case, files: &[&str]) -> (Calling, bool) {
         Calling::start((0, file), (&mut last, &mut abandoned), (case.view.history, case.view.settings.as_deref()))
     };
     let mut starts: Vec<_> = files.iter().map(start).collect();
+    fields::note("Abandoned", || &abandoned);
     starts.pop().unwrap_or_default()
 }
 

@@ -9,6 +9,7 @@ use crate::display;
 use crate::properties::audit::{Audit, Tagged};
 use crate::properties::logged_settings::LoggedSettings;
 use crate::properties::sessions::{self, Twin};
+use crate::scopes::fields;
 use crate::scopes::probe::{Broken, Tally, configuration, naming, openings, operation, started, subsets};
 use crate::scopes::standalone::Alone;
 use paxos_model::replica::ballot::Slot;
@@ -82,8 +83,13 @@ fn changes() -> Vec<Act<Tagged>> {
 }
 
 fn register(based_on: Slot, node: usize, [rpc, http, store]: [usize; 3]) -> Act<Tagged> {
+    let promotion = match rpc {
+        1 => Promotion::Replaces((node + 1).into()),
+        3 => Promotion::Votes,
+        _ => Promotion::Never,
+    };
     let [rpc, http, store] = [rpc, http, store].map(|length| "x".repeat(length).into());
-    let registration = Registration { rpc, http, store, promotion: Promotion::Replaces((node + 1).into()) };
+    let registration = Registration { rpc, http, store, promotion };
     Act::Register { based_on, node: node.into(), registration: registration.into() }
 }
 
@@ -163,6 +169,7 @@ impl Search<'_> {
     fn try_act(&mut self, before: &Pair, act: Act<Tagged>, depth: Option<usize>) -> Result<(), Broken> {
         let (slot, mut pair) = (before.executor.applied, before.clone());
         self.path.push((slot, act.clone()));
+        fields::note("Act", || &act);
         let allowed = LoggedSettings::after(before.reference.settings.as_ref(), slot, &act).is_some();
         let verdict = self.apply(&mut pair, &Entry::Batch([operation(slot, act)].into()));
         if let Some(why) = sessions::differ(&mut pair.reference, &pair.executor) {
@@ -171,6 +178,12 @@ impl Search<'_> {
         if verdict != Some(Verdict::Done(Done::Set { allowed, settings: pair.executor.settings.clone() })) {
             let outcome = if allowed { "accepted" } else { "refused" };
             return Err(self.broken(&pair, &format!("does not answer that the act was {outcome}, with its settings")));
+        }
+        fields::note("Registrations", || {
+            pair.executor.settings.as_ref().map(|it| &it.registered[..]).unwrap_or_default()
+        });
+        if depth.is_some() {
+            fields::note("Done", || Done::<()>::Set { allowed, settings: pair.executor.settings.clone() });
         }
         if let Some(depth) = depth.filter(|_| allowed) {
             self.visit(pair, depth)?;

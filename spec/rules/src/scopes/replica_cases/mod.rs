@@ -7,10 +7,13 @@
 mod elections;
 mod leading;
 mod levels;
+mod limits;
 mod members;
+mod request_fields;
 mod requests;
 mod sizes;
 mod stores;
+mod threes;
 mod transfers;
 
 use super::probe::{Broken, Probe, Sends, Tally, applied, configuration, naming, receivers};
@@ -116,6 +119,9 @@ fn explore(tally: &Tally) -> Result<(), Broken> {
     let settings = Settings { window: 2, horizon: HORIZON, ..Settings::of_file(&file, &options) };
     let joining = Replica::new(Configuration::of_voters(0), options.clone());
     let cluster = Cluster { tally, listed: Replica::new(file, options), joining, settings };
+    limits::cases(&cluster)?;
+    request_fields::cases(&cluster)?;
+    threes::cases(&cluster)?;
     members::cases(&cluster)?;
     stores::cases(&cluster)?;
     levels::cases(&cluster)?;

@@ -103,10 +103,12 @@ fn ranges(cluster: &Cluster<'_>) -> Result<(), Broken> {
     };
     let sizes: Vec<usize> =
         holding(1).pieces(None).map(|(key, item)| Executor::<Audit>::piece_bytes(&key, &item)).collect();
-    for (items, ends_early) in [(sizes.len() - 1, true), (sizes.len(), false)] {
-        let length = (64 << 10) + 1 - sizes[..items].iter().sum::<usize>();
+    for (items, missing, ends_early) in
+        [(sizes.len() - 1, 0, true), (sizes.len() - 1, 1, false), (sizes.len(), 0, false)]
+    {
+        let length = (64 << 10) + 1 - missing - sizes[..items].iter().sum::<usize>();
         let mut leader =
-            elected(cluster.start(0, holding(length), "a snapshot has 64 KiB, with or without its last item"));
+            elected(cluster.start(0, holding(length), "a snapshot has about 64 KiB, with or without its last item"));
         leader.fire(Timer::Resend);
         let is_early = leader.state.comparison.as_ref().map(|comparison| comparison.up_to.is_some());
         leader.expect("whether the first range ends before the snapshot does", is_early, Some(ends_early))?;

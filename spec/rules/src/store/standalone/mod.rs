@@ -30,7 +30,6 @@ mod bulk;
 mod capacity;
 mod cases;
 mod catalogue;
-pub mod fields;
 mod locks;
 mod owners;
 mod pair;

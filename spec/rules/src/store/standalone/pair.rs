@@ -1,7 +1,8 @@
 //! Compares the machine with the reference store.
 
 use super::reference::{Reference, adds_data, has, sizes, weight};
-use super::{Check, brief, fields, snapshot};
+use super::{Check, brief, snapshot};
+use crate::scopes::fields;
 use paxos_model::kv::Kv;
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{

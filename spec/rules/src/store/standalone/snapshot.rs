@@ -1,6 +1,7 @@
 //! Checks that a store survives snapshots and that its values survive messages.
 
-use super::{Check, brief, fields};
+use super::{Check, brief};
+use crate::scopes::fields;
 use paxos_model::machine::{StateMachine, Value};
 use paxos_model::mvcc::{Caller, Item, ItemKey, KeyRange, Maintenance, Mvcc, Record};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,0 +1,111 @@
+//! Seeded records, views and handshakes, with every rule of identity that reads a number.
+
+use super::{Draw, compare};
+use crate::properties::audit::Tagged;
+use crate::scopes::fields;
+use crate::scopes::probe::{Broken, Tally, configuration};
+use paxos_model::identity::{
+    Contact, Fence, Greeting, History, Holder, Identity, Origin, Pin, Record, Refusal, Runs, Step, StoreNumber, View,
+};
+use paxos_model::replica::registration::Registration;
+use paxos_model::replica::settings::Settings;
+use paxos_model::replica::{Options, Timer};
+use serde_json::json;
+use std::fmt::Debug;
+use std::hash::Hash;
+
+const HANDSHAKES: u64 = 4000;
+/// Two disks for each of the nodes 0 and 1.
+const DISKS: [[StoreNumber; 2]; 2] = [[1 << 100, 2 << 100], [3 << 100, 4 << 100]];
+
+pub(super) fn handshakes(tally: &Tally) -> Result<(), Broken> {
+    for run in 0..HANDSHAKES {
+        tally.situation();
+        tally.step(1);
+        let results = Draw::both(run).map(|mut draw| draw.handshake());
+        compare(&results).map_err(|why| (vec![format!("node 1 answers node 0 in handshake {run}")], why))?;
+    }
+    Ok(())
+}
+
+impl Draw {
+    /// Node 0 gets an answer of node 1, reads its log, and takes a step towards a replacement.
+    /// Returns its record before, and all that it decides.
+    fn handshake(&mut self) -> impl Hash + Debug + use<> {
+        let [(mut own, view), (peer, view_of_peer)] = [0, 1].map(|node| (self.identity(node), self.view()));
+        let (contact, before) = (Contact::new(self.one_in(2), false), own.record().clone());
+        let Greeting { node, store, cluster, testimony, .. } = peer.greet(0.into(), contact, &view_of_peer);
+        fields::note("Record", || &before);
+        fields::note("Handshake", || (node, store, cluster, &testimony));
+        let greeting = Greeting::new(node, store, cluster, testimony.filter(|_| !self.one_in(8)));
+        let verdict = own.answered((&greeting, self.pick(&[Ok(()), Ok(()), Err(Refusal::Copy)])), contact, &view);
+        let answered = own.record().clone();
+        own.observe(&view);
+        let step = own.replace::<Tagged>(node, store, self.near(), &view);
+        let act = if let Step::Submit(act) = &step { Some(act.clone()) } else { None };
+        let may_lead = own.participation(&view).takes_timer(&Timer::Election, view.applied);
+        let duties = [own.owes_vote(&view), own.owes_save(node, &view), own.may_register(&view)];
+        let is_whole = own.record().is_whole(view.stored);
+        (before, greeting, verdict, answered, std::mem::discriminant(&step), act, may_lead, duties, is_whole, own)
+    }
+
+    fn near(&mut self) -> u64 {
+        self.middle - 2 + self.below(4)
+    }
+
+    /// A number for which 0 means none.
+    fn near_or_none(&mut self) -> u64 {
+        if self.one_in(2) { 0 } else { self.near() }
+    }
+
+    fn holder(&mut self, node: usize) -> Holder {
+        let (disk, slot) = (self.pick(&DISKS[node]), self.near());
+        let registered = Holder::Registered(disk, slot);
+        let forced = Holder::Forced(disk, Some(1));
+        self.pick(&[
+            Holder::Met(disk),
+            registered,
+            registered,
+            Holder::Admitted(disk),
+            forced,
+            Holder::Expected,
+            Holder::Any,
+        ])
+    }
+
+    /// The counts lie close together, or about as far apart as a disk remembers.
+    fn runs(&mut self) -> Runs {
+        let count = self.near() - self.pick(&[0, 16]);
+        let runs = json!({"count": count, "recent": [self.pick(&[1, 1, 1, 2])]});
+        serde_json::from_value(runs).expect("these are the stored fields")
+    }
+
+    fn identity(&mut self, node: usize) -> Identity {
+        let (peer, origin) = (1 - node, self.pick(&[Origin::Implicit, Origin::Implicit, Origin::Existing]));
+        let mut record = Record::new(DISKS[node][0], origin, self.one_in(2), self.near());
+        record.cluster = self.pick(&[None, Some(self.middle), Some(self.middle), Some(self.middle - 1)]);
+        (record.registered, record.floor, record.runs) = (self.near_or_none(), self.near_or_none(), self.runs());
+        record.is_replacement = self.one_in(3);
+        let fence = Fence::OtherStore { witness: peer.into(), holder: Some(self.holder(node)) };
+        record.fence = self.one_in(6).then_some(fence);
+        let mut pin = Pin::new(self.holder(peer));
+        (pin.floor, pin.created, pin.runs) = (self.near_or_none(), self.near(), self.runs());
+        pin.lost = self.one_in(3).then(|| self.holder(peer));
+        record.pins.insert(peer.into(), pin);
+        Identity::start(node.into(), record, self.one_in(2).then_some(1))
+    }
+
+    fn view(&mut self) -> View {
+        let mut view = View::default();
+        (view.file, view.applied, view.stored, view.has_stored_vote) = (3, self.near(), self.near(), self.one_in(2));
+        view.history = self.pick(&[History::Blank, History::AtLevel0, History::InCluster, History::InCluster]);
+        let file = Settings::of_file(&configuration(&[0, 1, 2], &[]), &Options::default());
+        let registered = Vec::from_iter([0, 1].map(|node: usize| {
+            let store = format!("{:032x}", self.pick(&DISKS[node])).into();
+            (node.into(), Registration { store, ..Registration::default() })
+        }));
+        let settings = Settings { cluster_id: self.middle, since: self.near(), registered, ..file };
+        view.settings = (view.history == History::InCluster).then(|| settings.into());
+        view
+    }
+}

@@ -1,0 +1,209 @@
+//! Seeded runs of three voters and a learner, with every kind of request and message.
+
+use super::{Draw, WIDE, compare};
+use crate::display;
+use crate::properties::audit::{Audit, Tagged};
+use crate::properties::participants::{Msg, Stored};
+use crate::properties::specified::Specified;
+use crate::scopes::fields;
+use crate::scopes::probe::{Broken, Tally, configuration, naming};
+use paxos_model::kv::Kv;
+use paxos_model::replica::ballot::Ballot;
+use paxos_model::replica::client_requests::NodeSession;
+use paxos_model::replica::durable::Durable;
+use paxos_model::replica::executor::Executor;
+use paxos_model::replica::message::{Act, Message, OperationId, Request};
+use paxos_model::replica::settings::{Change, Settings};
+use paxos_model::replica::{Options, Replica, Role, State, Timer};
+use paxos_model::trace::{Input, step};
+use stateright::actor::{Command as Output, Id};
+use std::collections::BTreeSet;
+
+const RUNS: u64 = 24;
+const STEPS: usize = 1000;
+const NODES: usize = 4;
+const CLIENT: usize = 9;
+
+pub(super) fn runs(tally: &Tally) -> Result<(), Broken> {
+    for run in 0..RUNS {
+        tally.situation();
+        let mut sides = Draw::both(run).map(Cluster::new);
+        let mut path = Vec::new();
+        while path.len() < STEPS {
+            let [narrow, wide] = &mut sides;
+            let inputs = [narrow.next_input(), wide.next_input()];
+            path.push(inputs[1].clone());
+            tally.step(path.len());
+            let [first, second] = inputs;
+            compare(&[narrow.take(first), wide.take(second)])
+                .map_err(|why| (path.iter().map(tell).collect(), format!("in run {run}, {why}")))?;
+        }
+    }
+    Ok(())
+}
+
+fn tell((node, input): &(usize, Input<Msg, Timer>)) -> String {
+    match input {
+        Input::Start => format!("node {node} restarts"),
+        Input::Timeout(timer) => format!("the {} timer of node {node} runs out", display::timer(timer)),
+        Input::Deliver { src, msg } => {
+            format!("{} from {} arrives at node {node}", display::message::<Audit>(msg), display::node(*src))
+        }
+    }
+}
+
+#[derive(Debug, Hash)]
+struct Node {
+    state: State<Audit>,
+    stored: Option<Stored>,
+    timers: BTreeSet<Timer>,
+}
+
+struct Cluster {
+    draw: Draw,
+    replica: Replica<Audit>,
+    /// The settings of level 1.
+    settings: Settings,
+    nodes: Vec<Node>,
+    network: Vec<(Id, usize, Msg)>,
+    /// The node whose messages are lost; none if it is [`NODES`].
+    cut: usize,
+}
+
+impl Cluster {
+    /// All nodes start from one snapshot, with each counter a little below the middle.
+    fn new(mut draw: Draw) -> Cluster {
+        let (pre_vote, pipeline) = (draw.one_in(2), draw.pick(&[1, 3]));
+        let small = Options { window: 3, horizon: 3, batch_max: 3, bytes_max: 300, ..Options::default() };
+        let options = Options { pre_vote, pipeline, snapshot_every: 4, tail: 2, ..small };
+        let (file, slot) = (configuration(&[0, 1, 2], &[3]), draw.middle - 1 - draw.below(6));
+        let settings = Settings { since: slot, cluster_id: slot, horizon: 3, ..Settings::of_file(&file, &options) };
+        let in_log = (!draw.one_in(4)).then(|| settings.clone().into());
+        let durable = Durable {
+            promised: Ballot { round: draw.middle - 1 - draw.below(3), node: 0.into() },
+            promised_at: slot,
+            decided: slot,
+            incarnation: draw.middle - 2,
+            snapshot: Executor { applied: slot, settings: in_log, ..Executor::default() },
+            ..Durable::default()
+        };
+        let (replica, stored) = (Replica::new(file, options), Some(durable.into()));
+        let node = |node: usize| {
+            let state = step(&replica, node.into(), None, &stored, &Input::Start).state.expect("a start gives a state");
+            Node { state, stored: stored.clone(), timers: [Timer::Election, Timer::Resend].into() }
+        };
+        let nodes = (0..NODES).map(node).collect();
+        Cluster { draw, replica, settings, nodes, network: Vec::new(), cut: NODES }
+    }
+
+    /// The more messages are in flight, the likelier one of them is next.
+    fn next_input(&mut self) -> (usize, Input<Msg, Timer>) {
+        loop {
+            let in_flight = self.network.len() as u64;
+            if self.draw.below(in_flight + 2) < in_flight {
+                let index = self.draw.below(in_flight.min(4)) as usize;
+                let is_repeated = self.draw.one_in(20);
+                let (src, dst, msg) =
+                    if is_repeated { self.network[index].clone() } else { self.network.remove(index) };
+                if ![src.into(), dst].contains(&self.cut) && !self.draw.one_in(20) {
+                    return (dst, Input::Deliver { src, msg });
+                }
+                continue;
+            }
+            let node = self.draw.below(NODES as u64) as usize;
+            let leads = |node: usize| matches!(self.nodes[node].state.role, Role::Leading(_));
+            let has_leader = (0..NODES).any(|node| node != self.cut && leads(node));
+            let timers = &self.nodes[node].timers;
+            let from_client = |msg| Input::Deliver { src: CLIENT.into(), msg };
+            let input = match self.draw.below(100) {
+                0..70 if timers.contains(&Timer::Flush) => Input::Timeout(Timer::Flush),
+                0..20 if !has_leader => Input::Timeout(Timer::Election),
+                20..55 => from_client(self.request(node)),
+                55..88 => Input::Timeout(Timer::Resend),
+                88..92 => Input::Timeout(timers.last().cloned().unwrap_or(Timer::Resend)),
+                92 => Input::Timeout(Timer::Election),
+                93..95 => from_client(Message::HandOver { to: None }),
+                95 => Input::Start,
+                96.. => {
+                    self.cut = self.draw.pick(&[node, NODES]);
+                    continue;
+                }
+                _ => continue,
+            };
+            return (node, input);
+        }
+    }
+
+    fn request(&mut self, node: usize) -> Msg {
+        let (draw, executor) = (&mut self.draw, &self.nodes[node].state.executor);
+        let of_clients = Vec::from_iter(executor.sessions.iter().filter(|(_, session)| session.owner.is_none()));
+        let session = (!of_clients.is_empty()).then(|| draw.pick(&of_clients)).map(|(id, session)| {
+            let acknowledged_below = session.acknowledged_below.max(draw.middle - 2) + draw.below(2);
+            (OperationId { session: *id, sequence: acknowledged_below + draw.below(3) }, acknowledged_below)
+        });
+        let based_on = executor.settings.as_ref().map_or(0, |settings| settings.since);
+        let act = match (draw.below(16), session) {
+            (0..3, _) if executor.settings.is_none() => Act::RaiseLevel(self.settings.clone().into()),
+            (0, _) => Act::ChangeSettings(vec![Change::Window(1 + draw.below(3))]),
+            (1, _) => Act::Register { based_on, node: node.into(), registration: Default::default() },
+            (2, _) => naming(based_on, &draw.pick(&[configuration(&[0, 1, 3], &[2]), configuration(&[0, 1, 2], &[3])])),
+            (3, _) => Act::ExpireUnused(executor.applied - draw.below(4)),
+            (4, Some((id, _))) => Act::ExpireSession(id.session),
+            (4..8, _) => Act::OpenSession,
+            _ => Act::Apply(Tagged { tag: 1, command: Kv::sample(0) }),
+        };
+        let request = match draw.below(6) {
+            0 => Request::Read(Kv::question(0)),
+            1 => Request::LocalRead(Kv::question(0)),
+            kind => Request::Write { session: session.filter(|_| kind > 3), act },
+        };
+        Message::Request { number: draw.middle - 1 + draw.below(2), timeout_ms: 1000, request }
+    }
+
+    /// Returns the node after the step, and what it has sent.
+    fn take(&mut self, (index, input): (usize, Input<Msg, Timer>)) -> (&Node, Vec<(Id, Msg)>) {
+        let (node, mut sends) = (&mut self.nodes[index], Vec::new());
+        skip_ahead(&mut node.state, self.draw.middle - 2);
+        match &input {
+            Input::Start => node.timers.clear(),
+            Input::Timeout(timer) => _ = node.timers.remove(timer),
+            Input::Deliver { .. } => {}
+        }
+        let taken = step(&self.replica, index.into(), Some(&node.state), &node.stored, &input);
+        if let Some(state) = taken.state {
+            node.state = state;
+        }
+        for output in taken.outputs {
+            match output {
+                Output::Send(dst, message) => sends.push((dst, message)),
+                Output::SetTimer(timer, _) => _ = node.timers.insert(timer),
+                Output::CancelTimer(timer) => _ = node.timers.remove(&timer),
+                Output::Save(stored) => node.stored = Some(stored),
+                Output::ChooseRandom(..) => {}
+            }
+        }
+        // The saved states are many, and much alike.
+        if self.draw.middle == WIDE && (node.state.durable.arriving.is_some() || matches!(input, Input::Start)) {
+            fields::note("Durable", || &node.stored);
+        }
+        if self.draw.middle == WIDE {
+            let delivered = if let Input::Deliver { msg, .. } = &input { Some(msg) } else { None };
+            sends.iter().map(|(_, sent)| sent).chain(delivered).for_each(|it| fields::note("Message", || it));
+        }
+        let to_nodes = sends.iter().filter(|(dst, _)| usize::from(*dst) < NODES);
+        self.network.extend(to_nodes.map(|(dst, message)| (index.into(), (*dst).into(), message.clone())));
+        (node, sends)
+    }
+}
+
+/// Moves the counters that begin anew in memory to `far`, as if the node had run for a long time.
+fn skip_ahead(state: &mut State<Audit>, far: u64) {
+    let requests = &mut state.gateway;
+    (requests.requests, requests.read_rounds) = (requests.requests.max(far), requests.read_rounds.max(far));
+    if let NodeSession::Open(_, next) = &mut requests.session {
+        *next = far.max(*next);
+    }
+    if let Role::Leading(leader) = &mut state.role {
+        leader.round = leader.round.max(far);
+    }
+}

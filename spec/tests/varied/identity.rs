@@ -1,0 +1,62 @@
+//! The fields of `model/consensus/src/identity/`.
+
+use super::values::Layout;
+use super::{Fields, NODE, ONLY_WIDTH, variants};
+use paxos_model::identity::{Fence, History, Holder, Known, Origin, Refusal};
+use paxos_rules::scopes::identity;
+use paxos_rules::scopes::run::RunOptions;
+
+const LAYOUT: Layout = Layout {
+    roots: &["Record", "Handshake", "Verdict", "Abandoned"],
+    opaque: &[],
+    tuples: &["Handshake", "Registered", "Forced"],
+    optional: &["Testimony"],
+    maps: &["pins"],
+    types: &[("Testimony", &["Handshake.3"]), ("Pin", &["pins[].1"]), ("Holder", &["holder", "lost"])],
+};
+
+const BOUNDED: &[(&str, &str)] = &[
+    ("Abandoned[].0", NODE),
+    ("Abandoned[].1", "has 32 bits"),
+    ("Handshake.0", NODE),
+    ("Record.pins[].0", NODE),
+    (".witness", NODE),
+];
+
+/// Small scopes that vary between them what the scopes of identity vary.
+const SEARCHED: [&str; 9] = [
+    "replaced-during-demotion",
+    "first-node-replaced",
+    "replaced-before-an-upgrade",
+    "replaced-by-a-blank-store",
+    "pair-lost-after-a-vote",
+    "removed-from-a-pair",
+    "removed-nodes-found",
+    "foreign-cluster",
+    "replaced-among-five",
+];
+
+#[test]
+fn every_field_of_records_and_handshakes_is_varied() {
+    let mut fields = Fields::new(&LAYOUT);
+    for name in SEARCHED {
+        let scope = identity::find(name).unwrap();
+        fields.add(name, || assert!(scope.search(&RunOptions::default(), None).report.exhausted));
+    }
+    ["identity-cases", ONLY_WIDTH].into_iter().for_each(|name| fields.add_standalone(name));
+    let enums = [
+        ("Record.origin", variants::<Origin>()),
+        ("Record.fence", variants::<Fence>()),
+        ("Holder", variants::<Holder>()),
+        ("Testimony.origin", variants::<Origin>()),
+        ("Testimony.history", variants::<History>()),
+        ("Testimony.of_receiver", variants::<Known>()),
+        ("Verdict", variants::<Refusal>()),
+    ];
+    fields.assert_varied(
+        "identity-fields",
+        &enums,
+        BOUNDED,
+        &[("SecondCluster.witness", "only named in a message; no rule reads it")],
+    );
+}

@@ -1,0 +1,76 @@
+//! The fields and constants of `model/store/`.
+
+use super::values::Layout;
+use super::{Fields, assert_constants, variants};
+use paxos_model::mvcc::{
+    Caller, Command, ItemKey, Maintenance, Operation, Read, Relation, Request, Restore, SortOrder, SortTarget,
+    TableItem, Target, TokenChange, UserChange, Versions, WithLease,
+};
+use paxos_rules::scopes::standalone;
+
+const LAYOUT: Layout = Layout {
+    roots: &["Command", "Read", "Watch", "ItemKey", "Item"],
+    // A remembered response is a copy of a reply, and bytes that are not text have parts.
+    opaque: &["response", "key", "end", "value", "Value", "Get", "ItemKey.Deleted"],
+    tuples: &["name", "Head"],
+    optional: &["idempotency_key"],
+    maps: &[],
+    types: &[
+        ("Txn", &["Txn"]),
+        ("Range", &["Range"]),
+        ("Request", &["request"]),
+        ("TableItem", &["table"]),
+        ("Operation", &["success[]", "failure[]"]),
+    ],
+};
+
+const EXCUSED: &[(&str, &str)] = &[
+    (".checksum", "has 32 bits"),
+    ("Command.RaiseFloor", "refused at level 2; see `store-below-level-2`"),
+    ("Command.Write", "refused at level 2; see `store-below-level-2`"),
+    (".index", "has 32 bits; `store-capacity` reaches the largest revision, with 17"),
+    (".level", "is 2 or 3, and stays so in a scope"),
+    (".history_bytes", "**not covered**: more bits take 4 GiB of history"),
+    (".account.tokens", "a user has two at most"),
+];
+
+#[test]
+fn every_field_of_requests_and_of_stored_items_is_varied() {
+    let mut fields = Fields::new(&LAYOUT);
+    let scopes = standalone::all().into_iter().filter(|scope| scope.property == "store-as-specified");
+    scopes.for_each(|scope| fields.add_standalone(scope.name));
+    let enums = [
+        ("Command", variants::<Command>()),
+        ("Command.Call.caller", variants::<Caller>()),
+        ("Command.Maintain", variants::<Maintenance>()),
+        ("Request", variants::<Request>()),
+        ("Request.Restore", variants::<Restore>()),
+        ("Request.Users.change", variants::<UserChange>()),
+        ("Request.Users.change.Set.token", variants::<TokenChange>()),
+        ("Request.Write.lease", variants::<WithLease>()),
+        ("Request.Write.one_of", variants::<Versions>()),
+        ("Request.Write.none_of", variants::<Versions>()),
+        ("Read", variants::<Read>()),
+        ("Operation", variants::<Operation>()),
+        ("Range.sort_order", variants::<SortOrder>()),
+        ("Range.sort_target", variants::<SortTarget>()),
+        ("Txn.compares[].relation", variants::<Relation>()),
+        ("Txn.compares[].target", variants::<Target>()),
+        ("ItemKey", variants::<ItemKey>()),
+        ("TableItem", variants::<TableItem>()),
+    ];
+    fields.assert_varied("fields", &enums, &[], EXCUSED);
+}
+
+#[test]
+fn every_constant_has_a_mutant() {
+    let free = [
+        ("DRAFT", "a name"),
+        ("NEWEST_LEVEL", "a name; `store-at-level-2` and `store-owners` tell the levels apart"),
+        ("LEVEL", "a name; each scope begins with the raise to it"),
+        ("NOBODY", "a marker"),
+        ("TABLE_FOLLOWS", "a marker; the stores of the releases fix it"),
+        ("VISIT_BYTES", "only decides where a batch of events ends"),
+    ];
+    assert_constants("constants", "model/store/src", &free);
+}
