@@ -128,7 +128,7 @@ impl fmt::Display for Error {
             Error::LeaseOfAnotherUser(name, id) => write!(
                 f,
                 "lease {id} belongs to another user, so {name} may attach only keys that its owner may write, and \
-                 revoke it only if its owner has attached the first key: use a lease of your own"
+                 revoke it only if it has keys, and all are its owner's: use a lease of your own"
             ),
         }
     }

@@ -5,7 +5,7 @@
 //! to the user who was granted it. Other users, unless they are administrators,
 //!
 //! - attach only keys that the owner may write, too;
-//! - revoke it only while it has keys, and not once one of them has attached its first key.
+//! - revoke it only while it has keys, and not once one of them has attached a key.
 //!
 //! A lease that a write has made for its own key is *implicit* until somebody renews it. Each
 //! rewrite of that key leaves one *abandoned*, without keys. Its client may still revoke it or use
@@ -32,7 +32,7 @@ const ABANDONED_MAX: usize = 1024;
 pub struct Ownership {
     /// The serial number of the user who was granted the lease.
     owner: Option<u64>,
-    /// Whether another user has attached a key while it had none.
+    /// Whether another user has attached a key.
     is_lent: bool,
     origin: Origin,
 }
@@ -109,9 +109,9 @@ impl Mvcc {
         Some((stranger, self.users.all().iter().find(|user| user.serial == serial)?))
     }
 
-    /// Refuses a request that would take a lease from its owner. Otherwise returns the empty leases
-    /// of other users to which it may attach a key, for [`Mvcc::lend`].
-    pub(super) fn check_owners(&self, caller: &Caller, request: &Request) -> Result<Vec<LeaseId>, Error> {
+    /// Refuses a request that would take a lease from its owner. Otherwise returns the keys that it
+    /// may add to the leases of other users, for [`Mvcc::lend`].
+    pub(super) fn check_owners(&self, caller: &Caller, request: &Request) -> Result<Vec<(LeaseId, Bytes)>, Error> {
         if let Request::Revoke(id) = *request
             && let Some((stranger, _)) = self.stranger_to(id, caller)
             && (self.owners.get(id).is_lent || self.keyspace.leased(id).is_empty())
@@ -124,14 +124,14 @@ impl Mvcc {
             if !Required::Write(KeyRange::one(key.clone())).is_granted_by(&owner.permissions) {
                 return Err(Error::LeaseOfAnotherUser(stranger.name.clone(), id));
             }
-            borrowed.extend(self.keyspace.leased(id).is_empty().then_some(id));
+            borrowed.extend((self.get(key).lease != id).then(|| (id, key.clone())));
         }
         Ok(borrowed)
     }
 
-    /// Marks those of the `borrowed` leases that have got a key.
-    pub(super) fn lend(&mut self, borrowed: Vec<LeaseId>) {
-        for id in borrowed.into_iter().filter(|id| !self.keyspace.leased(*id).is_empty()) {
+    /// Marks those of the `borrowed` leases that have got their key.
+    pub(super) fn lend(&mut self, borrowed: Vec<(LeaseId, Bytes)>) {
+        for (id, _) in borrowed.into_iter().filter(|(id, key)| self.keyspace.get(key).lease == *id) {
             self.owners.set(id, Ownership { is_lent: true, ..self.owners.get(id) });
         }
     }

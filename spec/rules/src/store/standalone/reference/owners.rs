@@ -30,18 +30,20 @@ impl Reference {
             }
             _ => {}
         }
-        let mut empty = Vec::new();
+        let mut borrowed = Vec::new();
         for (id, key) in puts {
             if let Some([name, owner]) = self.borrows(caller, id) {
-                let by_owner = self.authorize(&Caller::Certificate(owner), &[Required::Write(KeyRange::one(key))]);
+                let by_owner =
+                    self.authorize(&Caller::Certificate(owner), &[Required::Write(KeyRange::one(key.clone()))]);
                 refuse_if(by_owner.is_err(), Error::LeaseOfAnotherUser(name, id))?;
-                empty.extend(self.keys_of(id).is_empty().then_some(id));
+                borrowed.push((id, key));
             }
         }
+        borrowed.retain(|(id, key)| !self.keys_of(*id).contains(key));
         let response = self.perform(caller, request)?;
-        for id in empty {
-            let has_keys = !self.keys_of(id).is_empty();
-            self.owners.entry(id).and_modify(|(_, is_lent)| *is_lent |= has_keys);
+        for (id, key) in borrowed {
+            let is_added = self.keys_of(id).contains(&key);
+            self.owners.entry(id).and_modify(|(_, is_lent)| *is_lent |= is_added);
         }
         let granted = match (request, &response) {
             (Request::Write(Write { lease: WithLease::New(_), .. }), Response::Written(record)) => record.lease,
