@@ -215,6 +215,8 @@ pub(super) fn large_reports() -> Check {
         same!(ages.len(), wanted, "the number of ages of {leases} leases that are {apart_ms} ms apart");
         same!(Mvcc::size(&Maintenance::Ages(ages.clone()).into()), 8 + 24 * wanted, "the size of their report");
         apply(&mut state, Maintenance::Ages(ages));
+        let (place, item) = state.machine.items(None).last().ok_or("the store has no items")?;
+        same!(Mvcc::item_size(&place, &item), 56 + 24 * wanted, "the size of their report in a snapshot");
         timers.reported(true);
         for (ms, waits) in [(499, true), (leases as u64 / 64, true), (1, false)] {
             timers.observe(ms, Contact::Quorum, &state);

@@ -104,7 +104,7 @@ pub(super) fn as_specified(level: u32) -> Found {
     steps.extend([1, 3].map(|count| Command::from(Maintenance::Ages(ages(count)))));
     // The first lease that the store chooses after a jump to this serial number.
     let (jump, chosen) = (Restore::Begin { revision: 0, clock: SERIAL }, (1 << 40) + SERIAL + 2);
-    let implicit = vec![
+    let implicit = [
         call_by("alice", written("s", WithLease::New(5))),
         call_by("alice", written("s", WithLease::None)),
         call_by("bob", written("s", WithLease::Existing(chosen))),

@@ -66,6 +66,7 @@ impl Pair {
         ensure!(rewritten.is_none(), "the raise rewrites `{}`", brief(&rewritten));
         ensure!(machine.permissions().0 > before.permissions().0, "the raise keeps the version of the users");
         same!([machine.level(), Mvcc::highest_level()], [level, 3], "the level, and the highest one");
+        same!(Mvcc::draft(), mvcc::DRAFT, "the draft of the highest level");
         let mut again = machine.clone();
         again.raise_level(mvcc::LEVEL);
         ensure!(again == machine, "a second raise changes the machine");
@@ -95,6 +96,9 @@ impl Pair {
             same!(call.request.size(), sizes::request(&call.request), "the size of the request");
             same!(call.request.adds_data(), adds_data(&call.request), "whether a full disk refuses the request");
             compare_size(found)?;
+            if let (Err(Error::LeaseOfAnotherUser(name, _)), 0) = (&found.result, call.attempt) {
+                same!(Mvcc::reply_size(&reply), 48 + name.len(), "the size of the refusal");
+            }
             let is_kept = [0, 1, 1 << 40].map(|bit| found.is_kept(call.attempt ^ bit));
             same!(is_kept, [false, true, true], "whether this attempt and two others take the reply for a kept one");
             if let Request::Renew(ids) = &call.request {
