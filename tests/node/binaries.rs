@@ -253,7 +253,7 @@ fn a_cluster_in_one_process_keeps_the_feature_level_of_its_first_start() {
         }
     }
     let mut unknown = Command::new(env!("CARGO_BIN_EXE_node"));
-    let unknown = unknown.args(["dev", "--initial-feature-level=3"]).output().expect("the program runs");
+    let unknown = unknown.args(["dev", "--initial-feature-level=4"]).output().expect("the program runs");
     assert_eq!(unknown.status.code(), Some(2), "{unknown:?}");
 }
 

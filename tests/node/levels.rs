@@ -45,7 +45,7 @@ fn settings_are_changed_for_all_nodes_once_the_level_is_raised() {
     assert_eq!(change().expect("an answer").status, 200);
     for node in 0..3 {
         let config = config(&cluster, node);
-        assert_eq!((config["level"].as_u64(), config["settings"]["window"].as_u64()), (Some(2), Some(16)), "{config}");
+        assert_eq!((config["level"].as_u64(), config["settings"]["window"].as_u64()), (Some(3), Some(16)), "{config}");
         assert_eq!(config["differs_in_file"], json!({"window": 8, "snapshot_every": 256}));
     }
     for (wrong, why) in [(json!({"window": 99}), "between 1 and 32"), (json!({"pipeline": 1}), "there is no setting")] {

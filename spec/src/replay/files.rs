@@ -221,8 +221,9 @@ fn has_settings<M: Traced>(begin: &Begin<M>) -> bool {
 fn is_new<M: Traced>(at: &At<M>) -> bool {
     match at {
         At::Start(None) => true,
-        At::Start(Some(stored)) => [Durable::default(), Durable::of_founder(0), Durable::of_founder_at(0, 2)]
-            .into_iter()
+        At::Start(Some(stored)) => (1..=M::highest_level())
+            .map(|level| Durable::of_founder_at(0, level))
+            .chain([Durable::default()])
             .any(|first| **stored == Durable { incarnation: stored.incarnation, ..first }),
         At::Middle { .. } => false,
     }
