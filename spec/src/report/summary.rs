@@ -207,7 +207,7 @@ fn not_checked(text: &mut Text, ended: &[&ScopeReport], context: &Context<'_>) {
     text.say(
         "- ",
         "Assumed (spec/README.md): no lying node, altered message or damage to synced data; a peer can tell a lost or \
-         copied disk; no promise is in flight through a `node replace`; for leases, no clock runs fast.",
+         copied disk; no promise outlives its connection; for leases, no clock runs fast.",
     );
 }
 

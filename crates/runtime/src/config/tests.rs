@@ -33,7 +33,7 @@ fn a_new_cluster_starts_at_the_newest_feature_level_or_at_a_lower_one() {
     assert_eq!(Config::parse(&serde_json::to_string(&lower).unwrap()).unwrap(), lower);
     assert!(!serde_json::to_string(&plain).unwrap().contains("initial_feature_level"), "the releases refuse it");
     assert_eq!(plain.with_initial_feature_level(0), lower);
-    assert_eq!(refused(&with("3")), "initial_feature_level: must be between 0 and 2");
+    assert_eq!(refused(&with("4")), "initial_feature_level: must be between 0 and 3");
     for wrong in ["-1", "null", "\"1\"", "[]"] {
         assert!(refused(&with(wrong)).starts_with("initial_feature_level: "), "{wrong}");
     }
