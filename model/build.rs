@@ -7,6 +7,7 @@ fn main() {
     for (name, variable) in [
         ("root", "CARGO_MANIFEST_DIR"),
         ("consensus", "DEP_PAXOS_CONSENSUS_ROOT"),
+        ("storage", "DEP_PAXOS_STORAGE_ROOT"),
         ("store", "DEP_PAXOS_STORE_ROOT"),
         ("step", "DEP_PAXOS_CONSENSUS_STEP"),
     ] {

@@ -84,9 +84,11 @@ fn a_tree_is_checked_exactly_if_its_record_is_of_it() {
 
 #[test]
 fn each_crate_has_a_digest_of_its_own_and_the_verdict_names_the_one_that_changed() {
-    for (file, name) in
-        [("consensus/src/replica/acceptor.rs", "paxos-consensus"), ("store/src/range.rs", "paxos-store")]
-    {
+    for (file, name) in [
+        ("consensus/src/replica/acceptor.rs", "paxos-consensus"),
+        ("storage/src/journal.rs", "paxos-storage"),
+        ("store/src/range.rs", "paxos-store"),
+    ] {
         let root = copy();
         let record = root.path().join("record.json");
         let crates = protocol::crates(&MODEL.map(|(name, directory)| (name, root.path().join(directory))));

@@ -24,9 +24,9 @@
 //!
 //! # Crates
 //!
-//! This crate only re-exports two others. `paxos-consensus` has the replica, and knows nothing of
-//! the store. `paxos-store` is [`mvcc`]. Programs depend on this crate: its paths are promised, and
-//! items marked `#[doc(hidden)]` are not.
+//! This crate only re-exports three others. `paxos-consensus` has the replica, and knows nothing of
+//! the store. `paxos-store` is [`mvcc`]. `paxos-storage` has the journal, checkpoints and recovery.
+//! Programs depend on this crate: its paths are promised, and items marked `#[doc(hidden)]` are not.
 
 #![forbid(unsafe_code)]
 
@@ -35,14 +35,20 @@
 pub use paxos_consensus::mark;
 #[doc(inline)]
 pub use paxos_consensus::{coverage, identity, kv, machine, replica, trace};
+#[doc(hidden)]
+pub use paxos_storage as storage;
 #[doc(inline)]
 pub use paxos_store as mvcc;
 
 /// Whether integer overflow panics in the model, as it does during a model check. This depends on
 /// the build profile of each crate. `None` if the compiler's flags do not reveal the setting.
-pub const OVERFLOW_CHECKS: Option<bool> =
-    match (compiler_flags::overflow_checks!(), paxos_consensus::OVERFLOW_CHECKS, paxos_store::OVERFLOW_CHECKS) {
-        (Some(true), Some(true), Some(true)) => Some(true),
-        (Some(false), _, _) | (_, Some(false), _) | (_, _, Some(false)) => Some(false),
-        _ => None,
-    };
+pub const OVERFLOW_CHECKS: Option<bool> = match [
+    compiler_flags::overflow_checks!(),
+    paxos_consensus::OVERFLOW_CHECKS,
+    paxos_storage::OVERFLOW_CHECKS,
+    paxos_store::OVERFLOW_CHECKS,
+] {
+    [Some(true), Some(true), Some(true), Some(true)] => Some(true),
+    [Some(false), ..] | [_, Some(false), ..] | [.., Some(false), _] | [.., Some(false)] => Some(false),
+    _ => None,
+};

@@ -533,7 +533,9 @@ fn manifests() -> tempfile::TempDir {
     for file in ["Cargo.toml", "Cargo.lock"] {
         fs::copy(root.join(file), copy.path().join(file)).unwrap();
     }
-    for package in ["model", "model/consensus", "model/store", "crates/step", "spec/engine", "spec/rules"] {
+    for package in
+        ["model", "model/consensus", "model/storage", "model/store", "crates/step", "spec/engine", "spec/rules"]
+    {
         fs::create_dir_all(copy.path().join(package).join("src")).unwrap();
         let manifest = Path::new(package).join("Cargo.toml");
         fs::copy(root.join(&manifest), copy.path().join(&manifest)).unwrap();

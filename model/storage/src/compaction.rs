@@ -1,0 +1,171 @@
+//! Advances the stored snapshot in small steps, by applying decided entries of the stored log to
+//! it.
+//!
+//! A replica takes a snapshot every few hundred slots. Normally the store writes everything that
+//! changed since the previous snapshot in one transaction. In two cases it instead keeps the older
+//! snapshot and applies some log entries to it with each transaction:
+//!
+//! - *The snapshot has many changes, and no checkpoint can write it.* One transaction would take
+//!   long, and no message would leave the node meanwhile.
+//! - *The disk has little room.* The new data might not fit twice, in the log and in the snapshot.
+//!   Here the store also drops the entries that it has applied.
+//!
+//! The stored snapshot may therefore be of a different slot than the one that the replica saved.
+//! This is safe because a starting replica applies all decided entries after its snapshot, and so
+//! reaches the same state from either one. Promises, votes and undecided entries are not affected.
+
+use crate::delta::changes;
+use crate::{Disk, Stored};
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::configuration::Configurations;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::operation::entry_bytes;
+use std::sync::Arc;
+
+/// How a store writes the snapshots of its replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Pace {
+    /// Each one at once, because it makes room for values, or because no commit waits for it.
+    AtOnce,
+    /// Those with many changes in parts.
+    InParts,
+    /// The replica's snapshots are skipped because disk space is low. Instead, each transaction
+    /// applies about this many bytes of log to the stored snapshot and truncates the log.
+    Compacting(u64),
+}
+
+#[derive(Clone, Debug, Hash)]
+pub(crate) struct Compaction<S: StateMachine> {
+    /// The rules by which entries are applied.
+    configurations: Configurations,
+    /// The last committed durable state, as the replica saved it: without the store's own changes
+    /// to the snapshot and the log. `None` until the replica has loaded or committed a state.
+    saved: Option<Stored<S>>,
+    /// The snapshot of the replica that is being written in parts.
+    gradual: Option<Gradual>,
+}
+
+#[derive(Clone, Debug, Hash)]
+struct Gradual {
+    /// The slot of the replica's snapshot.
+    to: Slot,
+    /// About how many bytes of the log each transaction moves into the stored snapshot.
+    step: u64,
+}
+
+impl<S: StateMachine> Compaction<S> {
+    pub(crate) fn new(configurations: Configurations, saved: Option<Stored<S>>) -> Compaction<S> {
+        Compaction { configurations, saved, gradual: None }
+    }
+
+    /// Records the last value that the replica saved, or that it starts from.
+    pub(crate) fn set_saved(&mut self, saved: Option<Stored<S>>) {
+        self.saved = saved;
+    }
+
+    /// Returns the durable state to write when the replica saves `value` and the store holds
+    /// `stored`.
+    ///
+    /// Usually this is `value` itself. But the result keeps the stored snapshot in two cases.
+    /// Either that snapshot is newer than the one in `value`, or it is older and [`Self::advanced`]
+    /// will bring it up to date in steps. The result also omits log entries that the store has
+    /// already dropped.
+    pub(crate) fn continued(
+        &mut self,
+        disk: &dyn Disk<S>,
+        stored: &Stored<S>,
+        value: &Stored<S>,
+        pace: Pace,
+    ) -> Stored<S> {
+        let Some(saved) = self.saved.clone() else { return value.clone() };
+        // To advance its snapshot, the store needs a log without gaps. The store's decided entries
+        // end at `saved.decided`. The log of `value` may start later, for example after the replica
+        // has installed a peer's snapshot. That leaves a gap, so write `value` as it is.
+        if value.first() > saved.decided {
+            return value.clone();
+        }
+        let (own, new) = (stored.snapshot.applied, value.snapshot.applied);
+        let keeps_own = new < own
+            || new > own
+                && match pace {
+                    Pace::AtOnce => false,
+                    Pace::InParts => self.is_gradual(disk, stored, value),
+                    Pace::Compacting(_) => true,
+                };
+        if !keeps_own && value.first() >= stored.first() {
+            return value.clone();
+        }
+        let mut next = Durable::clone(value);
+        if keeps_own {
+            next.snapshot = stored.snapshot.clone();
+        }
+        // Cloning lets the two logs share structure, which keeps later diffs fast.
+        next.log = stored.log.clone();
+        for (slot, entry) in changes(&saved.log, &value.log) {
+            if let Some(entry) = entry {
+                next.log.insert(slot, entry);
+            }
+        }
+        drop_before(&mut next, value.first());
+        Arc::new(next)
+    }
+
+    /// Whether the snapshot in the durable state `value` is to be written in parts, over several
+    /// transactions. Once the answer is yes, later calls for that snapshot reuse it.
+    fn is_gradual(&mut self, disk: &dyn Disk<S>, stored: &Stored<S>, value: &Stored<S>) -> bool {
+        let to = value.snapshot.applied;
+        if self.gradual.as_ref().is_none_or(|gradual| gradual.to != to) {
+            self.gradual = disk.gradual_step(stored, value).map(|step| Gradual { to, step });
+        }
+        self.gradual.is_some()
+    }
+
+    /// Returns a copy of the durable state `value` with more of the log applied to its snapshot.
+    /// `pace` decides how much; the result is `None` if it calls for nothing more. The caller must
+    /// have passed `value` through [`Self::continued`].
+    pub(crate) fn advanced(&self, value: &Stored<S>, pace: Pace) -> Option<Stored<S>> {
+        match (pace, &self.gradual) {
+            (Pace::Compacting(bytes), _) => self.compacted(value, bytes),
+            (Pace::InParts, Some(Gradual { to, step })) if value.snapshot.applied < *to => {
+                Some(Arc::new(self.apply(value, *to, *step)))
+            }
+            (Pace::InParts | Pace::AtOnce, _) => None,
+        }
+    }
+
+    /// Returns a compacted copy of the durable state `value`: applies about `bytes` bytes of
+    /// decided entries to the snapshot, then drops the entries that the snapshot covers. Returns
+    /// `None` if the log has no decided entry.
+    pub(crate) fn compacted(&self, value: &Stored<S>, bytes: u64) -> Option<Stored<S>> {
+        if value.first() == value.decided {
+            return None;
+        }
+        let mut next = self.apply(value, value.decided, bytes);
+        let applied = next.snapshot.applied;
+        drop_before(&mut next, applied);
+        Some(Arc::new(next))
+    }
+
+    /// Returns a copy of the durable state `value` with log entries applied to its snapshot. Stops
+    /// when the snapshot reaches slot `to`, or after about `bytes` bytes of entries.
+    fn apply(&self, value: &Durable<S>, to: Slot, bytes: u64) -> Durable<S> {
+        let mut next = value.clone();
+        let mut moved = 0;
+        while next.snapshot.applied < to && moved < bytes {
+            let slot = next.snapshot.applied;
+            let entry = value.log.get(&slot).expect("the log holds every slot from the snapshot to the decided mark");
+            moved += entry_bytes::<S>(entry) as u64;
+            next.snapshot.apply(slot, entry, self.configurations.at(slot));
+        }
+        next
+    }
+}
+
+/// Drops the log before slot `first`, except for what the snapshot needs.
+pub(crate) fn drop_before<S: StateMachine>(value: &mut Durable<S>, first: Slot) {
+    let first = first.min(value.snapshot.applied);
+    while let Some(slot) = value.log.get_min().map(|(slot, _)| *slot).filter(|slot| *slot < first) {
+        value.log.remove(&slot);
+    }
+}

@@ -1,0 +1,96 @@
+//! A *delta* is the change that one commit makes to a replica's durable state. The journal (the
+//! store's write-ahead log) records each commit as a delta.
+//!
+//! A delta covers ballots, slot numbers, the log and the votes. It cannot express a change of
+//! snapshots.
+
+use imbl::OrdMap;
+use imbl::ordmap::DiffItem;
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::message::Entry;
+use serde::{Deserialize, Serialize};
+
+/// The difference between two durable values, but for their snapshots.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(bound = "")]
+pub struct Delta<S: StateMachine> {
+    promised: Ballot,
+    promised_at: Slot,
+    decided: Slot,
+    incarnation: u64,
+    log: Vec<(Slot, Option<Entry<S::Command>>)>,
+    votes: Vec<(Slot, Option<Ballot>)>,
+}
+
+impl<S: StateMachine> Delta<S> {
+    /// The change from `before` to `after`; none if their snapshots differ.
+    pub fn of(before: &Durable<S>, after: &Durable<S>) -> Option<Delta<S>> {
+        (!changes_snapshots(before, after)).then(|| Delta::beside_snapshots(before, after))
+    }
+
+    /// The same for a store that keeps its snapshot and its log until a checkpoint. None if the log
+    /// does not lead to the snapshot of `after`, which then is a peer's.
+    pub(crate) fn before_checkpoint(before: &Durable<S>, after: &Durable<S>) -> Option<Delta<S>> {
+        let first = after.first();
+        if first > before.decided || changes_arriving(before, after) {
+            return None;
+        }
+        let mut delta = Delta::beside_snapshots(before, after);
+        delta.log.retain(|(slot, _)| *slot >= first);
+        Some(delta)
+    }
+
+    fn beside_snapshots(before: &Durable<S>, after: &Durable<S>) -> Delta<S> {
+        let Durable { promised, promised_at, decided, incarnation, .. } = *after;
+        let log = changes(&before.log, &after.log);
+        let votes = changes(&before.accepted, &after.accepted);
+        Delta { promised, promised_at, decided, incarnation, log, votes }
+    }
+
+    /// Changes `value` accordingly.
+    pub(crate) fn apply(self, value: &mut Durable<S>) {
+        let Delta { promised, promised_at, decided, incarnation, log, votes } = self;
+        (value.promised, value.promised_at, value.decided, value.incarnation) =
+            (promised, promised_at, decided, incarnation);
+        change(&mut value.log, log);
+        change(&mut value.accepted, votes);
+    }
+
+    /// The entries that the change adds to the log, or replaces there.
+    pub fn entries(&self) -> impl Iterator<Item = &Entry<S::Command>> {
+        self.log.iter().filter_map(|(_, entry)| entry.as_ref())
+    }
+}
+
+/// Whether two values have different snapshots, or different parts of an arriving one.
+pub fn changes_snapshots<S: StateMachine>(before: &Durable<S>, after: &Durable<S>) -> bool {
+    before.snapshot.applied != after.snapshot.applied || changes_arriving(before, after)
+}
+
+/// Whether two values have different parts of an arriving snapshot.
+pub fn changes_arriving<S: StateMachine>(before: &Durable<S>, after: &Durable<S>) -> bool {
+    let arriving = |value: &Durable<S>| {
+        value.arriving.as_ref().map(|arriving| (arriving.executor.applied, arriving.after.clone()))
+    };
+    arriving(before) != arriving(after)
+}
+
+/// Each slot whose value differs, with the new value, or with none if the slot was removed.
+pub fn changes<V: Clone + PartialEq>(before: &OrdMap<Slot, V>, after: &OrdMap<Slot, V>) -> Vec<(Slot, Option<V>)> {
+    let told = |change| match change {
+        DiffItem::Add(slot, value) | DiffItem::Update { new: (slot, value), .. } => (*slot, Some(Clone::clone(value))),
+        DiffItem::Remove(slot, _) => (*slot, None),
+    };
+    before.diff(after).map(told).collect()
+}
+
+fn change<V: Clone>(values: &mut OrdMap<Slot, V>, changes: Vec<(Slot, Option<V>)>) {
+    for (slot, value) in changes {
+        match value {
+            Some(value) => drop(values.insert(slot, value)),
+            None => drop(values.remove(&slot)),
+        }
+    }
+}

@@ -1,0 +1,46 @@
+//! Decides how a replica's durable state reaches the disk, and what a restart finds there.
+//!
+//! A data directory has two parts. The *database* (LMDB in a node) holds a whole state, and changes
+//! atomically. The *journal* is a write-ahead log with one record for each later commit.
+//!
+//! [`Storage`] is a pure state machine. It has no file, thread or clock: it gives each write, sync
+//! and transaction to a [`Disk`], and its next step depends only on its state and on the result. A
+//! node's disk has real files. The disk of the check returns every possible result, and loses power
+//! after every action.
+//!
+//! | file | decides |
+//! |---|---|
+//! | `storage.rs` | whether a commit goes to the journal or the database; growth; failed syncs |
+//! | `journal.rs` | where a record is written, when it is synced, and when it may be overwritten |
+//! | `sector.rs` | the bytes of a sector |
+//! | `recovery.rs` | which records count after a restart: torn write, or damage |
+//! | `delta.rs` | what a record holds |
+//! | `checkpoint.rs`, `compaction.rs` | which snapshot is stored, and which entries are dropped |
+//!
+//! **Guarantee.** After any crash, recovery gives the last commit that returned or the one in
+//! flight. If a sector is damaged, it gives the same or says "damaged".
+//!
+//! **Assumptions.** A disk writes a sector whole or not at all. A sync that succeeds has stored the
+//! writes before it. A damaged sector fails its checksum. The database's transactions are atomic.
+
+#![forbid(unsafe_code)]
+
+mod checkpoint;
+mod compaction;
+pub mod delta;
+mod disk;
+pub mod equivalence;
+mod journal;
+pub mod recovery;
+pub mod sector;
+mod storage;
+
+pub use disk::{Disk, Event, Fault, Format, Limits, Space, SpaceClass};
+pub use journal::Start;
+pub use storage::Storage;
+
+/// A replica's whole durable state.
+pub type Stored<S> = std::sync::Arc<paxos_consensus::replica::durable::Durable<S>>;
+
+/// Whether integer overflow panics in this crate. `None` if the compiler's flags do not tell.
+pub const OVERFLOW_CHECKS: Option<bool> = compiler_flags::overflow_checks!();

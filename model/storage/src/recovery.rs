@@ -1,0 +1,174 @@
+//! Decides which records count after a restart, and tells a torn write from damage (R. Alagappan and
+//! others, *Protocol-Aware Recovery for Consensus-Based Storage*, FAST 2018).
+//!
+//! A record is written only after the one before is synced. So a crash leaves whole records, and
+//! then at most one *torn* record: each of its sectors has the new content or the old one, and both
+//! are intact. The commit of a torn record had not returned, so the record is dropped.
+//!
+//! An unreadable sector is never the result of a crash. It is ignored only if the record after the
+//! whole ones has a sector with intact older content: then that record was never synced, and no
+//! later one was begun. Directly after the last whole record, an unreadable sector is damage.
+//!
+//! Not detected: a disk that gives back the intact older content of the last records, and before
+//! [`Format::Checksummed`] one that gives back zeros for them.
+
+use crate::delta::Delta;
+use crate::sector::{Header, Sectors};
+use crate::{Format, Start, Stored};
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::durable::Durable;
+use std::sync::Arc;
+
+/// What a sector holds, seen from the start of the journal.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Content<'a> {
+    /// A part of a record that the database lacks.
+    Part(Header, &'a [u8]),
+    /// A part of a record that the database has, or nothing.
+    Older,
+    /// Zeros, in a format in which they mean "never written".
+    Zeros,
+    Unreadable,
+}
+
+/// A journal as it was read.
+pub struct Scan<'a> {
+    start: Start,
+    /// The sectors from the start on.
+    pub(crate) contents: Vec<Content<'a>>,
+    /// The whole records, in order.
+    pub records: Vec<Vec<u8>>,
+    /// How many sectors they take.
+    pub(crate) end: usize,
+}
+
+impl<'a> Scan<'a> {
+    /// Finds the whole records in `file`, and judges the sector after them. That is all that can be
+    /// judged while another process appends. An error names the damage.
+    pub fn of(file: &'a [u8], sectors: Sectors, start: Start, format: Format) -> Result<Scan<'a>, String> {
+        let length = start.sectors.saturating_mul(sectors.bytes);
+        // An interrupted growth leaves a ring's file longer.
+        if file.len() < length || file.len() > length && format == Format::Linear {
+            return Err(format!("it has {} bytes, and should have {length}", file.len()));
+        }
+        if start.sector >= start.sectors {
+            return Err(format!("it has no sector {}", start.sector));
+        }
+        let mut scan = Scan { start, contents: Vec::new(), records: Vec::new(), end: 0 };
+        for at in (0..start.sectors).map(|offset| start.index(offset)) {
+            let sector = &file[at * sectors.bytes..][..sectors.bytes];
+            scan.contents.push(match sectors.read(at, sector) {
+                Some((Header { base, .. }, _)) if base > start.base => {
+                    return Err(format!(
+                        "it continues commit {base}, and the last commit of the store is {}",
+                        start.base
+                    ));
+                }
+                Some((header, _)) if header.base < start.base || header.record < start.record => Content::Older,
+                Some((header, payload)) => Content::Part(header, payload),
+                None if format < Format::Checksummed && sector.iter().all(|byte| *byte == 0) => Content::Zeros,
+                None => Content::Unreadable,
+            });
+        }
+        while let Some(parts) = scan.next_whole_record() {
+            scan.end += parts.len();
+            scan.records.push(parts.concat());
+        }
+        match scan.contents.get(scan.end) {
+            Some(Content::Unreadable) => return Err(scan.unreadable(0)),
+            Some(Content::Part(header, _)) => scan.check_is_next(0, *header)?,
+            Some(Content::Older | Content::Zeros) | None => {}
+        }
+        Ok(scan)
+    }
+
+    /// Fails unless a crash explains the sectors after the whole records, or they are dead.
+    pub fn check_rest(&self) -> Result<(), String> {
+        let rest = &self.contents[self.end..];
+        for (offset, content) in rest.iter().enumerate() {
+            if let Content::Part(header, _) = content {
+                self.check_is_next(offset, *header)?;
+            }
+        }
+        let Some(Content::Part(first, _)) = rest.first() else { return Ok(()) };
+        let mut own = rest.iter().take(first.sectors as usize);
+        if own.clone().any(|content| matches!(content, Content::Older | Content::Zeros)) {
+            return Ok(());
+        }
+        Err(self.unreadable(own.position(|content| *content == Content::Unreadable).unwrap_or_default()))
+    }
+
+    /// The number of the record after the whole ones.
+    pub(crate) fn next_number(&self) -> u32 {
+        self.start.record.saturating_add(self.records.len() as u32)
+    }
+
+    fn next_whole_record(&self) -> Option<Vec<&'a [u8]>> {
+        let Content::Part(first, _) = self.contents.get(self.end)? else { return None };
+        let part = |index: u32| match self.contents.get(self.end + index as usize)? {
+            Content::Part(header, payload) if *header == Header { record: self.next_number(), index, ..*first } => {
+                Some(*payload)
+            }
+            _ => None,
+        };
+        (0..first.sectors).map(part).collect()
+    }
+
+    /// Fails unless `header`, `offset` sectors after the whole records, belongs to the next record.
+    fn check_is_next(&self, offset: usize, header: Header) -> Result<(), String> {
+        let (at, number) = (self.start.index(self.end + offset), self.next_number());
+        if (header.record, header.index as usize) != (number, offset) {
+            return Err(format!("sector {at} belongs to record {}, and record {number} is not whole", header.record));
+        }
+        Ok(())
+    }
+
+    fn unreadable(&self, offset: usize) -> String {
+        let (at, number) = (self.start.index(self.end + offset), self.next_number());
+        format!(
+            "the checksum of sector {at} does not match, so record {number} is not whole and may have been committed"
+        )
+    }
+}
+
+/// Applies the journal's `records` to `stored`, the value in the database. An error names the damage.
+pub fn replay<S: StateMachine>(
+    stored: Option<Stored<S>>,
+    records: &[Vec<u8>],
+    decode: impl Fn(&[u8]) -> Result<Delta<S>, String>,
+) -> Result<Option<Stored<S>>, String> {
+    if records.is_empty() {
+        return Ok(stored);
+    }
+    let mut value = Arc::unwrap_or_clone(stored.unwrap_or_default());
+    for (number, record) in records.iter().enumerate() {
+        decode(record).map_err(|why| format!("record {number}: {why}"))?.apply(&mut value);
+    }
+    check_value(&value)?;
+    Ok(Some(Arc::new(value)))
+}
+
+/// Fails if no replica can have saved `value`.
+pub fn check_value<S: StateMachine>(value: &Durable<S>) -> Result<(), String> {
+    let (applied, decided, first) = (value.snapshot.applied, value.decided, value.first());
+    if applied > decided || first > applied {
+        return Err(format!(
+            "its snapshot is of slot {applied}, and its log begins at {first} and is decided below {decided}"
+        ));
+    }
+    // Both sides are in order, so no slot has to be looked up.
+    let hole = (first..decided).zip(value.log.keys().map(Some).chain(std::iter::repeat(None)));
+    let hole = hole.into_iter().find(|(slot, found)| *found != Some(slot)).map(|(slot, _)| slot);
+    let loose = value.accepted.keys().find(|slot| **slot < decided || !value.log.contains_key(*slot));
+    if let Some(slot) = hole.or(loose.copied()) {
+        return Err(format!(
+            "slot {slot} has no entry, or a vote although it is decided; all slots below {decided} are"
+        ));
+    }
+    match &value.arriving {
+        Some(arriving) if arriving.executor.applied <= decided => {
+            Err(format!("a snapshot of slot {} arrives, and {decided} slots are decided", arriving.executor.applied))
+        }
+        _ => Ok(()),
+    }
+}
