@@ -32,8 +32,8 @@ pub const FILE: &str = "spec/record.json";
 const PACKAGES: [paxos_digest::Package; 4] =
     [paxos_digest::MODEL[0], paxos_digest::MODEL[1], ("paxos-engine", "spec/engine"), ("paxos-rules", "spec/rules")];
 
-/// The store, and its scopes and properties.
-const STORE: [&str; 2] = ["model/store/", "spec/rules/src/store/"];
+/// The store and storage, with their scopes and properties.
+const STORE: [&str; 4] = ["model/store/", "spec/rules/src/store/", "model/storage/", "spec/rules/src/storage/"];
 
 /// Identifies everything that a check depends on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,8 +4,8 @@
 //! passes, and `spec/record.json` covers all of it. It knows nothing of the command line, reports,
 //! the Explorer, trace replay or mutants: those are `paxos-spec`.
 //!
-//! The folder `store` has the scopes and properties of the store that nodes run. All other files
-//! are about consensus, and use only the small state machine `Kv`.
+//! The folder `store` has the scopes and properties of the store that nodes run, and `storage` those
+//! of the disk. All other files are about consensus, and use only the small state machine `Kv`.
 //!
 //! This crate is optimised in every profile, so its tests are in `spec/tests/rules/`, where they
 //! build quickly. Items marked `#[doc(hidden)]` are public only for those tests and for
@@ -25,6 +25,7 @@ pub mod recorded;
 pub mod refinement;
 mod released_names;
 pub mod scopes;
+mod storage;
 #[doc(hidden)]
 pub mod store;
 pub mod verdict;

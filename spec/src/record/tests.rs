@@ -223,11 +223,13 @@ fn only_the_scopes_of_the_store_use_the_store() {
     let mut pending = vec![root.join("spec/rules/src"), root.join("spec/engine/src")];
     let mut users = Vec::new();
     while let Some(path) = pending.pop() {
-        if path.is_dir() && !path.ends_with(STORE[1]) {
+        if path.is_dir() && !STORE.iter().any(|store| path.ends_with(store)) {
             pending.extend(fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()));
         } else if path.is_file() {
             let code = paxos_digest::code::code(&fs::read_to_string(&path).unwrap()).unwrap();
-            let uses = ["mvcc", "Mvcc", "paxos_store", "level_2", " store ::"].iter().any(|name| code.contains(name));
+            let uses = ["mvcc", "Mvcc", "paxos_store", "level_2", " store ::", " storage ::"]
+                .iter()
+                .any(|name| code.contains(name));
             users.extend(uses.then(|| path.strip_prefix(&root).unwrap().display().to_string()));
         }
     }

@@ -141,8 +141,15 @@ pub(crate) const GUARANTEES: &[Guarantee] = &[
             "healthy-is-not-fenced",
             "removed-is-nobody",
             "every-member-votes",
+            "repair-is-allowed",
             "identity-as-specified",
         ],
+    },
+    Guarantee {
+        topic: "storage",
+        sentence: "A restart gives the last commit, the one in flight, or \"damaged\".",
+        property: "commit-survives",
+        supporting: &["storage-as-specified"],
     },
     Guarantee {
         topic: "recovery",

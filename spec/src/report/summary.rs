@@ -202,12 +202,13 @@ fn not_checked(text: &mut Text, ended: &[&ScopeReport], context: &Context<'_>) {
             &format!("Some runs within them: {}.", narrowed.into_iter().flatten().collect::<Vec<_>>().join("; ")),
         );
     }
-    text.say("- ", "The code around the replica: codecs, disks, sockets, TLS and HTTP are tested, not model checked.");
+    text.say("- ", "The code around the replica: codecs, LMDB, sockets, TLS and HTTP are tested, not model checked.");
     text.say("- ", "Not proved: copied disks, and `node replace` at level 0, in a pair or with --accept-lost-writes.");
     text.say(
         "- ",
-        "Assumed (spec/README.md): no lying node, altered message or damage to synced data; a peer can tell a lost or \
-         copied disk; no promise outlives its connection; for leases, no clock runs fast.",
+        "Assumed (spec/README.md): no lying node or altered message; atomic sectors, honest syncs, and damage fails a \
+         checksum; a peer can tell a lost or copied disk; no promise outlives its connection; for leases, no clock \
+         runs fast.",
     );
 }
 

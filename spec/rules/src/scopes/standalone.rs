@@ -24,6 +24,7 @@ pub fn all() -> Vec<Alone> {
     ALL.into_iter()
         .chain(membership::SCOPES)
         .chain(cases)
+        .chain(crate::storage::SCOPES.iter().copied())
         .chain(crate::store::standalone::SCOPES.iter().copied())
         .collect()
 }

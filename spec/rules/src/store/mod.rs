@@ -14,9 +14,9 @@ mod words;
 
 crate::recorded::recorded!(paxos_model::mvcc::Mvcc);
 
-/// The names of all scopes that run the store.
+/// The names of all scopes that run the store, or storage. No other scope depends on either.
 pub fn scope_names() -> Vec<&'static str> {
-    let standalone = standalone::SCOPES.iter().map(|scope| scope.name);
+    let standalone = standalone::SCOPES.iter().chain(crate::storage::SCOPES).map(|scope| scope.name);
     let messages = messages::scopes().into_iter().map(|scope| scope.name);
     replicated::scopes().iter().map(|scope| scope.name).chain(messages).chain(standalone).collect()
 }

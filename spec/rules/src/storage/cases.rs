@@ -1,0 +1,334 @@
+//! Lists of cases for what the searches leave open: which of several safe actions storage takes,
+//! the bytes of a sector, and damage other than a sector that fails its checksum.
+
+use super::catalogue::PLAIN;
+use super::disk::{Action, Choices, Codec, Files, Room, Run, SECTOR};
+use super::saves::Save::{Chunk, PeerSnapshot, Promise, Snapshot, Votes};
+use super::saves::{Value, applied, chosen};
+use super::search::{Scope, State, take};
+use super::world::Step::{self, Commit, FlipBit, Idle, Kill, Measure, Offer, PowerCut, Raise, RunRelease, Start, Zero};
+use super::world::{Check, STORE};
+use crate::scopes::standalone::{Alone, Found};
+use paxos_model::kv::Kv;
+use paxos_model::replica::configuration::{Configuration, Configurations};
+use paxos_model::replica::durable::Durable;
+use paxos_model::storage::equivalence::starts_alike;
+use paxos_model::storage::recovery::{Scan, check_value, replay};
+use paxos_model::storage::sector::Sectors;
+use paxos_model::storage::{Disk, Format};
+
+pub(super) const SCOPE: Alone = Alone {
+    name: "storage-cases",
+    description: "Storage takes the cheapest safe action, and refuses files that were cut, mixed or set back.",
+    bounds: "fixed cases",
+    default: true,
+    property: "storage-as-specified",
+    explore,
+};
+
+const SECTORS: Sectors = Sectors { store: STORE, bytes: SECTOR };
+
+/// Steps, each with the disk's choices and the actions that must follow.
+type Script = &'static [(Step, &'static [usize], &'static str)];
+
+const SCRIPTS: &[(&str, Scope, Script)] = &[
+    (
+        "commits go on during a checkpoint, and wait for it when the ring is full",
+        PLAIN,
+        &[
+            (Commit(Votes(1)), &[], "Write(0, 2) Sync Appended WantsApplied(true)"),
+            (Idle, &[], ""),
+            (Commit(Promise), &[], "Write(2, 1) Sync Appended BeginCheckpoint(0, 0)"),
+            (Idle, &[], ""),
+            (Commit(Votes(1)), &[], "Write(3, 2) Sync Appended"),
+            (Commit(Promise), &[], "Write(5, 1) Sync Wrapped Appended"),
+            (Commit(Votes(1)), &[], "EndCheckpoint Checkpointed Write(0, 2) Sync Appended BeginCheckpoint(0, 0)"),
+            (Commit(Promise), &[1], "EndCheckpoint Checkpointed Write(2, 1) Sync Appended"),
+            (Commit(Votes(2)), &[], "Write(3, 3) Sync Wrapped Appended BeginCheckpoint(0, 0)"),
+            (Commit(Votes(1)), &[], "EndCheckpoint Checkpointed Write(0, 2) Sync Appended"),
+            (Commit(Votes(5)), &[], "Commit(0, 0)"),
+        ],
+    ),
+    (
+        "a ring that is half full grows, as far as the store's limit and reserve allow",
+        Scope { sectors: (4, 16), ..PLAIN },
+        &[
+            (Commit(Promise), &[], "Write(0, 1) Sync Appended"),
+            (Commit(Promise), &[], "LongCommit Write(4, 4) Sync Grown Commit(0, 0)"),
+            (Measure(Room::NoReserve), &[], ""),
+            (Commit(Votes(3)), &[], "Write(0, 4) Sync Appended BeginCheckpoint(0, 0) WantsApplied(true)"),
+            (Commit(Votes(4)), &[], "EndCheckpoint Checkpointed Commit(0, 0)"),
+            (Measure(Room::Ample), &[], ""),
+            (Commit(Votes(3)), &[], "LongCommit Write(8, 4) Sync Grown Commit(0, 0)"),
+            (Kill, &[], "WantsApplied(false)"),
+            (Start, &[], "Write(0, 12) Sync"),
+            (Commit(Votes(4)), &[], "Write(0, 5) Sync Appended WantsApplied(true)"),
+            (Measure(Room::Scarce), &[], "WantsApplied(false)"),
+            (Commit(Promise), &[], "LongCommit Commit(0, 0)"),
+            (Commit(Votes(3)), &[], "Write(0, 4) Sync Appended"),
+            (Commit(Promise), &[], "Commit(0, 0)"),
+            (Measure(Room::Ample), &[], "WantsApplied(true)"),
+            (Commit(Votes(6)), &[], "Write(0, 7) Sync Appended BeginCheckpoint(0, 0)"),
+        ],
+    ),
+    (
+        "growth that finds no space is undone",
+        Scope { sectors: (4, 6), faults: 2, ..PLAIN },
+        &[
+            (Commit(Votes(1)), &[1, 1], "LongCommit Write(4, 2) NoSpace Truncate(4) Commit(0, 0)"),
+            (Commit(Votes(1)), &[2], "LongCommit Write(4, 2) IoError Truncate(4)"),
+        ],
+    ),
+    (
+        "a checkpoint stores own and offered snapshots, with a short tail",
+        Scope { sectors: (24, 24), ..PLAIN },
+        &[
+            (Commit(Votes(3)), &[], "Write(0, 4) Sync Appended WantsApplied(true)"),
+            (Commit(Votes(1)), &[], "Write(4, 2) Sync Appended"),
+            (Commit(Snapshot(3)), &[], "Write(6, 1) Sync Appended BeginCheckpoint(3, 2) WantsApplied(false)"),
+            (Commit(Promise), &[], "Write(7, 1) Sync Appended"),
+            (Commit(Promise), &[], "Write(8, 1) Sync Appended WantsApplied(true)"),
+            (Offer, &[], "WantsApplied(false)"),
+            (Commit(Votes(1)), &[], "Write(9, 2) Sync Appended WantsApplied(true)"),
+            (Idle, &[1], "EndCheckpoint Checkpointed BeginCheckpoint(4, 3)"),
+            (Offer, &[], "WantsApplied(false)"),
+            (Measure(Room::Scarce), &[], ""),
+            (Commit(Votes(1)), &[1], "EndCheckpoint Checkpointed Write(11, 2) Sync Appended"),
+            (Measure(Room::Ample), &[], "WantsApplied(true)"),
+            (Commit(Snapshot(0)), &[], "Write(13, 1) Sync Appended BeginCheckpoint(5, 5) WantsApplied(false)"),
+            (Commit(Votes(1)), &[], "Write(14, 2) Sync Appended WantsApplied(true)"),
+            (Commit(Snapshot(0)), &[], "Write(16, 1) Sync Appended WantsApplied(false)"),
+            (Commit(Chunk), &[], "EndCheckpoint Checkpointed LongCommit Commit(6, 6)"),
+            (Commit(PeerSnapshot), &[], "Commit(8, 8)"),
+        ],
+    ),
+    (
+        "without checkpoints, a large snapshot is written in parts",
+        Scope { format: Format::Linear, ..PLAIN },
+        &[
+            (Commit(Votes(3)), &[], "Write(0, 4) Sync Appended"),
+            (Commit(Votes(1)), &[], "Commit(0, 0)"),
+            (Commit(Snapshot(0)), &[], "Write(0, 1) Sync Appended"),
+            (Commit(Chunk), &[], "Commit(1, 0)"),
+            (Commit(Chunk), &[], "Commit(2, 1)"),
+            (Commit(Votes(5)), &[], "Commit(3, 2)"),
+            (Commit(Snapshot(1)), &[], "Commit(4, 3)"),
+            (Commit(Votes(1)), &[], "Commit(4, 3)"),
+            (Measure(Room::NearlyFull), &[], ""),
+            (Commit(Snapshot(0)), &[], "Commit(9, 9)"),
+            (Commit(Votes(3)), &[], "Commit(9, 9)"),
+            (Measure(Room::Tight), &[], ""),
+            (Commit(Votes(5)), &[], "Commit(10, 10)"),
+            (Commit(Snapshot(0)), &[], "Write(0, 1) Sync Appended"),
+        ],
+    ),
+    (
+        "a full store compacts in growing steps, and then falls back on its journal",
+        Scope { faults: 20, ..PLAIN },
+        &[
+            (Measure(Room::NearlyFull), &[], ""),
+            (Commit(Votes(1)), &[1, 0], "Commit(0, 0) NoSpace Write(0, 6) Sync"),
+            (Commit(Votes(2)), &[1, 0], "Commit(0, 0) NoSpace Write(0, 3) Sync Appended"),
+            (Commit(Votes(5)), &[], "Commit(0, 0)"),
+            (Commit(Votes(3)), &[], "Commit(0, 0)"),
+            (
+                Commit(Promise),
+                &[1, 0],
+                "Commit(0, 0) NoSpace Commit(0, 0) Commit(1, 1) Commit(3, 3) Commit(7, 7) Commit(7, 7)",
+            ),
+            (Commit(Votes(1)), &[], "Commit(7, 7)"),
+            (
+                Commit(Promise),
+                &[1, 0, 0, 1, 0, 0, 1, 0],
+                "Commit(7, 7) NoSpace Commit(7, 7) Commit(8, 8) NoSpace Commit(7, 7) Commit(8, 8) NoSpace Write(0, 1) Sync Appended",
+            ),
+            (
+                Commit(Promise),
+                &[1, 0, 1, 0, 0, 0, 1, 0, 0],
+                "Commit(7, 7) NoSpace Commit(7, 7) NoSpace Commit(7, 7) Commit(8, 8) Commit(9, 9) NoSpace Commit(8, 8) Commit(9, 9) Commit(10, 10) Commit(10, 10)",
+            ),
+        ],
+    ),
+    (
+        "a lack of space closes the journal until the next base",
+        Scope { faults: 20, ..PLAIN },
+        &[
+            (Commit(Votes(2)), &[], "Write(0, 3) Sync Appended BeginCheckpoint(0, 0) WantsApplied(true)"),
+            (Commit(Promise), &[1, 1, 0], "EndCheckpoint NoSpace Commit(0, 0)"),
+            (Commit(Promise), &[1], "Write(0, 1) NoSpace Commit(0, 0)"),
+            (Commit(Promise), &[], "Write(0, 1) Sync Appended"),
+            (Commit(Promise), &[1, 1, 0, 1], "Write(1, 1) NoSpace Commit(0, 0) NoSpace Write(0, 6) NoSpace Sync"),
+            (Commit(Promise), &[], "Commit(0, 0)"),
+            (Kill, &[], "WantsApplied(false)"),
+            (Start, &[1], "Write(0, 6) NoSpace Sync"),
+            (Commit(Promise), &[], "Commit(0, 0)"),
+            (Commit(Promise), &[0, 1, 1], "Write(0, 1) Sync NoSpace SyncFull(3) Reopen NoSpace"),
+            (Commit(Promise), &[], "Reopen Write(0, 6) Sync Settled Write(0, 6) Sync"),
+            (Commit(Promise), &[], "Write(1, 1) Sync Appended"),
+        ],
+    ),
+    (
+        "the format rises only when no sector can be zeros",
+        Scope { format: Format::Ring, faults: 1, ..PLAIN },
+        &[
+            (Kill, &[], ""),
+            (RunRelease, &[], ""),
+            (Start, &[1], "Write(0, 6) NoSpace Sync"),
+            (Commit(Promise), &[], "Commit(0, 0)"),
+            (Raise(Format::Checksummed), &[], ""),
+            (Commit(Promise), &[], "Write(0, 6) Sync"),
+            (Commit(Promise), &[], "Commit(0, 0)"),
+        ],
+    ),
+    (
+        "an intact older sector proves that a record is torn",
+        Scope { faults: 1, ..PLAIN },
+        &[
+            (Commit(Votes(2)), &[0, 2], "Write(0, 3) Sync IoError"),
+            (Kill, &[], ""),
+            (PowerCut, &[0, 0, 1], "Loses(2)"),
+            (FlipBit(1), &[], ""),
+            (Start, &[], "Torn DeadSector Write(0, 6) Sync"),
+            (Kill, &[], ""),
+            (Zero(0), &[], ""),
+            (Start, &[], "Refused"),
+        ],
+    ),
+];
+
+fn explore() -> Found {
+    let scripts = SCRIPTS.iter().map(|(story, scope, script)| (*story, follow(scope, script)));
+    let others = [
+        ("files are altered", altered_files()),
+        ("values are impossible", impossible_values()),
+        ("values are compared", compared_values()),
+    ];
+    let results: Vec<_> = scripts.chain(others).collect();
+    let found = Found { unique: results.len(), generated: results.len(), depth: 1, broken: None };
+    Found { broken: results.into_iter().find_map(|(story, result)| Some((vec![story.into()], result.err()?))), ..found }
+}
+
+fn follow(scope: &Scope, script: Script) -> Check {
+    let (mut codec, mut wants) = (Codec::default(), false);
+    let State { mut node, mut files, .. } = scope.begin(&mut codec)?;
+    for (number, (step, choices, expected)) in script.iter().enumerate() {
+        let mut run = Run::new(files, Choices::of(choices), &mut codec);
+        let is_refused = take(&mut node, *step, &mut run)?;
+        let tell = |action: &Action| {
+            if let Action::Note(event) = action { format!("{event:?}") } else { format!("{action:?}") }
+        };
+        let mut told: Vec<String> = run.actions.iter().map(tell).collect();
+        told.extend(is_refused.then(|| "Refused".into()));
+        let wants_now = node.process.as_ref().is_some_and(|(storage, _)| storage.wants_applied(&run));
+        if std::mem::replace(&mut wants, wants_now) != wants_now {
+            told.push(format!("WantsApplied({wants})"));
+        }
+        if told.join(" ") != *expected {
+            return Err(format!("step {number}, {step:?}, does `{}` instead of `{expected}`", told.join(" ")));
+        }
+        files = run.files;
+    }
+    Ok(())
+}
+
+/// Sectors 0 and 1 have record 0, sector 2 has record 1, and sectors 3 and 4 have record 2.
+fn altered_files() -> Check {
+    let scope = Scope { script: &[Commit(Votes(1)), Commit(Promise), Commit(Votes(1))], sectors: (12, 12), ..PLAIN };
+    let (mut codec, blank) = (Codec::default(), Scope { script: &[], ..scope }.begin(&mut Codec::default())?.files);
+    let sound = scope.begin(&mut codec)?.files;
+    let hex = |at: usize| sound.journal[at].cached.map(|byte| format!("{byte:02x}")).concat();
+    let released = [
+        "989235caffffffff000000000200000001000000020000000300000021000000",
+        "4e34f3a500000000000000000000000000000000010000000000000000000000",
+    ];
+    if [hex(4), hex(5)] != released {
+        return Err(format!("sectors 4 and 5 have other bytes than releases read: {} and {}", hex(4), hex(5)));
+    }
+    if !SECTORS.is_intact(4, &sound.journal[4].cached) || SECTORS.is_intact(3, &sound.journal[4].cached) {
+        return Err("a sector is intact elsewhere than at its place".into());
+    }
+    let lose = |files: &mut Files, at: usize| files.journal[at] = blank.journal[at].clone();
+    type Alter<'a> = &'a dyn Fn(&mut Files);
+    let cases: [(Alter<'_>, &str); 12] = [
+        (&|_| (), "3 records"),
+        (&|files| files.journal.truncate(11), "it has 352 bytes"),
+        (&|files| files.database.start.sectors = 11, "3 records"),
+        (&|files| (files.database.start.sectors, files.database.format) = (11, Format::Linear), "it has 384 bytes"),
+        (&|files| files.database.start.sector = 12, "it has no sector 12"),
+        (&|files| files.database.start.base -= 1, "it continues commit"),
+        (&|files| files.database.start.sector = 2, "sector 2 belongs to record 1"),
+        (&|files| files.database.start.sector = 1, "sector 1 belongs to record 0"),
+        (&|files| files.journal.swap(2, 3), "the checksum of sector 2"),
+        (&|files| files.journal[4].cached.fill(0), "later, the checksum of sector 4"),
+        (&|files| lose(files, 1), "later, sector 2 belongs to record 1"),
+        (&|files| lose(files, 2), "later, sector 3 belongs to record 2"),
+    ];
+    cases.iter().try_for_each(|(alter, expected)| {
+        let mut run = Run::new(sound.clone(), Choices::default(), &mut codec);
+        alter(&mut run.files);
+        let file = run.read().expect("no read fails");
+        let found = Scan::of(&file, SECTORS, run.start(), run.format()).map(|scan| match scan.check_rest() {
+            Ok(()) => format!("{} records", scan.records.len()),
+            Err(why) => format!("later, {why}"),
+        });
+        let (Ok(found) | Err(found)) = found;
+        if found.starts_with(expected) {
+            Ok(())
+        } else {
+            Err(format!("recovery finds `{found}` instead of `{expected}`"))
+        }
+    })?;
+    let mut run = Run::new(sound, Choices::default(), &mut codec);
+    let file = run.read().expect("no read fails");
+    let records = Scan::of(&file, SECTORS, run.start(), run.format())?.records;
+    let ahead = PeerSnapshot.after(&Durable::default());
+    match replay(Some(ahead), &records, |record| run.decode(record)) {
+        Ok(_) => Err("records are applied to a database that they do not continue".into()),
+        Err(_) => Ok(()),
+    }
+}
+
+/// It has a snapshot of slot 1, three decided slots, a vote, and a part of a peer's snapshot.
+fn sound_value() -> Value {
+    [Votes(1), Votes(2), Snapshot(0), Votes(1), Chunk].iter().fold(Value::default(), |value, save| save.after(&value))
+}
+
+type Change = fn(&mut Durable<Kv>);
+
+fn compared_values() -> Check {
+    let (saved, file) = (sound_value(), Configurations::new(Configuration::of_voters(3)));
+    let changes: [(Change, bool); 6] = [
+        (|_| (), true),
+        (|value| value.incarnation += 1, false),
+        (|value| _ = value.log.insert(2, chosen(9)), false),
+        (|value| _ = value.log.insert(3, chosen(9)), false),
+        (|value| value.snapshot.sessions.clear(), false),
+        (|value| value.snapshot = applied(0).clone(), false),
+    ];
+    for (number, (change, is_alike)) in changes.iter().enumerate() {
+        let mut found = Durable::clone(&Snapshot(1).after(&saved));
+        change(&mut found);
+        if [starts_alike(&found, &saved, &file), starts_alike(&saved, &found, &file)] != [*is_alike; 2] {
+            return Err(format!("changed value {number} is judged wrongly"));
+        }
+    }
+    Ok(())
+}
+
+fn impossible_values() -> Check {
+    let sound = sound_value();
+    let changes: [Change; 6] = [
+        |value| value.snapshot = applied(4).clone(),
+        |value| _ = value.log.remove(&1),
+        |value| _ = value.log.remove(&2),
+        |value| _ = value.log.remove(&3),
+        |value| _ = value.accepted.insert(2, value.promised),
+        |value| value.arriving.iter_mut().for_each(|arriving| arriving.executor.applied = 3),
+    ];
+    for (number, change) in changes.iter().enumerate() {
+        let mut value = Durable::clone(&sound);
+        change(&mut value);
+        check_value(&value).err().ok_or(format!("impossible value {number} is taken"))?;
+    }
+    check_value(&sound)
+}

@@ -1,0 +1,356 @@
+//! A disk that can return every result, and lose any subset of its unsynced sectors.
+
+use super::saves::Value;
+use paxos_model::kv::Kv;
+use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::durable::Durable;
+use paxos_model::storage::delta::Delta;
+use paxos_model::storage::{Disk, Event, Fault, Format, Space, SpaceClass, Start};
+use rustc_hash::FxHashMap;
+use smallvec::SmallVec;
+
+pub(super) const SECTOR: usize = 32;
+pub(super) type Bytes = [u8; SECTOR];
+
+#[derive(Clone, Debug, Default, Hash)]
+pub(super) struct Sector {
+    /// What a read gives.
+    pub(super) cached: Bytes,
+    /// What else the medium may hold.
+    others: SmallVec<[Bytes; 1]>,
+    /// Whether the next sync writes it. A failed sync clears this, too.
+    is_dirty: bool,
+    /// While the sector is damaged, what it held before.
+    pub(super) undamaged: Option<Bytes>,
+}
+
+#[derive(Clone, Debug, Hash)]
+pub(super) struct Database {
+    pub(super) value: Option<Value>,
+    pub(super) start: Start,
+    pub(super) format: Format,
+}
+
+/// What the runtime measures.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Room {
+    Ample,
+    /// Ample, but nothing can be held back for a large journal.
+    NoReserve,
+    /// Snapshots are written in parts.
+    Scarce,
+    /// Each transaction compacts the log.
+    Tight,
+    NearlyFull,
+}
+
+/// A data directory.
+#[derive(Clone, Debug, Hash)]
+pub(super) struct Files {
+    pub(super) journal: Vec<Sector>,
+    pub(super) database: Database,
+    /// A transaction whose sync has failed.
+    unsettled: Option<Database>,
+    /// The transaction of a checkpoint, and whether its thread was seen to have ended.
+    checkpoint: Option<(Database, bool)>,
+    /// The format that the next values need.
+    pub(super) needed: Format,
+    pub(super) room: Room,
+    /// How many more actions may fail.
+    pub(super) faults: u8,
+}
+
+impl Files {
+    /// A new store: its journal has only zeros.
+    pub(super) fn new(start: Start, format: Format) -> Files {
+        let (journal, database) = (vec![Sector::default(); start.sectors], Database { value: None, start, format });
+        Files { journal, database, unsettled: None, checkpoint: None, needed: format, room: Room::Ample, faults: 0 }
+    }
+
+    pub(super) fn has_checkpoint(&self) -> bool {
+        self.checkpoint.is_some()
+    }
+}
+
+/// An action of the disk, or something that happens to it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Action {
+    /// With the first sector, and their number.
+    Write(usize, usize),
+    Truncate(usize),
+    Sync,
+    /// With the slot of the snapshot, and the first slot of the log.
+    Commit(Slot, Slot),
+    BeginCheckpoint(Slot, Slot),
+    EndCheckpoint,
+    Reopen,
+    NoSpace,
+    IoError,
+    /// The sector goes back to an earlier content.
+    Loses(usize),
+    /// A transaction with an unknown outcome is on the medium.
+    KeepsTransaction,
+    Note(Event),
+}
+
+/// The outcomes of one step, each as a list of choices. The first alternative is always "no fault".
+#[derive(Clone, Debug, Default)]
+pub(super) struct Choices {
+    /// Each choice, with the number of its alternatives.
+    made: Vec<(usize, usize)>,
+    at: usize,
+}
+
+impl Choices {
+    pub(super) fn of(choices: &[usize]) -> Choices {
+        Choices { made: choices.iter().map(|choice| (*choice, 0)).collect(), at: 0 }
+    }
+
+    pub(super) fn choose(&mut self, alternatives: usize) -> usize {
+        if alternatives < 2 {
+            return 0;
+        }
+        if self.at == self.made.len() {
+            self.made.push((0, alternatives));
+        }
+        self.at += 1;
+        self.made[self.at - 1].0
+    }
+
+    /// The choices of the next outcome, after a step has made these.
+    pub(super) fn next(mut self) -> Option<Choices> {
+        while self.made.pop_if(|(choice, alternatives)| *choice + 1 == *alternatives).is_some() {}
+        self.made.last_mut()?.0 += 1;
+        Some(Choices { at: 0, ..self })
+    }
+}
+
+/// Gives each delta its bytes. A record takes one sector, and one more for each log entry.
+#[derive(Default)]
+pub(super) struct Codec {
+    records: FxHashMap<Delta<Kv>, Vec<u8>>,
+    deltas: FxHashMap<Vec<u8>, Delta<Kv>>,
+}
+
+/// The disk during one step.
+pub(super) struct Run<'a> {
+    pub(super) files: Files,
+    pub(super) choices: Choices,
+    codec: &'a mut Codec,
+    pub(super) actions: Vec<Action>,
+    /// The files wherever a crash can fall, each with the number of actions before it.
+    pub(super) moments: Option<Vec<(usize, Files)>>,
+}
+
+impl<'a> Run<'a> {
+    pub(super) fn new(files: Files, choices: Choices, codec: &'a mut Codec) -> Run<'a> {
+        Run { files, choices, codec, actions: Vec::new(), moments: None }
+    }
+
+    /// The cache forgets the sectors that are not dirty; with `all`, the dirty ones, too.
+    pub(super) fn drop_cache(&mut self, all: bool) {
+        for (at, sector) in self.files.journal.iter_mut().enumerate().filter(|(_, sector)| all || !sector.is_dirty) {
+            if let Some(other) = self.choices.choose(1 + sector.others.len()).checked_sub(1) {
+                sector.cached = sector.others[other];
+                self.actions.push(Action::Loses(at));
+            } else if !all {
+                continue;
+            }
+            (sector.others, sector.is_dirty) = (SmallVec::new(), false);
+        }
+    }
+
+    /// A transaction that has not ended is on the medium, or not.
+    pub(super) fn settle(&mut self) {
+        let open = self.files.unsettled.take().or(self.files.checkpoint.take().map(|(database, _)| database));
+        if let Some(database) = open.filter(|_| self.choices.choose(2) == 1) {
+            self.files.database = database;
+            self.actions.push(Action::KeepsTransaction);
+        }
+    }
+
+    fn attempt(&mut self, action: Action) -> Result<(), Fault> {
+        if let Some(moments) = &mut self.moments {
+            moments.push((self.actions.len(), self.files.clone()));
+        }
+        self.actions.push(action);
+        let (fault, action) = match self.choices.choose(if self.files.faults > 0 { 3 } else { 1 }) {
+            0 => return Ok(()),
+            1 => (Fault::Full(String::new()), Action::NoSpace),
+            _ => (Fault::Failed(String::new()), Action::IoError),
+        };
+        self.files.faults -= 1;
+        self.actions.push(action);
+        Err(fault)
+    }
+
+    /// A transaction fails before its last write, or in the sync of that.
+    fn end_transaction(&mut self, result: Result<(), Fault>, next: Database) -> Result<(), Fault> {
+        match result {
+            Ok(()) => self.files.database = next,
+            Err(Fault::Full(why)) if self.choices.choose(2) == 1 => {
+                self.files.unsettled = Some(next);
+                return Err(Fault::Unsettled(why));
+            }
+            Err(Fault::Full(_)) => {}
+            Err(_) => self.files.unsettled = Some(next),
+        }
+        result
+    }
+
+    fn assert_usable(&self) {
+        assert!(self.files.checkpoint.is_none(), "the database is used during a checkpoint");
+        assert!(self.files.unsettled.is_none(), "the database is used after a failed sync");
+    }
+}
+
+impl Disk<Kv> for Run<'_> {
+    fn read(&mut self) -> Result<Vec<u8>, Fault> {
+        self.drop_cache(false);
+        Ok(self.files.journal.iter().flat_map(|sector| sector.cached).collect())
+    }
+
+    fn write(&mut self, at: usize, bytes: &[u8]) -> Result<(), Fault> {
+        let (first, (new, [])) = (at / SECTOR, bytes.as_chunks::<SECTOR>()) else { panic!("a part of a sector") };
+        assert!(at.is_multiple_of(SECTOR), "a write begins within a sector");
+        if new.is_empty() {
+            return Ok(());
+        }
+        let result = self.attempt(Action::Write(first, new.len()));
+        let written = if result.is_ok() { new.len() } else { self.choices.choose(new.len()) };
+        let journal = &mut self.files.journal;
+        journal.resize(journal.len().max(first + written), Sector::default());
+        for (sector, new) in journal[first..].iter_mut().zip(&new[..written]) {
+            sector.others.push(std::mem::replace(&mut sector.cached, *new));
+            sector.others.retain(|other| other != new);
+            sector.is_dirty = !sector.others.is_empty();
+        }
+        result
+    }
+
+    fn truncate(&mut self, bytes: usize) -> Result<(), Fault> {
+        self.attempt(Action::Truncate(bytes / SECTOR))?;
+        self.files.journal.truncate(bytes / SECTOR);
+        Ok(())
+    }
+
+    fn sync(&mut self) -> Result<(), Fault> {
+        let result = self.attempt(Action::Sync);
+        for sector in &mut self.files.journal {
+            if std::mem::take(&mut sector.is_dirty) && result.is_ok() {
+                (sector.others, sector.undamaged) = (SmallVec::new(), None);
+            }
+        }
+        result
+    }
+
+    fn load(&mut self) -> Result<Option<Value>, Fault> {
+        self.assert_usable();
+        Ok(self.files.database.value.clone())
+    }
+
+    fn commit(&mut self, value: &Value, _: SpaceClass, sectors: usize) -> Result<(), Fault> {
+        self.assert_usable();
+        let (before, format) = (self.start(), self.files.needed);
+        let start = Start::after(before.base + 1, if format == Format::Linear { before.sectors } else { sectors });
+        let result = self.attempt(Action::Commit(value.snapshot.applied, value.first()));
+        self.end_transaction(result, Database { value: Some(value.clone()), start, format })
+    }
+
+    fn begin_checkpoint(&mut self, value: &Value, start: Start) -> bool {
+        self.assert_usable();
+        assert!(self.format() > Format::Linear, "a linear journal has no checkpoints");
+        let has_begun = self.attempt(Action::BeginCheckpoint(value.snapshot.applied, value.first())).is_ok();
+        let next = Database { value: Some(value.clone()), start, format: self.format() };
+        self.files.checkpoint = has_begun.then_some((next, false));
+        has_begun
+    }
+
+    fn is_writing(&mut self) -> bool {
+        let Some((_, has_ended @ false)) = &mut self.files.checkpoint else { return false };
+        *has_ended = self.choices.choose(2) == 1;
+        !*has_ended
+    }
+
+    fn end_checkpoint(&mut self) -> Result<(), Fault> {
+        let result = self.attempt(Action::EndCheckpoint);
+        let (next, _) = self.files.checkpoint.take().expect("a checkpoint has begun");
+        self.end_transaction(result, next)
+    }
+
+    fn reopen(&mut self) -> Result<(), Fault> {
+        assert!(self.files.checkpoint.is_none(), "the database is closed during a checkpoint");
+        self.attempt(Action::Reopen).map(|()| self.settle())
+    }
+
+    fn start(&self) -> Start {
+        self.files.database.start
+    }
+
+    fn snapshot_slot(&self) -> Option<Slot> {
+        self.files.database.value.as_ref().map(|value| value.snapshot.applied)
+    }
+
+    fn format(&self) -> Format {
+        self.files.database.format
+    }
+
+    fn format_with(&self, _: &Durable<Kv>) -> Format {
+        self.files.needed
+    }
+
+    fn encode(&mut self, delta: &Delta<Kv>) -> Option<Vec<u8>> {
+        let Codec { records, deltas } = &mut *self.codec;
+        let record = records.entry(delta.clone()).or_insert_with(|| {
+            let part = |index: usize| ((deltas.len() * 16 + index) as u32).to_le_bytes();
+            let mut record: Vec<u8> = (0..=delta.entries().count()).flat_map(part).collect();
+            // The last sector is not full.
+            record.pop();
+            deltas.insert(record.clone(), delta.clone());
+            record
+        });
+        (self.files.needed == self.files.database.format).then(|| record.clone())
+    }
+
+    fn decode(&self, record: &[u8]) -> Result<Delta<Kv>, String> {
+        // A real decoder may take a mix of two records for a third one.
+        Ok(self.codec.deltas.get(record).expect("recovery takes bytes for a record that nobody has written").clone())
+    }
+
+    fn space(&self, _: (u64, usize)) -> Space {
+        match self.files.room {
+            Room::Ample | Room::NoReserve => Space::Ample,
+            Room::Scarce | Room::Tight => Space::Scarce,
+            Room::NearlyFull => Space::NearlyFull,
+        }
+    }
+
+    /// Every second slot has values.
+    fn class(&self, before: &Durable<Kv>, value: &Durable<Kv>) -> SpaceClass {
+        match value.accepted.get_max() {
+            _ if before.accepted == value.accepted => SpaceClass::Marks,
+            Some((slot, _)) if slot % 2 == 0 => SpaceClass::Values,
+            _ => SpaceClass::Entries,
+        }
+    }
+
+    fn journal_max(&self) -> usize {
+        12 * SECTOR
+    }
+
+    fn reserve(&mut self, _: usize) -> bool {
+        self.files.room != Room::NoReserve
+    }
+
+    fn tight_step(&self) -> Option<u64> {
+        (self.files.room == Room::Tight).then_some(1)
+    }
+
+    fn gradual_step(&self, stored: &Durable<Kv>, value: &Durable<Kv>) -> Option<u64> {
+        (value.snapshot.applied > stored.snapshot.applied + 1).then_some(1)
+    }
+
+    fn note(&mut self, event: Event) {
+        self.actions.push(Action::Note(event));
+    }
+}

@@ -1,0 +1,115 @@
+//! The values that a replica saves, and when a recovered value means the same as a saved one.
+//!
+//! The decided log is fixed, so the right snapshot of each slot is known beforehand.
+
+use paxos_model::kv::{Command, Kv};
+use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::configuration::Configuration;
+use paxos_model::replica::durable::Durable;
+use paxos_model::replica::executor::Executor;
+use paxos_model::replica::message::{Entry, Operation};
+use paxos_model::replica::snapshot::Arriving;
+use paxos_model::replica::snapshot_items::SnapshotKey;
+use std::sync::{Arc, LazyLock};
+
+pub(super) type Value = Arc<Durable<Kv>>;
+
+/// The entry that is decided in `slot`. Each leaves its own mark on the state.
+pub(super) fn chosen(slot: Slot) -> Entry<Command> {
+    Entry::Batch([Operation::Open { node: (slot as usize).into(), incarnation: 1 }].into())
+}
+
+/// The state after the entries below `slot`.
+pub(super) fn applied(slot: Slot) -> &'static Executor<Kv> {
+    static STATES: LazyLock<Vec<Executor<Kv>>> = LazyLock::new(|| {
+        let next = |state: &Executor<Kv>| {
+            let mut next = state.clone();
+            next.apply(state.applied, &chosen(state.applied), &Configuration::of_voters(3));
+            Some(next)
+        };
+        std::iter::successors(Some(Executor::default()), next).take(32).collect()
+    });
+    &STATES[slot as usize]
+}
+
+/// What a replica has done since its last save.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Save {
+    Promise,
+    /// It learns that the slots of its votes are decided, and votes in so many further ones.
+    Votes(u64),
+    /// It votes for an entry that will not be decided.
+    LosingVote,
+    /// It takes a snapshot, and keeps so many of the entries that this covers.
+    Snapshot(u64),
+    /// It learns the decisions, too, and keeps no entry.
+    DecisionsAndSnapshot,
+    /// A part of a peer's snapshot arrives.
+    Chunk,
+    /// It installs that snapshot.
+    PeerSnapshot,
+}
+
+impl Save {
+    pub(super) fn after(self, before: &Durable<Kv>) -> Value {
+        let mut value = before.clone();
+        let of_peer = value.arriving.as_ref().map_or(value.decided + 2, |arriving| arriving.executor.applied);
+        if matches!(self, Save::Votes(_) | Save::DecisionsAndSnapshot) {
+            while value.accepted.remove(&value.decided).is_some() {
+                value.log.insert(value.decided, chosen(value.decided));
+                value.decided += 1;
+            }
+        }
+        match self {
+            Save::Promise => {
+                (value.promised.round, value.promised_at) = (value.promised.round + 1, value.decided);
+                value.incarnation += 2;
+            }
+            Save::Votes(count) => {
+                (value.decided..value.decided + count).for_each(|slot| vote(&mut value, slot, chosen(slot)))
+            }
+            Save::LosingVote => vote(&mut value, before.decided, Entry::Noop),
+            Save::Snapshot(tail) => take_snapshot(&mut value, tail),
+            Save::DecisionsAndSnapshot => take_snapshot(&mut value, 0),
+            Save::Chunk => {
+                let after = value.arriving.is_some().then_some(SnapshotKey::Settings);
+                value.arriving = Some(Arriving { executor: applied(of_peer).clone(), after });
+            }
+            Save::PeerSnapshot => {
+                (value.decided, value.accepted) = (of_peer, value.accepted.split(&(of_peer - 1)).1);
+                take_snapshot(&mut value, 0);
+            }
+        }
+        value.arriving.take_if(|arriving| arriving.executor.applied <= value.decided);
+        Arc::new(value)
+    }
+}
+
+fn vote(value: &mut Durable<Kv>, slot: Slot, entry: Entry<Command>) {
+    value.accepted.insert(slot, value.promised);
+    value.log.insert(slot, entry);
+}
+
+fn take_snapshot(value: &mut Durable<Kv>, tail: u64) {
+    value.snapshot = applied(value.decided).clone();
+    (0..value.decided.saturating_sub(tail)).for_each(|slot| _ = value.log.remove(&slot));
+}
+
+/// Whether a replica that starts from `found` has the promises, votes and applied state of `saved`.
+pub(super) fn means(found: &Durable<Kv>, saved: &Durable<Kv>) -> bool {
+    let Durable { promised, promised_at, accepted, log, decided, incarnation, snapshot, arriving } = found;
+    (promised, promised_at, decided, incarnation)
+        == (&saved.promised, &saved.promised_at, &saved.decided, &saved.incarnation)
+        && (accepted, arriving) == (&saved.accepted, &saved.arriving)
+        && log.range(*decided..).eq(saved.log.range(*decided..))
+        && snapshot.applied <= *decided
+        && snapshot == applied(snapshot.applied)
+        && (found.first().min(snapshot.applied)..*decided).all(|slot| log.get(&slot) == Some(&chosen(slot)))
+}
+
+/// `value` in a few words.
+pub(super) fn brief(value: &Durable<Kv>) -> String {
+    let (log, votes) = (Vec::from_iter(value.log.keys()), Vec::from_iter(value.accepted.keys()));
+    let (round, decided, snapshot) = (value.promised.round, value.decided, value.snapshot.applied);
+    format!("(round {round}, {decided} slots decided, snapshot of {snapshot}, log {log:?}, votes {votes:?})")
+}
