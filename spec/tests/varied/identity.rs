@@ -57,6 +57,9 @@ fn every_field_of_records_and_handshakes_is_varied() {
         "identity-fields",
         &enums,
         BOUNDED,
-        &[("SecondCluster.witness", "only named in a message; no rule reads it")],
+        &[
+            ("SecondCluster.witness", "only named in a message; no rule reads it"),
+            ("is_repairable", "is written only if it is true; `not-repaired` has both values"),
+        ],
     );
 }

@@ -133,6 +133,10 @@ impl Identity {
             Standing::Removed => return Err(Refusal::Removed),
             Standing::Member | Standing::MayBeNew => {}
         }
+        // A damaged disk must not use up the operator's declaration that it is lost.
+        if peer.successor.is_some() {
+            return Err(Refusal::PeerExcluded);
+        }
         if self.has_other_log(peer) {
             return Err(Refusal::OtherCluster);
         }

@@ -41,6 +41,11 @@ pub enum Fence {
     },
     /// It was removed from the cluster.
     Removed,
+    /// Its store is damaged, and it asks its peers for a repair. This fence is never saved.
+    Damaged {
+        /// The ID of the disk that is to replace it.
+        successor: StoreNumber,
+    },
 }
 
 impl Identity {

@@ -17,12 +17,14 @@ pub struct Greeting {
     pub cluster: Option<u64>,
     /// `None` from a node of an earlier release.
     pub testimony: Option<Testimony>,
+    /// If the sender asks for a repair, the ID of the disk that is to replace its damaged one.
+    pub successor: Option<StoreNumber>,
 }
 
 impl Greeting {
     /// A message that was received.
     pub fn new(node: Id, store: StoreNumber, cluster: Option<u64>, testimony: Option<Testimony>) -> Greeting {
-        Greeting { node, store, cluster, testimony }
+        Greeting { node, store, cluster, testimony, successor: None }
     }
 }
 
@@ -111,6 +113,7 @@ impl Identity {
             pinned_created: record.pins.get(&peer).map_or(0, |pin| pin.created),
             is_at_its_address: contact.is_at_its_address,
         };
-        Greeting::new(self.node, record.store, record.cluster, Some(testimony))
+        let greeting = Greeting::new(self.node, record.store, record.cluster, Some(testimony));
+        Greeting { successor: self.wanted_successor(), ..greeting }
     }
 }

@@ -37,6 +37,8 @@
 //! 4. The operator declares the old disk lost. The cluster admits the new one, with a *floor*: a
 //!    slot from which the lost disk's votes cannot matter (`replacement.rs`).
 //!
+//! A disk that is damaged, and still has its record, is replaced without the operator (`repair.rs`).
+//!
 //! A copy of a disk has the same disk ID as the original. So each start also gets a random number,
 //! a *run*, and peers refuse a disk that lacks the last run they saw (`runs.rs`). If a whole cluster
 //! is copied to new addresses, it does not dial the original (`dialing.rs`).
@@ -72,6 +74,8 @@ mod fencing;
 mod handshake;
 mod opening;
 mod participation;
+#[doc(hidden)]
+pub mod repair;
 mod replacement;
 mod runs;
 mod view;
@@ -140,6 +144,10 @@ pub struct Record {
     pub runs: Runs,
     /// What the node knows of the disk of each peer.
     pub pins: BTreeMap<Id, Pin>,
+    /// Whether the log registers this disk, in a cluster that repairs damaged ones. Earlier releases
+    /// refuse the field, so it is saved only if it is set.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_repairable: bool,
 }
 
 impl Record {
@@ -159,6 +167,7 @@ impl Record {
             fence: None,
             runs: Runs::default(),
             pins: BTreeMap::new(),
+            is_repairable: false,
         }
     }
 
@@ -170,7 +179,7 @@ impl Record {
             None => true,
             Some(Fence::SecondCluster { .. }) => force,
             Some(Fence::OtherStore { .. } | Fence::Removed) => force && self.cluster.is_none(),
-            Some(Fence::Copy { .. }) => false,
+            Some(Fence::Copy { .. } | Fence::Damaged { .. }) => false,
         };
         if is_overruled {
             self.fence = None;
@@ -236,5 +245,6 @@ impl Identity {
                 self.follow_registration(node, store, settings.since);
             }
         }
+        self.record.is_repairable = self.record.registered > 0 && repair::allows_repair(settings);
     }
 }

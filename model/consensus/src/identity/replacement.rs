@@ -196,7 +196,12 @@ impl Identity {
 }
 
 /// Each act is conditional on `settings`, so several nodes may take these steps at once.
-fn replace_in_log<C: Value>(settings: &Settings, node: Id, store: StoreNumber, is_complete: bool) -> Step<C> {
+pub(super) fn replace_in_log<C: Value>(
+    settings: &Settings,
+    node: Id,
+    store: StoreNumber,
+    is_complete: bool,
+) -> Step<C> {
     let (based_on, members) = (settings.since, &settings.latest().members);
     let known = settings.registration(node).cloned().unwrap_or_default();
     let register = |registration: Registration| Act::Register { based_on, node, registration: registration.into() };

@@ -71,6 +71,11 @@ pub enum Action {
     Add(usize, Vec<usize>),
     /// The group removes the host's number.
     Remove(usize, Vec<usize>),
+    /// The group raises the feature level from 1 or above to the next.
+    RaiseAgain(Vec<usize>),
+    /// The process crashes if it runs. The next one calls its store damaged, and asks for a repair or
+    /// ends. The disk stays as it is.
+    Damage(usize),
 }
 
 impl fmt::Display for Action {
@@ -109,6 +114,8 @@ impl fmt::Display for Action {
                 write!(f, "`node replace --accept-lost-writes` at host {host} for host {lost}")
             }
             Action::Raise(group) => write!(f, "{} raise the feature level", hosts(group)),
+            Action::RaiseAgain(group) => write!(f, "{} raise the feature level again", hosts(group)),
+            Action::Damage(host) => write!(f, "host {host} restarts, and calls its store damaged"),
             Action::Add(host, group) => write!(f, "{} add host {host}", hosts(group)),
             Action::Remove(host, group) => write!(f, "{} remove host {host}", hosts(group)),
         }

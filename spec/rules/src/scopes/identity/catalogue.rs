@@ -14,7 +14,7 @@ use super::world::Seat;
 
 /// All scopes of identity.
 pub fn scopes() -> Vec<IdentityScope> {
-    vec![
+    let mut scopes = vec![
         lost_after_growth(),
         two_disks_lost("two-disks-lost", "Two of three founders come back with empty disks.", true),
         two_disks_lost("two-disks-lost-at-level-0", "As two-disks-lost, where clusters have no ID.", false),
@@ -64,7 +64,9 @@ pub fn scopes() -> Vec<IdentityScope> {
             replaced_store_returns(),
         ),
         longer("disk-copied-longer", "As disk-copied, with two more steps.", copies()),
-    ]
+    ];
+    scopes.extend(super::repair_scopes::scopes());
+    scopes
 }
 
 /// The scope called `name`.
@@ -78,16 +80,21 @@ pub(super) fn g(hosts: &str) -> Vec<usize> {
 }
 
 /// A client writes at the candidate.
-fn write(group: &str) -> Action {
+pub(super) fn write(group: &str) -> Action {
     Write(g(group)[0], g(group))
 }
 
 /// A client reads at the candidate.
-fn read(group: &str) -> Action {
+pub(super) fn read(group: &str) -> Action {
     Read(g(group)[0], g(group))
 }
 
-fn scope(name: &'static str, description: &'static str, seats: Vec<Seat>, script: &[&[Action]]) -> IdentityScope {
+pub(super) fn scope(
+    name: &'static str,
+    description: &'static str,
+    seats: Vec<Seat>,
+    script: &[&[Action]],
+) -> IdentityScope {
     let (moves, recovering, witnesses) = Default::default();
     IdentityScope { name, description, default: true, seats, script: script.concat(), moves, recovering, witnesses }
 }
@@ -104,7 +111,7 @@ fn founded(group: &str, founding: Founding) -> Vec<Action> {
 }
 
 /// The hosts begin at level 0, raise the level, and register their stores.
-fn raised(group: &str) -> Vec<Action> {
+pub(super) fn raised(group: &str) -> Vec<Action> {
     [founded(group, Implicit), vec![Raise(g(group)), Chores(g(group)), write(group)]].concat()
 }
 

@@ -1,5 +1,6 @@
 //! What a node does by itself, one step at a time: it admits the successor of a lost store, saves
 //! for such a successor, registers its own store, and as the leader promotes a learner.
+//! `repair.rs` has one more chore.
 
 use super::meeting::Meeting;
 use super::recovery::EVERY_MEMBER_VOTES;
@@ -40,7 +41,8 @@ impl Meeting<'_> {
     /// Returns whether some host has got something done.
     pub(super) fn do_chore(&mut self) -> bool {
         // A promotion comes last: the leader first asks the learner, and waits for a resend tick.
-        let chores: [fn(&mut Self, usize) -> bool; 4] = [Self::admit, Self::save, Self::register, Self::promote];
+        let chores: [fn(&mut Self, usize) -> bool; 5] =
+            [Self::repair, Self::admit, Self::save, Self::register, Self::promote];
         chores.into_iter().any(|chore| self.group.clone().into_iter().any(|host| chore(self, host)))
     }
 

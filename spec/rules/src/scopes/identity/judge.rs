@@ -5,6 +5,7 @@
 
 use super::action::Founding;
 use super::past::{Lineage, Past, registered_store};
+use super::repair::DAMAGED_FENCED;
 use super::seen::Event;
 use super::world::World;
 use crate::properties::participants::Msg;
@@ -347,7 +348,9 @@ impl World {
         let (node, past, site) = (self.node(host), self.past(host), self.site(host));
         let is_latest = site.stores[&node] == past.store;
         let may_be_lost_disk = past.founding != Some(Founding::Init) && self.is_blank(host);
-        if past.is_old_copy {
+        if self.hosts[host].process().repairs.successor.is_some() {
+            Some(DAMAGED_FENCED)
+        } else if past.is_old_copy {
             Some(COPY_FENCED)
         } else if matches!(past.lineage, Some(Lineage::Second(_))) {
             Some(SECOND_CLUSTER_FENCED)
@@ -355,7 +358,7 @@ impl World {
             Some(REMOVED_FENCED)
         } else if may_be_lost_disk || past.is_successor && !(past.is_admitted && past.has_voted) {
             Some(NEW_STORE_FENCED)
-        } else if !is_latest && site.declared_lost.contains(&node) {
+        } else if !is_latest && site.declared_lost.contains(&node) || self.is_repaired(host) {
             Some(OLD_STORE_FENCED)
         } else if site.is_given_up || past.is_contested {
             Some(UNDETECTABLE)

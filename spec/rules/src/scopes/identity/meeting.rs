@@ -3,7 +3,7 @@
 //! nothing itself.
 
 use super::seen::Event;
-use super::world::{ActOf, Host, World};
+use super::world::{ActOf, Host, Process, World};
 use crate::properties::audit::{Audit, Tagged};
 use crate::properties::participants::{Msg, Stored};
 use crate::scopes::fields;
@@ -156,6 +156,7 @@ impl<'a> Meeting<'a> {
         let answer = self.end(caller, callee);
         let own = self.take_greeting(&answer, callee, Some(verdict));
         self.world.findings.events.push(Event::Handshake([caller, callee], [own, verdict]));
+        self.note_request(caller, callee, &answer.greeting, answer.contact.is_at_its_address);
         if own.is_ok() && verdict.is_ok() {
             self.links.push([answer, hello]);
         }
@@ -184,12 +185,15 @@ impl<'a> Meeting<'a> {
         let (view, peers) = (self.world.view(host), self.peers(host).collect::<Vec<_>>());
         let is_release = self.world.hosts[host].is_release;
         self.world.note_greeting(host, peer, verdict);
-        let identity = &mut self.world.hosts[host].process_mut().identity;
+        let Process { identity, repairs, .. } = self.world.hosts[host].process_mut();
         let own = match verdict {
             _ if is_release => identity.admit(greeting, contact, &view),
             None => identity.meet(greeting, contact, &view),
             Some(verdict) => identity.answered((greeting, verdict), contact, &view),
         };
+        if let Some(record) = repairs.successor.and_then(|now| identity.successor(greeting, now)) {
+            repairs.granted = Some(record);
+        }
         fields::note("Handshake", || (greeting.node, greeting.store, greeting.cluster, &greeting.testimony));
         fields::note("Record", || identity.record());
         match own {

@@ -15,8 +15,9 @@
 //! | `past.rs` | the judge's own account of each disk and cluster |
 //! | `judge.rs` | the safety properties, with their assumptions |
 //! | `recovery.rs` | the property that every member comes to vote |
+//! | `repair.rs` | damaged disks, and the property that says when peers may repair one |
 //! | `seen.rs` | what the Explorer shows of a host and of an action |
-//! | `catalogue.rs` | the scopes |
+//! | `catalogue.rs`, `repair_scopes.rs` | the scopes |
 //! | `replacement/` | scopes in which the same hosts exchange single messages |
 
 mod action;
@@ -26,6 +27,8 @@ mod judge;
 mod meeting;
 mod past;
 mod recovery;
+mod repair;
+mod repair_scopes;
 #[doc(hidden)]
 pub mod replacement;
 mod seen;
@@ -50,7 +53,7 @@ impl Coarse for World {
     const STEPS: &'static str = "coarse steps";
 
     fn properties() -> Vec<&'static str> {
-        SAFETY.into_iter().chain([recovery::EVERY_MEMBER_VOTES]).collect()
+        SAFETY.into_iter().chain([recovery::EVERY_MEMBER_VOTES, repair::REPAIR_IS_ALLOWED]).collect()
     }
 
     fn new(seats: &[Seat]) -> World {

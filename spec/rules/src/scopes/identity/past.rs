@@ -62,6 +62,8 @@ pub(super) struct Past {
     /// Whether a node of an earlier release has admitted it, which does not say why.
     pub(super) is_beside_release: bool,
     pub(super) has_voted: bool,
+    /// Whether a repair has made it.
+    pub(super) has_files_aside: bool,
     /// Whether it was copied while its node ran, or its store has started elsewhere since.
     pub(super) is_old_copy: bool,
     /// Whether it is a copy that has admitted another copy, whose file names peers.
@@ -98,6 +100,8 @@ pub(super) struct Site {
     pub(super) declared_lost: BTreeSet<Id>,
     /// The numbers whose successor some node was told to admit without a quorum.
     pub(super) forced: BTreeSet<Id>,
+    /// The stores that have asked a peer for a repair.
+    pub(super) alarms: BTreeSet<u64>,
     pub(super) is_given_up: bool,
 }
 
@@ -149,7 +153,12 @@ impl World {
 
     pub(super) fn note_new_store(&mut self, host: usize, founding: Founding) -> Past {
         self.judge.latest_runs.push(None);
-        let (node, store) = (self.node(host), self.judge.latest_runs.len() as u64);
+        self.note_store(host, founding, self.judge.latest_runs.len() as u64)
+    }
+
+    /// The same for a store that has its number already.
+    pub(super) fn note_store(&mut self, host: usize, founding: Founding, store: u64) -> Past {
+        let node = self.node(host);
         let running = self.runs_beside(host).collect();
         let site = self.site_mut(host);
         let is_successor = site.stores.insert(node, store).is_some();
@@ -169,6 +178,7 @@ impl World {
             is_contested: false,
             is_beside_release: false,
             has_voted: false,
+            has_files_aside: false,
             is_old_copy: false,
             has_met_copy: false,
             is_lone_copy: false,

@@ -74,7 +74,9 @@ impl World {
         let (past, node, store) = (self.past(host), self.node(peer), self.past(peer).store);
         let registered = self.registered(host, node);
         let is_spent = registered != begun.registered(host, node) && registered != Some(store);
+        // A repair needs no operator.
         self.past(peer).is_successor
+            && !self.past(peer).has_files_aside
             && !self.has_met(host, peer)
             && (is_spent || past.told_after.get(&node) != Some(&Some(store)))
     }

@@ -4,6 +4,7 @@ use super::action::{Action, Founding};
 use super::judge::Findings;
 use super::meeting::{Handled, Held, Meeting};
 use super::past::{Judge, Past, disk_id, scrambled};
+use super::repair::Repairs;
 use crate::properties::audit::{Audit, Tagged};
 use crate::properties::effect::digest;
 use paxos_model::identity::{
@@ -59,7 +60,7 @@ pub(super) struct Disk {
     /// The record as of the last crash. A process saves each change at once, and has the latest.
     pub(super) record: Record,
     /// The addresses of the last start.
-    addresses: Addresses,
+    pub(super) addresses: Addresses,
     pub(super) abandoned: Abandoned,
     pub(super) past: Past,
 }
@@ -73,13 +74,14 @@ pub(super) struct Process {
     pub(super) calling: Calling,
     /// For each new store that waits here, the slot of a read that began after it came.
     pub(super) barriers: BTreeMap<StoreNumber, Slot>,
+    pub(super) repairs: Repairs,
 }
 
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Host {
     pub(super) disk: Option<Disk>,
     pub(super) process: Option<Process>,
-    image: Option<Arc<Disk>>,
+    pub(super) image: Option<Arc<Disk>>,
     pub(super) is_release: bool,
     /// How often it has started.
     pub(super) starts: u64,
@@ -110,12 +112,14 @@ impl Host {
     fn saved(&self) -> Option<Disk> {
         let disk = self.disk.clone()?;
         Some(match &self.process {
-            Some(process) => Disk { record: process.identity.record().clone(), ..disk },
-            None => disk,
+            Some(process) if process.repairs.successor.is_none() => {
+                Disk { record: process.identity.record().clone(), ..disk }
+            }
+            _ => disk,
         })
     }
 
-    fn stop(&mut self) {
+    pub(super) fn stop(&mut self) {
         self.disk = self.saved();
         self.process = None;
     }
@@ -140,7 +144,12 @@ impl World {
     /// A world in which no host has a disk yet.
     pub fn new(seats: &[Seat]) -> World {
         let options = Options { pre_vote: false, window: 1, snapshot_every: 0, ..Options::default() };
-        let replica = |seat: &Seat| Replica::new(Configuration::of_voters(seat.file), options.clone());
+        let replica = |seat: &Seat| {
+            let mut replica = Replica::new(Configuration::of_voters(seat.file), options.clone());
+            // Levels 2 and 3 change nothing in this state machine. Repairs need the latter.
+            replica.level = 3;
+            replica
+        };
         World {
             seats: seats.iter().map(|seat| (seat.clone(), replica(seat))).collect(),
             hosts: seats.iter().map(|seat| Host { is_release: seat.is_release, ..Host::default() }).collect(),
@@ -182,6 +191,12 @@ impl World {
             Action::Replace(host, lost) => self.declare_lost(*host, self.node(*lost), false),
             Action::ForceReplace(host, lost) => self.declare_lost(*host, self.node(*lost), true),
             Action::Raise(group) => self.raise(group),
+            Action::RaiseAgain(group) => {
+                self.change(group, |present| {
+                    Some(Act::RaiseLevel(Settings { level: present.level + 1, ..present.clone() }.into()))
+                });
+            }
+            Action::Damage(host) => self.start_damaged(*host),
             Action::Add(host, group) => self.add(self.node(*host), group),
             Action::Remove(host, group) => {
                 let node = self.node(*host);
@@ -256,7 +271,13 @@ impl World {
         let calling = self.start_calling(host, &state);
         let (node, at) = (self.node(host), &mut self.hosts[host]);
         let identity = Identity::start(node, at.disk().record.clone(), (!at.is_release).then_some(run));
-        at.process = Some(Process { state: Some(state), identity, calling, barriers: BTreeMap::new() });
+        at.process = Some(Process {
+            state: Some(state),
+            identity,
+            calling,
+            barriers: BTreeMap::new(),
+            repairs: Repairs::default(),
+        });
         self.judge_start(host);
         let view = self.view(host);
         self.hosts[host].process_mut().identity.observe(&view);

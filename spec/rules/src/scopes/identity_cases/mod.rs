@@ -8,6 +8,7 @@
 mod admission;
 mod facts;
 mod fencing;
+mod repair;
 mod replacement;
 mod starting;
 
@@ -113,7 +114,8 @@ impl Case {
 
     /// The log has changed the members to these.
     fn members(&mut self, voters: &[usize], learners: &[usize]) -> &mut Case {
-        let changed = applied(self.settings(), Some(naming(1, &configuration(voters, learners))), 2).settings;
+        let first = Settings { level: 1, ..self.settings().clone() };
+        let changed = applied(&first, Some(naming(1, &configuration(voters, learners))), 2).settings;
         self.settings().configurations = changed.expect("the level is raised").configurations.clone();
         self
     }
@@ -129,8 +131,9 @@ impl Case {
     }
 
     fn greeting(&self) -> Greeting {
-        let Greeting { node, store, cluster, .. } = self.peer;
-        Greeting::new(node, store, cluster, (!self.is_release).then(|| self.told.clone()))
+        let mut greeting = self.peer.clone();
+        greeting.testimony = (!self.is_release).then(|| self.told.clone());
+        greeting
     }
 
     /// The record after the peer has called.
@@ -223,6 +226,7 @@ fn explore(tally: &Tally) -> Result<(), Broken> {
     admission::cases(&tables);
     fencing::cases(&tables);
     replacement::cases(&tables);
+    repair::cases(&tables);
     facts::cases(&tables);
     starting::cases(&tables);
     tables.broken.into_inner().map_or(Ok(()), Err)

@@ -1,0 +1,130 @@
+//! A host calls its disk damaged, and its peers repair it: the part of the runtime, and the property
+//! `repair-is-allowed`.
+//!
+//! Every alarm may be false: the disk stays as it is, and a restart runs on it again.
+
+use super::action::Founding;
+use super::meeting::Meeting;
+use super::past::registered_store;
+use super::world::{Disk, Process, World};
+use paxos_model::identity::repair::{Damage, Request};
+use paxos_model::identity::{Greeting, Identity, Record};
+use paxos_model::replica::configuration::Role;
+use paxos_model::replica::durable::Durable;
+use stateright::actor::{Actor, Id, Out};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+pub(super) const REPAIR_IS_ALLOWED: &str = "repair-is-allowed";
+pub(super) const DAMAGED_FENCED: &str = "sometimes a damaged node asks for a repair";
+pub(super) const FILES_SET_ASIDE: &str = "sometimes damaged files are set aside";
+
+/// What a process knows of repairs.
+#[derive(Clone, Debug, Default, Hash)]
+pub(super) struct Repairs {
+    /// If it asks for one, the number of the store that it would create.
+    pub(super) successor: Option<u64>,
+    pub(super) granted: Option<Record>,
+    /// The last request of each peer, with the judge's objection to it.
+    requests: BTreeMap<Id, (Request, Option<&'static str>)>,
+}
+
+impl World {
+    /// See [`super::Action::Damage`].
+    pub(super) fn start_damaged(&mut self, host: usize) {
+        self.hosts[host].stop();
+        let (node, Some(disk)) = (self.node(host), &self.hosts[host].disk) else { return };
+        let has_files_aside = disk.past.has_files_aside;
+        let damage = Damage { may_repair: true, has_files_aside, is_new_version: false, second_store_fits: true };
+        let successor = self.judge.latest_runs.len() as u64 + 1;
+        let Ok(identity) = Identity::start_damaged(node, disk.record.clone(), damage, successor) else { return };
+        self.judge.latest_runs.push(None);
+        self.held.retain(|held| held.to != host);
+        let state = Some(self.seats[host].1.on_start(node, &None, &mut Out::new()));
+        let (calling, barriers) = Default::default();
+        let repairs = Repairs { successor: Some(successor), ..Repairs::default() };
+        self.hosts[host].process = Some(Process { state, identity, calling, barriers, repairs });
+    }
+
+    /// Whether the store of `host` has asked for a repair, and the log has registered another since.
+    pub(super) fn is_repaired(&self, host: usize) -> bool {
+        let (site, store) = (self.site(host), self.past(host).store);
+        let registered = site.settings.as_ref().and_then(|settings| registered_store(settings, self.node(host)));
+        site.alarms.contains(&store) && registered != Some(store)
+    }
+
+    /// The damaged `host` sets its files aside, and starts on the successor.
+    fn set_aside(&mut self, host: usize, successor: u64, record: Record) {
+        let (node, site) = (self.node(host), self.site(host));
+        let is_out = site.settings.as_ref().is_some_and(|settings| {
+            let is_demoted = !settings.latest().is_voter(node) && settings.complete_at() <= site.log.len() as u64;
+            is_demoted && registered_store(settings, node) == Some(successor)
+        });
+        if !site.is_given_up {
+            self.findings.require(REPAIR_IS_ALLOWED, is_out, || {
+                format!("host {host} sets its files aside before it is wholly demoted and its successor registered")
+            });
+        }
+        self.findings.seen.insert(FILES_SET_ASIDE);
+        let mut past = self.note_store(host, Founding::RequireInit, successor);
+        (past.is_admitted, past.has_files_aside) = (is_out, true);
+        let at = &mut self.hosts[host];
+        at.stop();
+        let durable = Arc::new(Durable::of_new_store(successor << 40));
+        at.image = at.disk.replace(Disk { durable, record, past, ..at.disk().clone() }).map(Arc::new);
+        self.start(host);
+    }
+}
+
+impl Meeting<'_> {
+    /// `host` has called `peer`, which has answered with `greeting`.
+    pub(super) fn note_request(&mut self, host: usize, peer: usize, greeting: &Greeting, is_at_its_address: bool) {
+        if greeting.successor.is_none() {
+            return;
+        }
+        let original_answers = self.peers(host).any(|other| self.world.node(other) == greeting.node);
+        let (world, asker) = (&*self.world, self.world.past(peer));
+        let met = world.past(host).met.get(&greeting.node);
+        let objections = [
+            (original_answers, "while the original answers"),
+            (!is_at_its_address, "at another address than the member's"),
+            (world.hosts[peer].disk().record.fence.is_some(), "that is fenced"),
+            (asker.has_files_aside, "that has files aside"),
+            (met.is_some_and(|(_, run)| run.is_some_and(|run| !asker.runs.contains(&run))), "that it knows to be old"),
+        ];
+        let objection = objections.into_iter().find(|(is_so, _)| *is_so).map(|(_, what)| what);
+        let (dialed_at, store) = (world.view(host).settings.map_or(0, |settings| settings.since), asker.store);
+        let request = Request { peer: greeting.clone(), is_at_its_address, original_answers, dialed_at };
+        self.world.site_mut(peer).alarms.insert(store);
+        self.world.hosts[host].process_mut().repairs.requests.insert(greeting.node, (request, objection));
+    }
+
+    /// The chore of a damaged host, and that of its peers.
+    pub(super) fn repair(&mut self, host: usize) -> bool {
+        let repairs = &mut self.world.hosts[host].process_mut().repairs;
+        if let (Some(successor), Some(record)) = (repairs.successor, repairs.granted.take()) {
+            self.world.set_aside(host, successor, record);
+            return true;
+        }
+        std::mem::take(&mut repairs.requests).into_iter().any(|(node, (request, objection))| {
+            let (view, site) = (self.world.view(host), self.world.site(host).clone());
+            let Some(act) = self.world.hosts[host].process().identity.repair(&request, &view) else { return false };
+            let settings = view.settings.as_ref().expect("an act is based on settings");
+            let members = settings.latest();
+            let is_out = |other: &Id| *other != node && members.members.get(other) == Some(&Role::Learner);
+            let wanted = request.peer.successor.map(|id| id as u64);
+            let registered = registered_store(settings, node);
+            let objections = [
+                (settings.level < 3, "below feature level 3"),
+                (members.is_voter(node) && members.voters().count() < 3, "in a cluster of two"),
+                (members.is_voter(node) && site.demoted.keys().any(is_out), "while another node is demoted"),
+                (registered > wanted, "by the request of a process that has ended"),
+            ];
+            let objection = objection.or(objections.into_iter().find(|(is_so, _)| *is_so).map(|(_, what)| what));
+            self.world.findings.require(REPAIR_IS_ALLOWED, objection.is_none(), || {
+                format!("host {host} repairs a store of node {} {}", usize::from(node), objection.unwrap_or_default())
+            });
+            self.submit(host, act) || self.world.view(host).settings != view.settings
+        })
+    }
+}

@@ -1,0 +1,98 @@
+//! The scopes in which nodes call their disks damaged.
+
+use super::IdentityScope;
+use super::action::Action::{
+    self, Call, Chore, ChoreAndBreak, Chores, Damage, Image, Meet, RaiseAgain, Remove, Restart, Restore, Stop,
+};
+use super::catalogue::{g, raised, read, scope, with_twin, write};
+use super::judge::NEW_STORE_VOTES;
+use super::repair::{DAMAGED_FENCED, FILES_SET_ASIDE};
+use super::world::Seat;
+
+pub(super) fn scopes() -> Vec<IdentityScope> {
+    vec![repaired(), interrupted(), false_alarms(), two_of_five(), copy(), not_repaired(), false_alarms_longer()]
+}
+
+fn at_level_3(group: &str) -> Vec<Action> {
+    [raised(group), vec![RaiseAgain(g(group)), RaiseAgain(g(group)), write(group)]].concat()
+}
+
+fn of_three(name: &'static str, description: &'static str, script: &[Action]) -> IdentityScope {
+    scope(name, description, Seat::cluster(3, 3, false), &[&at_level_3("012"), script])
+}
+
+fn repaired() -> IdentityScope {
+    let description = "A damaged node returns as a voter without an operator, while it and a lagging peer restart.";
+    IdentityScope {
+        moves: vec![
+            (5, vec![Chore(g("201"))]),
+            (1, vec![Restart(2), Restart(0), Meet(g("12")), read("21"), write("20")]),
+        ],
+        recovering: g("012"),
+        witnesses: vec![FILES_SET_ASIDE, NEW_STORE_VOTES],
+        ..of_three("repaired", description, &[write("01"), Damage(1)])
+    }
+}
+
+fn interrupted() -> IdentityScope {
+    let description = "A damaged node crashes during its repair and asks again, while a peer holds its old request.";
+    let script = [Damage(1), Chore(g("021")), Chore(g("021")), Call(2, 1)];
+    IdentityScope {
+        moves: vec![(4, vec![Damage(1), Call(0, 1), Chore(g("02")), Chores(g("021"))]), (1, vec![Restart(1)])],
+        witnesses: vec![FILES_SET_ASIDE, NEW_STORE_VOTES],
+        ..of_three("repair-interrupted", description, &script)
+    }
+}
+
+fn false_alarms() -> IdentityScope {
+    let description = "Up to all three nodes call their disks damaged at once, and then start on them again.";
+    IdentityScope {
+        moves: vec![(4, vec![Damage(0), Damage(2), Restart(0), Restart(2)]), (1, vec![Chores(g("201")), read("201")])],
+        witnesses: vec![DAMAGED_FENCED, FILES_SET_ASIDE],
+        ..of_three("false-alarms", description, &[write("01"), Damage(1)])
+    }
+}
+
+fn false_alarms_longer() -> IdentityScope {
+    let (name, description) = ("false-alarms-longer", "As false-alarms, with an alarm at each step of a repair.");
+    let mut scope = IdentityScope { name, description, default: false, ..false_alarms() };
+    scope.moves.push((3, vec![Chore(g("201")), ChoreAndBreak(g("201"))]));
+    scope
+}
+
+fn two_of_five() -> IdentityScope {
+    let description = "Two of five nodes are damaged, and are repaired one after the other.";
+    let script: [&[Action]; 2] = [&at_level_3("01234"), &[write("012"), Damage(2)]];
+    IdentityScope {
+        moves: vec![(4, vec![Chore(g("34012"))]), (1, vec![Damage(1)])],
+        recovering: g("34012"),
+        witnesses: vec![FILES_SET_ASIDE],
+        ..scope("two-of-five-repaired", description, Seat::cluster(5, 5, false), &script)
+    }
+}
+
+fn copy() -> IdentityScope {
+    let description = "A copy of a disk is damaged, beside its original or in the place of it.";
+    let script: [&[Action]; 2] = [&at_level_3("012"), &[Image(1), Stop(1), Restore(1, 3)]];
+    IdentityScope {
+        moves: vec![
+            (3, vec![Meet(g("023")), Restart(1), Meet(g("021")), Damage(1), Damage(3)]),
+            (1, vec![Chores(g("0231")), Chores(g("021"))]),
+        ],
+        witnesses: vec![DAMAGED_FENCED],
+        ..scope("damaged-copy", description, with_twin(Seat::cluster(3, 3, false)), &script)
+    }
+}
+
+fn not_repaired() -> IdentityScope {
+    let description = "A node is damaged below feature level 3, after its removal, or as one of two voters.";
+    let script: [&[Action]; 2] = [&raised("012"), &[RaiseAgain(g("012"))]];
+    IdentityScope {
+        moves: vec![
+            (3, vec![RaiseAgain(g("012")), Remove(1, g("02")), Remove(2, g("012")), Damage(1)]),
+            (1, vec![Chores(g("021"))]),
+        ],
+        witnesses: vec![DAMAGED_FENCED],
+        ..scope("not-repaired", description, Seat::cluster(3, 3, false), &script)
+    }
+}

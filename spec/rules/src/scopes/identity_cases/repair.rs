@@ -1,0 +1,125 @@
+//! When a damaged store is replaced without an operator.
+
+use super::{COMPLETE, Case, OTHER, OWN, PEER, SINCE, Tables, pin, registration, runs};
+use crate::properties::audit::Tagged;
+use paxos_model::identity::Holder::{Admitted, Any, Expected, Registered};
+use paxos_model::identity::repair::{Damage, NoRepair, Request};
+use paxos_model::identity::{Contact, Fence, Identity, Runs, StoreNumber};
+use paxos_model::replica::message::Act;
+use paxos_model::replica::registration::{Promotion, Registration};
+
+/// A successor of a store whose last run is 1.
+const NEXT: StoreNumber = 1 << 64 | 5;
+const DAMAGE: Damage =
+    Damage { may_repair: true, has_files_aside: false, is_new_version: false, second_store_fits: true };
+
+pub(super) fn cases(tables: &Tables<'_>) {
+    asking(tables);
+    agreeing(tables);
+    setting_aside(tables);
+}
+
+fn start(case: &Case, damage: Damage) -> Result<Option<StoreNumber>, NoRepair> {
+    let identity = Identity::start_damaged(0.into(), case.record.clone(), damage, 5)?;
+    Ok(identity.greet(1.into(), Contact::default(), &case.view).successor.filter(|_| identity.is_excluded()))
+}
+
+/// The log says that `node` is to vote, on `store`.
+fn returns(case: &mut Case, node: usize, store: Option<StoreNumber>) {
+    let known = store.map(registration).unwrap_or_default();
+    case.settings().registered.retain(|(other, _)| *other != node.into());
+    case.settings().registered.push((node.into(), Registration { promotion: Promotion::Votes, ..known }));
+}
+
+fn asking(tables: &Tables<'_>) {
+    let t = tables.ask("whether the store may ask for a repair later", |c| c.observed().is_repairable);
+    t.case("it is not registered", |c| c.settings().level = 3, false);
+    let t = t.given(|c| c.registers(0, OWN).settings().level = 3);
+    t.is("it is one of three voters", true);
+    t.case("it is registered in slot 1", |c| c.settings().since = 1, true);
+    t.case("the level is 2", |c| c.settings().level = 2, false);
+    let two = t.given(|c| _ = c.members(&[0, 1], &[2]));
+    two.case("the third member stays a learner", |c| _ = c.registers(2, OTHER), false);
+    two.case("the third member has never started", |c| returns(c, 2, None), false);
+    two.case("the third member is being repaired", |c| returns(c, 2, Some(OTHER)), true);
+    two.case("a voter was repaired", |c| returns(c, 1, Some(PEER)), false);
+
+    let t = tables.ask("the successor for which a damaged node asks", |c| start(c, DAMAGE));
+    t.is("its cluster has no repairs", Err(NoRepair::Unsupported));
+    let t = t.given(|c| c.record.is_repairable = true);
+    t.is("its cluster has", Ok(Some(NEXT)));
+    t.case("it is fenced", |c| c.record.fence = Some(Fence::Removed), Err(NoRepair::Fenced));
+    t.case("the record is a peer's", |c| c.record.pins = [(0.into(), c.pin().clone())].into(), Err(NoRepair::Fenced));
+    let t = tables.ask("why a damaged node does not ask", |c| {
+        let facts = [
+            Damage { may_repair: false, ..DAMAGE },
+            Damage { has_files_aside: true, ..DAMAGE },
+            Damage { is_new_version: true, ..DAMAGE },
+            Damage { second_store_fits: false, ..DAMAGE },
+        ];
+        facts.map(|damage| start(c, damage))
+    });
+    let reasons = [NoRepair::TurnedOff, NoRepair::FilesAside, NoRepair::NewVersion, NoRepair::NoSpace];
+    t.case("one fact is against it", |c| c.record.is_repairable = true, reasons.map(Err));
+
+    let t = tables.ask("the holder after a call", |c| pin(&c.met()).map(|pin| pin.holder));
+    t.case("a damaged store was declared lost", |c| (c.pin().holder, c.peer.successor) = (Any, Some(NEXT)), Some(Any));
+}
+
+fn agreeing(tables: &Tables<'_>) {
+    let t = tables.ask("the next step of a repair", |c| {
+        let (is_at_its_address, original_answers) = (c.contact.is_at_its_address, c.contact.rival_answers);
+        let request = Request { peer: c.greeting(), is_at_its_address, original_answers, dialed_at: SINCE };
+        c.identity().repair::<Tagged>(&request, &c.view).map(|act| match act {
+            Act::Register { registration: new, .. } if new.store == registration(NEXT).store => "register",
+            Act::ChangeMembers { .. } => "demote",
+            _ => "another act",
+        })
+    });
+    let voter = t.given(|c| {
+        (c.peer.successor, c.contact, c.settings().level) = (Some(NEXT), Contact::new(true, false), 3);
+        returns(c, 1, Some(PEER));
+    });
+    voter.is("a damaged voter answers", Some("demote"));
+    voter.case("it is not damaged", |c| c.peer.successor = None, None);
+    voter.case("it has another store", |c| c.peer.store = OTHER, None);
+    voter.case("it is of another cluster", |c| c.peer.cluster = Some(8), None);
+    voter.case("it lacks a run", |c| c.pin().runs = runs([1, 2]), None);
+    voter.case("it is elsewhere", |c| c.contact = Contact::new(false, false), None);
+    voter.case("the original answers", |c| c.contact = Contact::new(true, true), None);
+    voter.case("the operator replaces it", |c| c.pin().holder = Expected, None);
+    voter.case("the settings have changed since", |c| c.settings().since += 1, None);
+    voter.case("the level is 2", |c| c.settings().level = 2, None);
+    voter.case("there are two voters", |c| _ = c.members(&[0, 1], &[2]), None);
+    voter.case("another node is being repaired", |c| returns(c.members(&[0, 1], &[2]), 2, Some(OTHER)), None);
+    let learner = voter.given(|c| _ = c.members(&[0, 2], &[1]));
+    learner.is("it is demoted", Some("register"));
+    learner.case("that is not complete", |c| c.view.applied = COMPLETE - 1, None);
+    let has = |store: StoreNumber| {
+        move |c: &mut Case| {
+            returns(c, 1, Some(store));
+            (c.pin().holder, c.pin().runs) = (Registered(store, SINCE), Runs::default());
+        }
+    };
+    learner.case("its successor is registered", has(NEXT), None);
+    learner.case("the successor of another store is", has(NEXT + (1 << 64)), None);
+    let again = learner.given(has(NEXT + 1));
+    again.is("the successor of its last process is", Some("register"));
+    again.case("that one has run", |c| c.pin().runs = runs([9]), None);
+    voter.case("that one votes", has(NEXT + 1), None);
+}
+
+fn setting_aside(tables: &Tables<'_>) {
+    let t = tables.ask("the store, the floor and the mark of the successor", |c| {
+        c.identity().successor(&c.greeting(), 60).map(|record| (record.store, record.floor, record.begins_at_level_1))
+    });
+    let t = t.given(|c| c.says(Registered(NEXT, 25)));
+    t.is("the node is not damaged", None);
+    let t = t.given(|c| c.record.fence = Some(Fence::Damaged { successor: NEXT }));
+    t.is("a peer has applied its registration", Some((NEXT, 25, false)));
+    t.case("it asks for another one", |c| c.record.fence = Some(Fence::Damaged { successor: NEXT + 1 }), None);
+    t.case("the peer has the damaged store", |c| c.says(Registered(OWN, 25)), None);
+    t.case("no log has the successor", |c| c.says(Admitted(NEXT)), None);
+    t.case("the peer is fenced", |c| c.told.is_excluded = true, None);
+    t.case("the peer is of another cluster", |c| c.peer.cluster = Some(8), None);
+}
