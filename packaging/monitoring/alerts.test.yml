@@ -75,6 +75,14 @@ tests:
         exp_samples: [{labels: '{job="paxos-bad"}', value: 1}]
   - interval: 1m
     input_series:
+      - {series: 'paxos_store_damaged{job="paxos-bad"}', values: '1x90'}
+      - {series: 'paxos_store_damaged{job="paxos-good"}', values: '0x90'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="PaxosStoreDamaged",alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{job="paxos-bad"}', value: 1}]
+  - interval: 1m
+    input_series:
       - {series: 'paxos_leader_changes_total{job="paxos-bad"}', values: '0+1x90'}
       - {series: 'paxos_leader_changes_total{job="paxos-good"}', values: '9x90'}
     promql_expr_test:

@@ -56,6 +56,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses values."
           description: "Delete keys, free space on its file system, or raise `store_max_mib`."
+      - alert: PaxosStoreDamaged
+        expr: paxos_store_damaged == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has damaged files."
+          description: "Take a backup while the node still runs. `kv doctor` has the next steps."
       - alert: PaxosLeaderChanges
         expr: max by (job) (increase(paxos_leader_changes_total[10m])) > 5
         labels: {severity: warning}

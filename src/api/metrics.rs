@@ -90,6 +90,8 @@ pub const METRICS: &[Metric] = &[
         "1 if there is no space for values: `store_max_mib` is nine tenths used, or the file system is full",
     ),
     metric("paxos_store_bytes", Kind::Gauge, "node", "bytes that the data directory takes on the disk"),
+    metric("paxos_store_damaged", Kind::Gauge, "node", "1 if the last scrub has found damage in the data directory"),
+    metric("paxos_scrubs_total", Kind::Counter, "node", "scrubs of the data directory that have ended"),
     metric("paxos_commit_seconds", Kind::Histogram, "", "time of a commit to the store, synced"),
     metric("paxos_peer_queue_bytes", Kind::Gauge, "node, peer", "bytes of messages that wait to be sent to a peer"),
     metric(

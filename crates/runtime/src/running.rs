@@ -8,14 +8,15 @@ use crate::cluster::Member;
 use crate::cluster::level;
 use crate::cluster::maintenance;
 use crate::cluster::replacement;
-use crate::cluster::{Members, promote, register, removal, slow_disk};
+use crate::cluster::scrubbing::Scrubbing;
+use crate::cluster::{Members, promote, register, removal, repair, slow_disk};
 use crate::config::{Config, TlsMode};
 use crate::machine::Hosted;
 use crate::node::differing_state;
 use crate::node::{self, Ended, NodeHandle, Peers, Settings, Status};
 use crate::storage::disk::DiskStore;
 use crate::storage::process_limits::{SmallerStore, store_mib_max};
-use crate::storage::{Store, refuse_network};
+use crate::storage::{OpenError, Store, refuse_network};
 use crate::telemetry::trace::Trace;
 use crate::tls::{self, Tls};
 use crate::transport::codec::{Hello, PROTOCOL};
@@ -77,7 +78,8 @@ pub fn open_store<M: Hosted>(
         differing_state::refuse(data)?;
         refuse_network(data, allow_network_disk)?;
         let bytes_max = config.store_max_mib << 20;
-        let store = DiskStore::of_machine(data, &cluster_of::<M>(config), number, bytes_max);
+        repair::finish::<M>(config, index, (number, joins))?;
+        let store = DiskStore::with_limits(data, &cluster_of::<M>(config), number, bytes_max, config.storage_limits());
         let mut store = store.map_err(|error| error.to_string())?;
         let used = store.is_used().map_err(|error| error.to_string())?;
         let is_first_start = !joins && level::prepare_store(&mut store, data, config.initial_feature_level())?;
@@ -142,6 +144,7 @@ pub struct Running<M: Hosted> {
     data: PathBuf,
     /// The tasks that receive messages of other nodes, and maintenance.
     background: Vec<Task<()>>,
+    scrubbing: Option<Scrubbing>,
     _peer_thread: PeerThread,
 }
 
@@ -155,7 +158,7 @@ impl<M: Hosted> Running<M> {
         trace: Option<Trace<M>>,
     ) -> Result<Running<M>, String> {
         let NodeIdentity { number, file, cluster_id } = identity;
-        let store_id = store.identity().store;
+        let (store_id, scrub) = (store.identity().store, store.scrub());
         let own = &config.nodes[index];
         let tls = match &config.tls {
             Some(options) => Some(Arc::new(tls::open(config, options, number, &own.rpc)?)),
@@ -183,6 +186,8 @@ impl<M: Hosted> Running<M> {
         });
         pins.versions.note_snapshot_every_max(number, config.snapshot_every_max());
         pins.versions.set_supported(M::highest_level(), M::draft());
+        // A damaged store must begin no run: its peers judge it by the runs that they know.
+        let store = node::Loaded::of(store)?;
         pins.begin_run(number, store_id, cluster_id);
         let (book, pins) = (Arc::new(AddressBook { me: hello, addresses }), Arc::new(pins));
         let kind = own.transport.unwrap_or(config.transport);
@@ -202,6 +207,7 @@ impl<M: Hosted> Running<M> {
         let settings = Settings { id, configuration, options, inputs_max: INPUTS_MAX };
         let (node, thread) = node::start_boxed(settings, store, peers, trace, pins.admission.subscribe())?;
         pins.follow(node.view.clone());
+        let scrubbing = scrub.map(|scrub| Scrubbing::start(scrub, node.vitals(), number)).transpose()?;
         let members = Members::new(&file, &node);
         // A machine that no client reaches over HTTP has no address for them.
         let http = file.get(index).map_or(&own.store, |member| &member.store);
@@ -218,6 +224,7 @@ impl<M: Hosted> Running<M> {
             tokio::spawn(promote::run(node.clone(), book.clone(), pins.clone())),
             tokio::spawn(removal::run(node.clone(), pins.versions.clone(), pins.refused.removed())),
             tokio::spawn(replacement::run(pins.clone(), node.clone())),
+            tokio::spawn(repair::run(pins.clone(), node.clone())),
             of_peers.spawn(tcp::listen(listeners, book.clone(), pins.clone(), node.clone())),
             tokio::spawn(slow_disk::run(node.clone(), number)),
             tokio::spawn(maintenance::run(node.clone(), config.limits())),
@@ -251,6 +258,7 @@ impl<M: Hosted> Running<M> {
             result: None,
             data,
             background,
+            scrubbing,
             _peer_thread: peer_thread,
         })
     }
@@ -265,6 +273,7 @@ impl<M: Hosted> Running<M> {
         if self.result.is_none() {
             let ended = (&mut self.ended).await;
             self.result = Some(ended.unwrap_or_else(|_| Err("the node's thread was lost".into())));
+            self.scrubbing.iter().for_each(Scrubbing::after_close);
         }
         self.result.clone().unwrap_or(Ok(()))
     }
@@ -277,6 +286,7 @@ impl<M: Hosted> Running<M> {
                 differing_state::remember(&self.data, slot);
                 why
             }
+            None if OpenError::tells_damage(&why, &self.data) => why,
             None => format!("{why}. No answered write is lost: fix the cause, and start the node again"),
         }
     }

@@ -9,6 +9,7 @@ use crate::properties::participants::Stored;
 use crate::properties::transition::{storage_goes_back, stored_or_empty};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::{Replica, State, Timer};
+use paxos_model::storage::equivalence::starts_alike;
 use paxos_model::trace::line::{At, Begin, Digest};
 use stateright::actor::Id;
 use std::collections::{BTreeSet, VecDeque};
@@ -112,12 +113,16 @@ impl<M: Traced> Life<M> {
     /// Checks the state `stored` that the node reads from disk at its next start. It must be the
     /// last save known to be durable, or a later save: the node may have stopped after a write
     /// reached the disk but before its completion was reported. The votes in that later save are
-    /// then added to `history`.
+    /// then added to `history`. Storage may have moved the snapshot, and dropped entries below it.
     pub(super) fn ends_with(&mut self, stored: &Option<Stored<M>>, history: &mut History<M>, broken: &mut Broken) {
-        if self.durable.as_ref() == Some(stored) {
+        let is_it = |saved: Option<&Stored<M>>| match (stored, saved) {
+            (Some(stored), Some(saved)) => starts_alike(stored, saved, &self.replica.configurations),
+            (stored, saved) => stored.is_none() && saved.is_none(),
+        };
+        if self.durable.as_ref().is_some_and(|durable| is_it(durable.as_ref())) {
             return;
         }
-        match (self.saves.iter().position(|(_, value)| Some(value) == stored.as_ref()), &self.durable) {
+        match (self.saves.iter().position(|(_, value)| is_it(Some(value))), &self.durable) {
             (Some(place), _) => {
                 let (step, _) = self.saves[place];
                 self.commit(step, history, broken);

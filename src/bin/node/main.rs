@@ -60,6 +60,12 @@ struct Cli {
     /// for `node init`, or until a peer admits it after `node replace`.
     #[arg(long)]
     require_init: bool,
+    /// Ends with status 1 if the store is damaged, instead of asking the peers to repair it.
+    #[arg(long, global = true)]
+    no_repair: bool,
+    /// For fault injection: the journal grows, wraps around and takes checkpoints every few commits.
+    #[arg(long, global = true, hide = true)]
+    small_journal: bool,
     /// The number and the host of a member that was added while this node was down, for
     /// certificates that name only hosts. Repeat the option for each such member.
     #[arg(long, value_name = "N=HOST", value_parser = peer)]
@@ -281,6 +287,8 @@ fn run(cli: Cli) -> Result<(), String> {
         tracing::warn!("{}", checked_build::TOLD);
     }
     let progress = Duration::from_millis(cli.watch_progress_ms);
+    let with_flags = |config: Config| config.with_watch_progress(progress).with_small_journal(cli.small_journal);
+    let start = |requires_init| serve::Start { requires_init, may_repair: !cli.no_repair };
     match cli.command {
         Some(Task::Init { config, index, force }) => init::init(&config, index, force, cli.allowed),
         Some(Task::Replace { from, index, peer, accept_lost_writes, config }) => {
@@ -309,8 +317,14 @@ fn run(cli: Cli) -> Result<(), String> {
             let config = options.and_then(|options| {
                 options.of_joining(cluster, own, listen)?.with_peers(peer)?.with_peer_hosts(peer_host)
             });
-            let config = (config.map_err(|error| error.to_string())?.with_watch_progress(progress), file.as_deref());
-            serve::block_on(serve::one_node(config, Seat::Joins(node, cluster_id), false, &cli.trace, cli.allowed))
+            let config = (with_flags(config.map_err(|error| error.to_string())?), file.as_deref());
+            serve::block_on(serve::one_node(
+                config,
+                Seat::Joins(node, cluster_id),
+                start(false),
+                &cli.trace,
+                cli.allowed,
+            ))
         }
         Some(Task::Dev { nodes, data, tls, initial_feature_level }) => {
             let options = (initial_feature_level, progress);
@@ -321,8 +335,14 @@ fn run(cli: Cli) -> Result<(), String> {
         None => match (cli.config, cli.index) {
             (Some(file), Some(index)) => {
                 let config = Config::read(&file).and_then(|config| config.with_peer_hosts(cli.peer_host));
-                let config = (config.map_err(|error| error.to_string())?.with_watch_progress(progress), Some(&*file));
-                serve::block_on(serve::one_node(config, Seat::InFile(index), cli.require_init, &cli.trace, cli.allowed))
+                let config = (with_flags(config.map_err(|error| error.to_string())?), Some(&*file));
+                serve::block_on(serve::one_node(
+                    config,
+                    Seat::InFile(index),
+                    start(cli.require_init),
+                    &cli.trace,
+                    cli.allowed,
+                ))
             }
             _ => unreachable!("the command line requires both"),
         },

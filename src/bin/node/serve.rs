@@ -15,20 +15,26 @@ use paxos::model::mvcc::Mvcc;
 use paxos::node::Status;
 use paxos::private_files::create_directory;
 use paxos::server::{self, Server, Sockets, limit_store};
+use paxos::storage::Store;
 use paxos::storage::disk::DiskStore;
 use paxos::tls::authority::{Authority, Wanted};
 use paxos::trace::Trace;
 use paxos::transport::pins::Pins;
+use paxos_runtime::cluster::repair::Repair;
+use std::future::pending;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 /// The number of file descriptors reserved for peers, the disk and the log. The rest of the
 /// process's limit is for client connections.
 const OTHER_DESCRIPTORS: u64 = 128;
 /// How often the service manager is told who leads, if that has changed.
 const STATUS_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a node of this process that has stopped may still hold its ports and its trace.
+const RELEASE_TIME: Duration = Duration::from_secs(5);
 
 /// Runs `work` to its end on a new tokio runtime.
 pub(crate) fn block_on(work: impl Future<Output = Result<(), String>>) -> Result<(), String> {
@@ -72,11 +78,19 @@ impl Seat {
     }
 }
 
-/// Runs one node, whose options come from `file` if there is one.
+/// What a node does about an empty or a damaged data directory.
+#[derive(Clone, Copy)]
+pub(crate) struct Start {
+    pub(crate) requires_init: bool,
+    pub(crate) may_repair: bool,
+}
+
+/// Runs one node, whose options come from `file` if there is one. If its store is damaged, the node
+/// runs fenced until its peers grant a repair, and then starts on a new store.
 pub(crate) async fn one_node(
     (mut config, file): (Config, Option<&Path>),
     seat: Seat,
-    requires_init: bool,
+    Start { requires_init, may_repair }: Start,
     trace: &TraceFlags,
     allowed: Allowed,
 ) -> Result<(), String> {
@@ -84,25 +98,62 @@ pub(crate) async fn one_node(
     limit_store(&mut config, 1)?;
     let index = seat.index();
     config.node(index).map_err(|error| error.to_string())?;
-    let signals = Signals::listen()?;
+    let mut signals = Signals::listen()?;
     // This may wait for a name. A signal ends the process meanwhile.
-    let sockets = NodeSockets::bind(&config, index).await?;
+    let mut sockets = NodeSockets::bind(&config, index).await?;
     if !sockets.are_on_loopback() {
         refuse_insecure(&config, seat, allowed.insecure)?;
     }
-    let trace = open_trace(trace, &config, seat)?;
-    let store = open_store(&config, seat, allowed.allow_network_disk)?;
-    // Otherwise the defaults do for `node recover` and `node replace`.
-    let is_needed = config.tls.is_some() || matches!(seat, Seat::Joins(..));
-    StartedWith::new(file.filter(|_| is_needed), config.details(index).listen).record(&config.nodes[index].data);
-    if requires_init {
-        store.1.require_init();
+    let (mut opened_trace, metrics) = (open_trace(trace, &config, seat)?, metrics::install()?);
+    loop {
+        let serve = async {
+            let (sockets, opened_trace) = (sockets, opened_trace);
+            let store = open_store(&config, seat, allowed.allow_network_disk)?;
+            // Otherwise the defaults do for `node recover` and `node replace`.
+            let is_needed = config.tls.is_some() || matches!(seat, Seat::Joins(..));
+            StartedWith::new(file.filter(|_| is_needed), config.details(index).listen)
+                .record(&config.nodes[index].data);
+            if requires_init {
+                store.1.require_init();
+            }
+            let server = start(&config, seat, store, sockets, metrics.clone(), opened_trace)?;
+            if service_manager::listens() {
+                tokio::spawn(name_leader(seat.number(), server.status()));
+            }
+            Ok(vec![(seat.number(), server)])
+        };
+        let (error, failed) = match serve.await {
+            Err(error) => (error, Vec::new()),
+            Ok(mut servers) => match until_stopped(&mut servers, &mut signals, |_| {}, pending::<()>()).await {
+                Ok(_) => return Ok(()),
+                Err(error) => (error, servers),
+            },
+        };
+        let (mut repair, store, pins) = Repair::begin((&config, index), seat.number(), may_repair, error)?;
+        for (_, server) in failed {
+            // Its error is the one above.
+            let _ = server.stop().await;
+        }
+        let bind = async || NodeSockets::bind(&config, index).await;
+        let mut fenced =
+            vec![(seat.number(), start(&config, seat, (store, pins), released(bind).await?, metrics.clone(), None)?)];
+        let Some(record) = until_stopped(&mut fenced, &mut signals, |_| {}, repair.granted()).await? else {
+            return Ok(());
+        };
+        repair.accept(record)?;
+        (sockets, opened_trace) = (released(bind).await?, released(async || open_trace(trace, &config, seat)).await?);
     }
-    let server = start(&config, seat, store, sockets, metrics::install()?, trace)?;
-    if service_manager::listens() {
-        tokio::spawn(name_leader(seat.number(), server.status()));
+}
+
+/// Takes what the tasks of a stopped node let go of as they end, which nothing announces.
+async fn released<T>(take: impl AsyncFn() -> Result<T, String>) -> Result<T, String> {
+    let end = Instant::now() + RELEASE_TIME;
+    loop {
+        match take().await {
+            Err(_) if Instant::now() < end => tokio::time::sleep(Duration::from_millis(10)).await,
+            taken => return taken,
+        }
     }
-    until_stopped(vec![(seat.number(), server)], signals, |_| {}).await
 }
 
 /// Runs a cluster of `count` nodes on free ports, with their data below `data` or in a temporary
@@ -115,7 +166,7 @@ pub(crate) async fn dev_cluster(
     trace: &TraceFlags,
     allowed: Allowed,
 ) -> Result<(), String> {
-    let signals = Signals::listen()?;
+    let mut signals = Signals::listen()?;
     // A signal must not leave the temporary directory behind.
     signals.serve();
     let temporary = match data {
@@ -156,15 +207,15 @@ pub(crate) async fn dev_cluster(
         }
     };
     let _ = tokio::time::timeout(Duration::from_secs(10), counts).await;
-    until_stopped(servers, signals, |servers| {
+    let tell_token = |servers: &[(u64, Server)]| {
         let (Some(token), Some((_, first))) = (token, servers.first()) else { return };
         let ca = root.join(TLS).join("ca.pem");
         let ca = word(&absolute(&ca).display().to_string());
         let all: Vec<String> = servers.iter().map(|(_, server)| server.url()).collect();
         print_line(format_args!("export PAXOS_TOKEN={token} PAXOS_CA={ca} PAXOS_ENDPOINTS={}", all.join(",")));
         print_line(format_args!("curl --cacert {ca} -H \"Authorization: Bearer {token}\" {}/kvstore/", first.url()));
-    })
-    .await
+    };
+    until_stopped(&mut servers, &mut signals, tell_token, pending::<()>()).await.map(drop)
 }
 
 /// Where a cluster that is tried out has its certificates, below the data of its nodes.
@@ -237,7 +288,7 @@ fn open_trace(flags: &TraceFlags, config: &Config, seat: Seat) -> Result<Option<
 fn start(
     config: &Config,
     seat: Seat,
-    (store, pins): (DiskStore<Mvcc>, Pins),
+    (store, pins): (impl Store<Mvcc>, Pins),
     sockets: impl Into<NodeSockets>,
     metrics: PrometheusHandle,
     trace: Option<Trace<Mvcc>>,
@@ -281,27 +332,29 @@ async fn name_leader(number: u64, status: watch::Receiver<Status>) {
 }
 
 /// Prints the URL of each node, and tells the service manager that the process is ready. Runs until
-/// a signal asks it to stop, and then stops all nodes. If a node fails before that, returns its
-/// error at once.
-async fn until_stopped(
-    servers: Vec<(u64, Server)>,
-    signals: Signals,
+/// a signal asks it to stop or `event` ends, and then stops all nodes. If a node fails before that,
+/// returns its error at once.
+async fn until_stopped<T>(
+    servers: &mut Vec<(u64, Server)>,
+    signals: &mut Signals,
     tell_more: impl FnOnce(&[(u64, Server)]),
-) -> Result<(), String> {
+    event: impl Future<Output = T>,
+) -> Result<Option<T>, String> {
     signals.serve();
-    for (number, server) in &servers {
+    for (number, server) in &*servers {
         print_line(format_args!("node {number} serves {}/kvstore/", server.url()));
     }
-    tell_more(&servers);
+    tell_more(servers);
     service_manager::tell(service_manager::READY);
-    let (numbers, mut servers): (Vec<u64>, Vec<Server>) = servers.into_iter().unzip();
-    let failed = futures_util::future::select_all(servers.iter_mut().map(|server| Box::pin(server.failed())));
-    tokio::select! {
-        () = signals.asked() => {}
+    let numbers: Vec<u64> = servers.iter().map(|(number, _)| *number).collect();
+    let failed = futures_util::future::select_all(servers.iter_mut().map(|(_, server)| server.failed()));
+    let event = tokio::select! {
+        () = signals.asked() => None,
+        event = event => Some(event),
         (why, index, _) = failed => {
             return Err(format!("node {} stopped: {why}", numbers[index]));
         }
-    }
-    let ended = futures_util::future::join_all(servers.into_iter().map(Server::stop)).await;
-    ended.into_iter().collect()
+    };
+    let ended = futures_util::future::join_all(servers.drain(..).map(|(_, server)| server.stop())).await;
+    ended.into_iter().collect::<Result<(), _>>().map(|()| event)
 }

@@ -83,9 +83,9 @@ impl Signals {
     }
 
     /// Waits until the process is asked to stop.
-    pub(crate) async fn asked(self) {
+    pub(crate) async fn asked(&mut self) {
         // The task that sends this never ends.
-        let _ = self.asked.await;
+        let _ = (&mut self.asked).await;
     }
 }
 

@@ -188,6 +188,7 @@ impl Monitor {
     /// Sets the gauges of the store. With `None`, those of its revisions keep their values.
     fn set_store_gauges(&self, revisions: Option<Revisions>) {
         let set = |name, value| ::metrics::gauge!(name, "node" => self.node.about.node.to_string()).set(value);
+        set("paxos_store_damaged", f64::from(u8::from(self.node.vitals().read().damage.is_some())));
         set("paxos_watches", self.watches.count() as f64);
         if let Some(revisions) = revisions {
             set("paxos_revision", revisions.present as f64);

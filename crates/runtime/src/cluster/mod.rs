@@ -15,7 +15,10 @@ pub mod promote;
 pub mod questions;
 pub(crate) mod register;
 pub mod removal;
+#[doc(hidden)]
+pub mod repair;
 pub mod replacement;
+pub(crate) mod scrubbing;
 pub(crate) mod slow_disk;
 
 pub use members::{Member, Members};

@@ -11,6 +11,7 @@ mod address;
 mod initial_level;
 mod json;
 mod node;
+mod small_journal;
 mod tls;
 mod transport;
 mod watch_progress;

@@ -17,7 +17,7 @@
 //! the limit for "nearly full".
 
 use crate::machine::Hosted;
-use crate::storage::{self, SpaceClass, Usage};
+use crate::storage::{self, SpaceClass, Usage, space_class};
 use crate::{RequestOf, StoredOf};
 use std::time::{Duration, Instant};
 
@@ -73,13 +73,13 @@ impl<M: Hosted> DiskSpace<M> {
 
     /// Whether the store is full, and `value` needs as much room as a save that did not fit.
     pub(super) fn lacks_room_for(&self, value: &StoredOf<M>) -> bool {
-        self.full.as_ref().is_some_and(|full| SpaceClass::of(&full.stored, value) >= full.lacks)
+        self.full.as_ref().is_some_and(|full| space_class(&full.stored, value) >= full.lacks)
     }
 
     /// Records that a commit of `failed` found no room in the store, which holds `stored`.
     pub(super) fn found_full(&mut self, stored: Option<&StoredOf<M>>, failed: &StoredOf<M>, now: Instant) {
         let stored = stored.cloned().unwrap_or_default();
-        let needs = SpaceClass::of(&stored, failed);
+        let needs = space_class(&stored, failed);
         let lacks = self.full.as_ref().map_or(needs, |full| needs.min(full.lacks));
         if self.room_since.take().is_some_and(|since| now.duration_since(since) > PROBE_PAUSE.1) {
             self.pause = PROBE_PAUSE.0;

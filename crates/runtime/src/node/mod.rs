@@ -70,7 +70,7 @@ pub use handle::{Common, NodeHandle, NumberedRequest, Status};
 pub use output_router::{OutputRouter, Peers};
 pub use pending_requests::{ClientAnswer, Overloaded, PendingRequests};
 pub use run::{Ended, start};
-pub(crate) use run::{no_thread, start_boxed};
+pub(crate) use run::{Loaded, no_thread, start_boxed};
 
 // The names that these types have in the first release.
 pub use {

@@ -57,26 +57,34 @@ pub fn start<M: Hosted, S: Store<M>>(
     peers: Arc<dyn Peers<M>>,
     trace: Option<Trace<M>>,
 ) -> Result<(NodeHandle<M>, JoinHandle<Ended>), String> {
-    start_boxed(settings, Box::new(store), peers, trace, watch::channel(Admission::default()).1)
+    start_boxed(settings, Loaded::of(Box::new(store))?, peers, trace, watch::channel(Admission::default()).1)
+}
+
+/// A store, and the value that was read from it.
+pub(crate) struct Loaded<M: Hosted> {
+    store: Begun<M>,
+    stored: Option<StoredOf<M>>,
+}
+
+impl<M: Hosted> Loaded<M> {
+    pub(crate) fn of(store: Box<dyn Store<M>>) -> Result<Self, String> {
+        let mut store = Begun(store);
+        Ok(Loaded { stored: store.load().map_err(|error| error.to_string())?, store })
+    }
 }
 
 /// [`start`] without a type parameter, so that it is compiled once, and not with each program.
 /// `admission` says how far the node takes part.
 pub(crate) fn start_boxed<M: Hosted>(
     settings: Settings,
-    store: Box<dyn Store<M>>,
+    Loaded { mut store, stored }: Loaded<M>,
     peers: Arc<dyn Peers<M>>,
     trace: Option<Trace<M>>,
     admission: watch::Receiver<Admission>,
 ) -> Result<(NodeHandle<M>, JoinHandle<Ended>), String> {
     settings.options.validate()?;
-    let mut store = Begun(store);
-    let stored = store.load().map_err(|error| error.to_string())?;
     let differences = DifferenceLog::new(CommonSettings::of_file(&settings.configuration, &settings.options));
-    // A replay of the traces demands that each start begins with exactly what was saved.
-    if trace.is_none() {
-        store.allow_compaction(Configurations::new(settings.configuration.clone()));
-    }
+    store.allow_compaction(Configurations::new(settings.configuration.clone()));
     let usage = store.usage();
     let router = Arc::new(OutputRouter::new(settings.id, peers, trace));
     let store_router = router.clone();

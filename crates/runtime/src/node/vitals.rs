@@ -38,6 +38,8 @@ struct Measured {
     /// When the probe began, and how many syncs it has begun.
     probing: Option<(Instant, u32)>,
     failed_probe: Option<(Instant, String)>,
+    /// What the last scrub has found.
+    damage: Option<String>,
     round_trips: BTreeMap<(Id, Trip), Samples>,
     of_loop: OfLoop,
     /// The first undecided slot, from [`LAG_TIME`] ago up to now.
@@ -85,6 +87,7 @@ impl Samples {
 pub struct Reading {
     pub sync_ms: Option<f64>,
     pub disk_error: Option<String>,
+    pub damage: Option<String>,
     pub resend_ms: f64,
     pub peers: Vec<Contact>,
     pub decided_earlier: Slot,
@@ -175,6 +178,11 @@ impl Vitals {
         (measured.probing, measured.failed_probe) = (None, probed.err().map(|error| (now(), error.to_string())));
     }
 
+    /// Returns what the scrub before had found.
+    pub(crate) fn set_damage(&self, damage: Option<String>) -> Option<String> {
+        std::mem::replace(&mut self.lock().damage, damage)
+    }
+
     /// When the latest sync ended, or now if one hangs.
     pub(crate) fn last_sync(&self) -> Option<Instant> {
         let (measured, now) = (self.lock(), now());
@@ -215,6 +223,7 @@ impl Vitals {
         let earlier = measured.decided.front().filter(|(at, _)| *at + LAG_TIME <= now);
         Reading {
             sync_ms: measured.syncs.median(SAMPLE_AGE_MAX, now).max(measured.hanging(now)).map(in_ms),
+            damage: measured.damage.clone(),
             disk_error: measured.failed_probe.as_ref().map(|(_, why)| why.clone()),
             resend_ms: in_ms(measured.of_loop.resend),
             peers: measured.of_loop.heard.iter().map(contact).collect(),

@@ -78,7 +78,7 @@ pub(super) fn is_in_use(path: &Path) -> bool {
 ///
 /// Dropping it unlocks the file explicitly. Closing the file would not be enough: a child process
 /// that was just forked still has the file open.
-pub(super) struct Lock(fs::File);
+pub(crate) struct Lock(fs::File);
 
 impl Drop for Lock {
     fn drop(&mut self) {
@@ -87,7 +87,7 @@ impl Drop for Lock {
 }
 
 /// Locks the directory `path` for this process.
-pub(super) fn lock(path: &Path) -> Result<Lock, OpenError> {
+pub(crate) fn lock(path: &Path) -> Result<Lock, OpenError> {
     const TRIES: usize = 1000;
     const PAUSE: Duration = Duration::from_millis(1);
     let unusable = |error| OpenError::from_io(path, &error);

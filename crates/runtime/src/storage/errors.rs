@@ -7,6 +7,7 @@ use super::full_disk::is_disk_full;
 use super::identity;
 use crate::util::private_files::file_of_another_owner;
 use heed::MdbError;
+use paxos_model::storage::Fault;
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -43,6 +44,31 @@ pub enum OpenError {
 }
 
 impl OpenError {
+    pub(super) fn of_fault(path: &Path, fault: Fault) -> OpenError {
+        match fault {
+            Fault::Full(why) | Fault::Unsettled(why) => OpenError::NoRoom(path.into(), why),
+            Fault::Damaged(why) => OpenError::Damaged(path.into(), why),
+            Fault::Failed(why) => OpenError::Directory(path.into(), why),
+        }
+    }
+
+    pub(super) fn into_fault(self) -> Fault {
+        match self {
+            OpenError::NoRoom(_, why) => Fault::Full(why),
+            // Like a lack of space, a reader goes away by itself.
+            OpenError::InUse(_) => Fault::Full(self.to_string()),
+            OpenError::Damaged(_, why) => Fault::Damaged(why),
+            OpenError::Directory(_, why) => Fault::Failed(why),
+            OpenError::Newer { .. } | OpenError::Foreign { .. } => Fault::Failed(self.to_string()),
+        }
+    }
+
+    /// Whether `message` has the text of [`OpenError::Damaged`] for the store in `path`. The released
+    /// functions that start and run a node return only text.
+    pub(crate) fn tells_damage(message: &str, path: &Path) -> bool {
+        message.contains(&format!("{} is damaged: ", path.display()))
+    }
+
     /// The meaning of an `error` of the operating system.
     pub(super) fn from_io(path: &Path, error: &io::Error) -> OpenError {
         if is_disk_full(path, error) {
@@ -147,6 +173,18 @@ pub enum CommitError {
 }
 
 impl CommitError {
+    pub(super) fn of_fault(path: &Path, fault: Fault) -> CommitError {
+        match fault {
+            Fault::Full(why) | Fault::Unsettled(why) => CommitError::Full(why),
+            Fault::Damaged(why) => CommitError::damaged(path, why),
+            Fault::Failed(why) => CommitError::Failed(why),
+        }
+    }
+
+    pub(super) fn damaged(path: &Path, why: String) -> CommitError {
+        CommitError::Failed(OpenError::Damaged(path.into(), why).to_string())
+    }
+
     /// The meaning of an `error` that LMDB returned for a commit to the store in `path`.
     pub(super) fn from_lmdb(path: &Path, error: heed::Error) -> CommitError {
         match &error {
@@ -154,6 +192,9 @@ impl CommitError {
                 CommitError::Full("LMDB's map has no space for the changed pages".into())
             }
             heed::Error::Io(io) if is_disk_full(path, io) => CommitError::Full("the disk is full".into()),
+            heed::Error::Mdb(
+                MdbError::Corrupted | MdbError::PageNotFound | MdbError::CursorFull | MdbError::PageFull,
+            ) => CommitError::damaged(path, format!("{}: {error}", super::lmdb_files::FILE)),
             _ => CommitError::Failed(error.to_string()),
         }
     }

@@ -15,7 +15,7 @@ use std::fmt;
 /// format 6, with entries and items of feature level 2, and its journal is a ring.
 pub const FORMAT: u32 = 7;
 /// The drafts of format 8 have this number plus their own. That format has the layout of format 7,
-/// with entries and items of feature level 3.
+/// with entries and items of feature level 3, and a checksum in every sector of its journal.
 pub(super) const FORMAT_DRAFTS: u32 = 8000;
 /// The only one of them that this program reads.
 #[doc(hidden)]

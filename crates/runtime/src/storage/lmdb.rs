@@ -11,11 +11,10 @@
 use super::checkpoint::Checkpoint;
 use super::directory::{self, Lock};
 use super::identity::{FORMAT, FORMAT_AT_LEVEL_0, Identity, format_at};
-use super::journal::Start;
 use super::lmdb_create::create;
 use super::lmdb_files::FILE;
 use super::lmdb_map::{allocate_reader_table, environment};
-use super::lmdb_transaction::{Committed, Failure, JournalAfter, Transaction};
+use super::lmdb_transaction::{Committed, Failure, JournalAfter, Transaction, Writer};
 use super::open_check::{complete, find_unnumbered, sync_before_use, verify};
 use super::reserve::{self, with_reserve};
 use super::schema::{Tables, level_of_change};
@@ -26,6 +25,8 @@ use crate::StoredOf;
 use crate::machine::Hosted;
 use heed::{Env, MdbError, WithoutTls};
 use paxos_model::kv::Kv;
+use paxos_model::replica::durable::Durable;
+use paxos_model::storage::Start;
 use std::cmp::Ordering;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -50,8 +51,7 @@ pub(super) struct LmdbStore<M: Hosted = Kv> {
     committed: Option<StoredOf<M>>,
     /// Where the journal has the commits after the last transaction.
     journal_start: Start,
-    /// The number of sectors with which the journal begins again after the next commit.
-    pub(super) journal_sectors: usize,
+    pub(super) writer: Writer,
     /// Whether the committed snapshot lies in the second pair of state tables.
     snapshot_in_second: bool,
     pub(super) budget: SpaceBudget,
@@ -75,7 +75,8 @@ impl<M: Hosted> LmdbStore<M> {
         }
         directory::make_private(path).map_err(unusable)?;
         let (identity, env) = open_verified::<M>(path, cluster, node, bytes_max)?;
-        let (environment, journal_start, used) = Environment::of(path, env)?;
+        let writer = Writer::default();
+        let (environment, journal_start, used) = Environment::of(path, env, &writer)?;
         Ok(LmdbStore {
             path: path.into(),
             identity,
@@ -84,7 +85,7 @@ impl<M: Hosted> LmdbStore<M> {
             checkpoint: None,
             has_failed: false,
             journal_start,
-            journal_sectors: journal_start.sectors(),
+            writer,
             snapshot_in_second: false,
             budget: SpaceBudget::new(path, used, bytes_max as u64),
             _lock: lock,
@@ -98,7 +99,7 @@ impl<M: Hosted> LmdbStore<M> {
         self.environment = None;
         let Identity { cluster, node, .. } = &self.identity;
         let (identity, env) = open_verified::<M>(&self.path, cluster, *node, self.budget.configured_limit() as usize)?;
-        let (environment, journal_start, used) = Environment::of(&self.path, env)?;
+        let (environment, journal_start, used) = Environment::of(&self.path, env, &self.writer)?;
         self.environment = Some(environment);
         // The failed commit may have raised the format.
         self.identity = identity;
@@ -163,6 +164,15 @@ impl<M: Hosted> LmdbStore<M> {
         self.identity.format
     }
 
+    /// The format after a commit of `value`. Until the store needs the next one, the programs of
+    /// earlier releases can open it.
+    pub(super) fn format_with(&self, value: &Durable<M>) -> u32 {
+        match self.identity.format {
+            format if format >= format_at(M::highest_level()) => format,
+            format => format.max(format_at(level_of_change(&self.committed.clone().unwrap_or_default(), value))),
+        }
+    }
+
     /// Reads the committed value; none if nothing was ever committed.
     pub(super) fn load(&mut self) -> Result<Option<StoredOf<M>>, OpenError> {
         let Environment { env, tables } = self.environment()?;
@@ -189,26 +199,35 @@ impl<M: Hosted> LmdbStore<M> {
     /// `class` says what kind of data the commit adds. A nearly full store refuses some kinds, such
     /// as new client data, and still accepts others, such as deletes. The caller must derive the
     /// class only from data that is new to the store. Entries that merely move from the journal
-    /// (the write-ahead log) to LMDB do not count.
-    pub(super) fn commit_of_class(&mut self, class: SpaceClass, value: &StoredOf<M>) -> Result<(), CommitError> {
-        let transaction = self.transaction(class, value, JournalAfter::Empty(self.journal_sectors));
+    /// (the write-ahead log) to LMDB do not count. A ring begins again with `sectors` sectors.
+    pub(super) fn commit_of_class(
+        &mut self,
+        class: SpaceClass,
+        value: &StoredOf<M>,
+        sectors: usize,
+    ) -> Result<(), CommitError> {
+        let transaction = self.transaction(class, value, JournalAfter::Empty(sectors));
         match transaction.and_then(Transaction::commit).map_err(|failure| self.note_failure(failure)) {
             Ok(committed) => {
                 self.note_commit(committed);
                 Ok(())
             }
             // There was a reserve, and now there is none: this happens once.
-            Err((_, true)) if class < SpaceClass::Values && !self.is_unusable() => self.commit_of_class(class, value),
+            Err((_, true)) if class < SpaceClass::Values && !self.is_unusable() => {
+                self.commit_of_class(class, value, sectors)
+            }
             Err((error, _)) => Err(error),
         }
     }
 
-    /// Begins to write `value`, to which the journal's records before `next` lead.
-    pub(super) fn begin_checkpoint(&mut self, value: &StoredOf<M>, next: Start) {
+    /// Begins to write `value`, to which the journal's records before `next` lead. Returns whether
+    /// it has begun.
+    pub(super) fn begin_checkpoint(&mut self, value: &StoredOf<M>, next: Start, is_deferred: bool) -> bool {
         let transaction = self.transaction(SpaceClass::Snapshot, value, JournalAfter::From(next));
         self.checkpoint = transaction.ok().and_then(|transaction| {
             let before = transaction.before.clone();
-            let begun = Checkpoint::begin(move || transaction.commit().map_err(|failure| (failure, before)));
+            let begun =
+                Checkpoint::begin(move || transaction.commit().map_err(|failure| (failure, before)), is_deferred);
             begun.inspect_err(|error| tracing::warn!(%error, "no thread for a checkpoint: a commit will do it")).ok()
         });
         match self.checkpoint {
@@ -216,6 +235,7 @@ impl<M: Hosted> LmdbStore<M> {
             Some(_) => self.committed = None,
             None => self.has_failed = true,
         }
+        self.checkpoint.is_some()
     }
 
     /// Whether [`Self::end_checkpoint`] would have to wait.
@@ -223,13 +243,13 @@ impl<M: Hosted> LmdbStore<M> {
         self.checkpoint.as_ref().is_some_and(|checkpoint| !checkpoint.is_finished())
     }
 
-    /// Waits for the checkpoint, if there is one.
-    pub(super) fn end_checkpoint(&mut self) -> Option<Result<(), CommitError>> {
-        let result = self.checkpoint.take()?.wait().map(|committed| self.note_commit(committed));
-        Some(result.map_err(|(failure, before)| {
+    /// Waits for the checkpoint.
+    pub(super) fn end_checkpoint(&mut self) -> Result<(), CommitError> {
+        let checkpoint = self.checkpoint.take().expect("a checkpoint has begun");
+        checkpoint.wait().map(|committed| self.note_commit(committed)).map_err(|(failure, before)| {
             self.committed = Some(before);
             self.note_failure(failure).0
-        }))
+        })
     }
 
     /// The slot of the stored snapshot. None until a checkpoint is ended.
@@ -251,6 +271,13 @@ impl<M: Hosted> LmdbStore<M> {
     /// Returns the error, and whether the reserve was deleted because of it.
     fn note_failure(&mut self, failure: Failure) -> (CommitError, bool) {
         self.has_failed = true;
+        // A damaged page number makes LMDB write beyond its map, or beyond the largest file.
+        if !matches!(failure, Failure::Limit(..))
+            && !self.is_unusable()
+            && let Err(OpenError::Damaged(_, why)) = verify(&self.path)
+        {
+            return (CommitError::damaged(&self.path, why), false);
+        }
         let (error, shortage) = match failure {
             Failure::Limit(SpaceClass::Values, why) => (CommitError::Full(why), Shortage::Values),
             Failure::Limit(SpaceClass::Marks | SpaceClass::Entries | SpaceClass::Snapshot, why) => {
@@ -287,7 +314,7 @@ impl<M: Hosted> LmdbStore<M> {
         if !self.is_unusable() {
             self.environment = None;
             let env = environment(&self.path, Some(self.budget.configured_limit() as usize));
-            self.environment = env.and_then(|env| Ok(Environment::of(&self.path, env)?.0)).ok();
+            self.environment = env.and_then(|env| Ok(Environment::of(&self.path, env, &self.writer)?.0)).ok();
         }
     }
 
@@ -302,11 +329,8 @@ impl<M: Hosted> LmdbStore<M> {
         let Environment { env, tables } =
             self.environment.as_ref().ok_or_else(|| Failure::of(&self.path, MdbError::Panic.into(), 0))?;
         let before = self.committed.clone().unwrap_or_default();
-        // Until the store needs the next format, the programs of earlier releases can open it.
-        let raised = (self.identity.format < format_at(M::highest_level()))
-            .then(|| format_at(level_of_change(&before, value)))
-            .filter(|format| *format > self.identity.format)
-            .map(|format| Identity { format, ..self.identity.clone() });
+        let format = self.format_with(value);
+        let raised = (format > self.identity.format).then(|| Identity { format, ..self.identity.clone() });
         self.budget.set_history(value.snapshot.machine.history_bytes());
         Ok(Transaction {
             path: self.path.clone(),
@@ -315,11 +339,13 @@ impl<M: Hosted> LmdbStore<M> {
             before,
             in_second: self.snapshot_in_second,
             value: value.clone(),
-            format: raised.as_ref().unwrap_or(&self.identity).format,
+            format,
             raised,
             journal,
             class,
             limit: self.budget.limit(class),
+            used: self.budget.usage().used,
+            writer: self.writer.clone(),
         })
     }
 
@@ -344,12 +370,13 @@ impl<M: Hosted> LmdbStore<M> {
 impl Environment {
     /// Opens the tables of `env`. Returns the environment, the start of the journal, and
     /// the bytes that its tables use.
-    fn of(path: &Path, env: Env<WithoutTls>) -> Result<(Environment, Start, u64), OpenError> {
+    fn of(path: &Path, env: Env<WithoutTls>, writer: &Writer) -> Result<(Environment, Start, u64), OpenError> {
         let unreadable = |error| OpenError::from_lmdb(path, error);
         let txn = env.read_txn().map_err(unreadable)?;
         let tables = Tables::open(&env, &txn, FORMAT).map_err(|why| OpenError::Damaged(path.into(), why))?;
         let used = tables.used(&txn).map_err(unreadable)?;
         let journal_start = tables.journal_start(&txn).map_err(|why| OpenError::Damaged(path.into(), why))?;
+        *writer.lock() = Some(txn.id() as u64);
         // LMDB closes the handles of the tables if the transaction that opened them is dropped.
         txn.commit().map_err(unreadable)?;
         Ok((Environment { env, tables }, journal_start, used))

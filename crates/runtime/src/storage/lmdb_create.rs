@@ -21,8 +21,13 @@ const BUILT_IN: &str = "store.new";
 
 /// Creates an empty store in the directory `path`, which must not hold any file of another store.
 pub(super) fn create(path: &Path, identity: &Identity, bytes_max: usize) -> Result<(), OpenError> {
-    let unusable = |error| OpenError::from_io(path, &error);
     refuse_remains(path)?;
+    create_beside_others(path, identity, bytes_max)
+}
+
+/// The same in a directory whose other files are known to belong to the new store.
+pub(super) fn create_beside_others(path: &Path, identity: &Identity, bytes_max: usize) -> Result<(), OpenError> {
+    let unusable = |error| OpenError::from_io(path, &error);
     if bytes_max < SMALL_COMMIT_BYTES {
         return Err(OpenError::NoRoom(path.into(), "its configured size is too small: raise store_max_mib".into()));
     }

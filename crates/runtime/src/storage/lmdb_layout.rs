@@ -8,7 +8,7 @@
 use super::STORE_MIB_MAX;
 use super::lmdb_map::MAP_SIZE_FACTOR;
 use std::fs::File;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 
 const MAGIC: u32 = 0xBEEF_C0DE;
@@ -43,13 +43,29 @@ const INTEGER_KEYS: u16 = 8;
 /// An error says what is wrong with the file.
 pub(super) type Checked<T> = Result<T, String>;
 
+/// A way to read the data file without a memory map.
+pub(super) trait Source {
+    fn read_bytes(&self, bytes: &mut [u8], at: u64) -> io::Result<()>;
+    fn length(&self) -> io::Result<u64>;
+}
+
+impl Source for File {
+    fn read_bytes(&self, bytes: &mut [u8], at: u64) -> io::Result<()> {
+        self.read_exact_at(bytes, at)
+    }
+
+    fn length(&self) -> io::Result<u64> {
+        Ok(self.metadata()?.len())
+    }
+}
+
 /// The places of both meta pages in the file, and the number of bytes to read there.
-pub(super) fn meta_page_places(file: &File) -> Checked<([u64; 2], usize)> {
+pub(super) fn meta_page_places(file: &dyn Source) -> Checked<([u64; 2], usize)> {
     Ok(([0, MetaPage::page_size(file)? as u64], PAGE_HEADER + META_BYTES))
 }
 
 /// Reads both meta pages, the newest first.
-pub(super) fn meta_pages(file: &File) -> Checked<[MetaPage; 2]> {
+pub(super) fn meta_pages(file: &dyn Source) -> Checked<[MetaPage; 2]> {
     let (first, second) = (MetaPage::read(file, 0, None)?, MetaPage::read(file, 1, Some(MetaPage::page_size(file)?))?);
     if second.page_size != first.page_size {
         return Err("its meta pages have different page sizes".into());
@@ -111,7 +127,7 @@ pub(super) struct MetaPage {
 }
 
 impl MetaPage {
-    fn page_size(file: &File) -> Checked<usize> {
+    fn page_size(file: &dyn Source) -> Checked<usize> {
         let mut bytes = [0; PAGE_HEADER + META_BYTES];
         read(file, &mut bytes, 0, 0)?;
         let size = u32_at(&bytes, PAGE_HEADER + 24) as usize;
@@ -121,7 +137,7 @@ impl MetaPage {
         Ok(size)
     }
 
-    fn read(file: &File, page: u64, page_size: Option<usize>) -> Checked<MetaPage> {
+    fn read(file: &dyn Source, page: u64, page_size: Option<usize>) -> Checked<MetaPage> {
         let page_size = match page_size {
             Some(size) => size,
             None => MetaPage::page_size(file)?,
@@ -206,8 +222,8 @@ impl<'p> Page<'p> {
     }
 }
 
-pub(super) fn read(file: &File, bytes: &mut [u8], page: u64, at: u64) -> Checked<()> {
-    file.read_exact_at(bytes, at).map_err(|error| match error.kind() {
+pub(super) fn read(file: &dyn Source, bytes: &mut [u8], page: u64, at: u64) -> Checked<()> {
+    file.read_bytes(bytes, at).map_err(|error| match error.kind() {
         ErrorKind::UnexpectedEof => format!("the file is truncated: it ends before the end of page {page}"),
         _ => format!("page {page} cannot be read: {error}"),
     })

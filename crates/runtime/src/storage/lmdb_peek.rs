@@ -3,13 +3,13 @@
 use super::OpenError;
 use super::directory::is_in_use;
 use super::identity::Identity;
-use super::journal::Start;
 use super::lmdb_files::FILE;
 use super::lmdb_map::{allocate_reader_table, map_beside_writer};
 use super::open_check::{decode_identity, find_unnumbered, verify_beside_writer};
 use super::schema::{self, Tables};
 use crate::StoredOf;
 use crate::machine::Hosted;
+use paxos_model::storage::Start;
 use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;

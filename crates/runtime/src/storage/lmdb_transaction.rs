@@ -1,13 +1,27 @@
 //! One write transaction of LMDB. It owns all that it needs, so any thread can commit it.
 
 use super::identity::Identity;
-use super::journal::{self, Start};
+use super::journal;
+use super::lmdb_files::FILE;
 use super::schema::Tables;
 use super::{CommitError, SpaceClass};
 use crate::StoredOf;
 use crate::machine::Hosted;
 use heed::{Env, WithoutTls};
+use paxos_model::storage::{Format, Start};
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// Locked during each write transaction. It holds the number of the last one, or `None` if a write to
+/// the file has failed since.
+#[derive(Clone, Default)]
+pub(super) struct Writer(Arc<Mutex<Option<u64>>>);
+
+impl Writer {
+    pub(super) fn lock(&self) -> MutexGuard<'_, Option<u64>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
 
 /// Changes the tables from `before` to `value`.
 pub(super) struct Transaction<M: Hosted> {
@@ -26,6 +40,9 @@ pub(super) struct Transaction<M: Hosted> {
     pub(super) class: SpaceClass,
     /// The most bytes that the tables may take afterwards.
     pub(super) limit: u64,
+    /// The bytes that they took after the last transaction.
+    pub(super) used: u64,
+    pub(super) writer: Writer,
 }
 
 /// What becomes of the journal.
@@ -66,18 +83,27 @@ impl Failure {
 
 impl<M: Hosted> Transaction<M> {
     pub(super) fn commit(self) -> Result<Committed<M>, Failure> {
-        let Transaction { path, env, tables, before, in_second, value, raised, format, journal, class, limit } = self;
+        let Transaction { path, env, tables, before, in_second, value, raised, format, journal, class, limit, .. } =
+            self;
+        let mut last = self.writer.lock();
         let failed = |error| Failure::of(&path, error, 0);
         // LMDB does not reuse pages that a registered reader may still need. Unregister readers
         // whose process has died, so that their pages can be reused.
         env.clear_stale_readers().map_err(failed)?;
         let mut txn = env.write_txn().map_err(failed)?;
+        // LMDB trusts its file. Wrong counts would look like a full store, and a wrong number would
+        // lose a commit.
+        let number = txn.id() as u64;
+        if tables.used(&txn).map_err(failed)? != self.used || last.is_some_and(|last| last + 1 != number) {
+            let why = format!("{FILE}: its last commit has changed since it was written");
+            return Err(Failure::Other(CommitError::damaged(&path, why)));
+        }
         if let Some(identity) = &raised {
             tables.write_identity(&mut txn, identity).map_err(failed)?;
         }
-        let is_ring = format >= journal::RING_SINCE_FORMAT;
+        let is_ring = journal::format_of(format) >= Format::Ring;
         let journal = match journal {
-            JournalAfter::Empty(sectors) => Start::after(txn.id() as u64, is_ring.then_some(sectors)),
+            JournalAfter::Empty(sectors) => Start::after(number, if is_ring { sectors } else { journal::SECTORS }),
             JournalAfter::From(start) => start,
         };
         if is_ring {
@@ -89,7 +115,9 @@ impl<M: Hosted> Transaction<M> {
             let why = format!("the store would hold {used} bytes, and a commit of this kind may fill it up to {limit}");
             return Err(Failure::Limit(class, why));
         }
+        *last = None;
         txn.commit().map_err(|error| Failure::of(&path, error, bytes))?;
+        *last = Some(number);
         Ok(Committed { value, in_second, format, journal, used })
     }
 }

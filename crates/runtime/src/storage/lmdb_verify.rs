@@ -21,16 +21,13 @@
 //!
 //! The checksums of all other records are verified later, when the replica's state is loaded.
 
-#![allow(clippy::disallowed_types, reason = "this is where files are")]
-
 use super::lmdb_layout::{
     Checked, LAST_PAGE, MetaPage, NO_PAGE, NODE_IS_TREE, NODE_ON_OVERFLOW, PAGE_HEADER, PAGE_IS_BRANCH, PAGE_IS_LEAF,
-    PAGE_IS_OVERFLOW, Page, TreeInfo, meta_pages, read, u16_at, u32_at, u64_at,
+    PAGE_IS_OVERFLOW, Page, Source, TreeInfo, meta_pages, read, u16_at, u32_at, u64_at,
 };
 use super::schema::META;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
-use std::fs::File;
 
 /// No tree with 64-bit page numbers can be deeper.
 const DEPTH_MAX: u16 = 32;
@@ -47,13 +44,36 @@ pub(super) struct CommitSummary {
 }
 
 /// Verifies all pages of the newest commit. Returns this commit and the one before it.
-pub(super) fn verify(file: &File) -> Checked<[CommitSummary; 2]> {
+pub(super) fn verify(file: &dyn Source) -> Checked<[CommitSummary; 2]> {
     let [newest, older] = meta_pages(file)?;
     let mut walk = Walk::new(file, &newest)?;
     let whole = walk.summary(&newest, true)?;
     walk.check_disjoint(&newest)?;
     let before = Walk::new(file, &older)?.summary(&older, false)?;
     Ok([whole, before])
+}
+
+/// Like [`verify`], but reads only the list of tables and the table `meta` of both commits.
+pub(super) fn heads(file: &dyn Source) -> Checked<[CommitSummary; 2]> {
+    let [newest, older] = meta_pages(file)?.map(|meta| Walk::new(file, &meta)?.summary(&meta, false));
+    Ok([newest?, older?])
+}
+
+/// Gets a key and its record, and returns whether to go on.
+type Reader<'r> = &'r mut dyn FnMut(&[u8], Vec<u8>) -> Checked<bool>;
+
+/// Gives `reader` the records of `table` in the newest commit, from the key `from` on. Verifies the
+/// pages on the way.
+pub(super) fn records_from(file: &dyn Source, table: &str, from: &[u8], reader: Reader<'_>) -> Checked<()> {
+    let [newest, _] = meta_pages(file)?;
+    let (mut walk, mut has_ended) = (Walk::new(file, &newest)?, false);
+    let tree = walk.tables(&newest)?.remove(table).ok_or_else(|| format!("it lacks the table {table}"))?;
+    walk.from = from;
+    let walked = walk.tree(table, &tree, Ord::cmp, &mut |key, value| {
+        has_ended = !reader(key, value.bytes(file, newest.page_size)?)?;
+        if has_ended { Err(String::new()) } else { Ok(()) }
+    });
+    if has_ended { Ok(()) } else { walked }
 }
 
 /// A commit that is complete except for its transaction number.
@@ -80,7 +100,7 @@ pub(super) struct UnnumberedCommit {
 ///
 /// The caller must check that the commit's stamp record holds the repaired transaction number. That
 /// shows that the trees were written by this transaction and not by an older one.
-pub(super) fn find_unnumbered(file: &File) -> Checked<UnnumberedCommit> {
+pub(super) fn find_unnumbered(file: &dyn Source) -> Checked<UnnumberedCommit> {
     let [newest, older] = meta_pages(file)?;
     if older.last_page > newest.last_page {
         return Err("its older commit has more pages than the one after it".into());
@@ -113,7 +133,7 @@ enum Value<'a> {
 
 impl Value<'_> {
     /// The bytes of a record. LMDB may put any record on overflow pages, in any table.
-    fn bytes(self, file: &File, page_size: usize) -> Checked<Vec<u8>> {
+    fn bytes(self, file: &dyn Source, page_size: usize) -> Checked<Vec<u8>> {
         match self {
             Value::Inline(bytes) => Ok(bytes.to_vec()),
             Value::Overflow { page, length } => {
@@ -129,24 +149,24 @@ impl Value<'_> {
 type Visit<'v> = &'v mut dyn FnMut(&[u8], Value<'_>) -> Checked<()>;
 
 struct Walk<'f> {
-    file: &'f File,
+    file: &'f dyn Source,
     page_size: usize,
     pages_in_file: u64,
     last_page: u64,
     /// Runs of pages that are in use or free, each as its first page and the number of pages.
     taken: Vec<(u64, u64)>,
+    /// Lower keys are skipped.
+    from: &'f [u8],
 }
 
 impl<'f> Walk<'f> {
-    fn new(file: &'f File, meta: &MetaPage) -> Checked<Walk<'f>> {
-        let length = file.metadata().map_err(|error| format!("its length cannot be read: {error}"))?.len();
+    fn new(file: &'f dyn Source, meta: &MetaPage) -> Checked<Walk<'f>> {
+        let length = file.length().map_err(|error| format!("its length cannot be read: {error}"))?;
         let (page_size, last_page) = (meta.page_size, meta.last_page);
-        Ok(Walk { file, page_size, pages_in_file: length / page_size as u64, last_page, taken: Vec::new() })
+        Ok(Walk { file, page_size, pages_in_file: length / page_size as u64, last_page, taken: Vec::new(), from: &[] })
     }
 
-    /// Walks the trees of the commit in meta page `from`. Unless `whole` is set, it walks only the
-    /// list of tables and the table named `meta`.
-    fn summary(&mut self, from: &MetaPage, whole: bool) -> Checked<CommitSummary> {
+    fn tables(&mut self, from: &MetaPage) -> Checked<BTreeMap<String, TreeInfo>> {
         let mut trees = BTreeMap::new();
         self.tree("main", &from.tables, Ord::cmp, &mut |key, value| match value {
             Value::Tree(tree) => {
@@ -155,6 +175,13 @@ impl<'f> Walk<'f> {
             }
             Value::Inline(_) | Value::Overflow { .. } => Err("a record lies among the tables".into()),
         })?;
+        Ok(trees)
+    }
+
+    /// Walks the trees of the commit in meta page `from`. Unless `whole` is set, it walks only the
+    /// list of tables and the table named `meta`.
+    fn summary(&mut self, from: &MetaPage, whole: bool) -> Checked<CommitSummary> {
+        let trees = self.tables(from)?;
         let (mut meta, file, page_size) = (BTreeMap::new(), self.file, self.page_size);
         for (name, tree) in &trees {
             if tree.pad != 0 || tree.flags != 0 {
@@ -219,7 +246,11 @@ impl<'f> Walk<'f> {
             (_, depth) => Err(format!("a depth of {depth} is impossible")),
         };
         walked.map_err(|why| format!("tree {name}: {why}"))?;
-        if counted == *tree { Ok(()) } else { Err(format!("tree {name}: its counts of pages or records are wrong")) }
+        if counted == *tree || !self.from.is_empty() {
+            Ok(())
+        } else {
+            Err(format!("tree {name}: its counts of pages or records are wrong"))
+        }
     }
 
     fn take(&mut self, page: u64, count: u64) -> Checked<()> {
@@ -296,13 +327,16 @@ impl<'f> Walk<'f> {
             for (at, node) in page.nodes.iter().enumerate() {
                 let low = if at == 0 { bounds.0 } else { Some(node.key) };
                 let high = page.nodes.get(at + 1).map(|next| next.key).or(bounds.1);
-                self.page(node.child(), depth - 1, (low, high), order, counted, visit)?;
+                if high.is_none_or(|high| high >= self.from) {
+                    self.page(node.child(), depth - 1, (low, high), order, counted, visit)?;
+                }
             }
             return Ok(());
         }
         counted.leaves += 1;
         counted.entries += page.nodes.len() as u64;
-        for node in &page.nodes {
+        let from = self.from;
+        for node in page.nodes.iter().filter(|node| node.key >= from) {
             let value = match node.flags {
                 0 => Value::Inline(node.data),
                 NODE_IS_TREE => Value::Tree(TreeInfo::read(node.data)?),

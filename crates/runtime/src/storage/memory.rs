@@ -25,7 +25,11 @@ impl MemoryStore {
 impl<M: Hosted> MemoryStore<M> {
     /// The same for a machine of one's own.
     pub fn of_machine(cluster: &str, node: u64) -> Self {
-        MemoryStore { identity: Identity::new(cluster, node), value: Arc::default() }
+        MemoryStore::with_identity(Identity::new(cluster, node))
+    }
+
+    pub(crate) fn with_identity(identity: Identity) -> Self {
+        MemoryStore { identity, value: Arc::default() }
     }
 }
 

@@ -21,16 +21,16 @@
 
 mod checkpoint;
 mod codec;
-mod compaction;
-mod delta;
-mod directory;
+mod direct_file;
+pub(crate) mod directory;
 pub mod disk;
 mod errors;
 mod file_system;
+mod files;
 mod full_disk;
+mod gradual;
 pub mod identity;
 mod journal;
-mod journal_replay;
 mod lmdb;
 mod lmdb_create;
 mod lmdb_files;
@@ -44,6 +44,8 @@ mod open_check;
 pub mod process_limits;
 mod reserve;
 mod schema;
+pub(crate) mod scrub;
+pub(crate) mod set_aside;
 mod space_budget;
 mod space_class;
 mod split_table;
@@ -54,16 +56,18 @@ mod upgrade;
 
 use crate::StoredOf;
 use crate::machine::Hosted;
-pub(crate) use delta::changes_snapshots;
 #[doc(hidden)]
 pub use directory::NEW_TOKEN_FILE;
 pub use errors::{CommitError, OpenError};
 pub use file_system::refuse_network;
 use identity::Identity;
+#[doc(hidden)]
+pub use journal::{decode as decode_record, encode as encode_record};
 use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::Configurations;
 use paxos_model::replica::executor::Executor;
-pub(crate) use space_class::{SpaceClass, brings_values};
+pub(crate) use paxos_model::storage::{SpaceClass, delta::changes_snapshots};
+pub(crate) use space_class::{brings_values, space_class};
 use std::path::Path;
 
 /// The highest limit that can be configured for a store, in MiB. The memory map of such a store
@@ -114,6 +118,12 @@ pub trait Store<M: Hosted = Kv>: Send + 'static {
     /// Lets the store go on with its background work while nothing is committed. The next commit
     /// reports a failure.
     fn while_idle(&mut self) {}
+
+    /// What looks for damage in the store's files while the node runs, if it has files.
+    #[doc(hidden)]
+    fn scrub(&self) -> Option<scrub::Scrub> {
+        None
+    }
 }
 
 /// Whose store there is in the directory `path`. This only reads.

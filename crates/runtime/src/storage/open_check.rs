@@ -7,7 +7,7 @@ use super::OpenError;
 use super::codec::decode;
 use super::identity::{FORMAT_UNRELEASED, Identity, format_at, is_known};
 use super::lmdb_files::FILE;
-use super::lmdb_layout;
+use super::lmdb_layout::{self, Checked, Source};
 use super::lmdb_verify::{self, CommitSummary, UnnumberedCommit};
 use super::schema::{self, IDENTITY, JOURNAL, MARKS, SETTINGS, STAMP};
 use crate::machine::Hosted;
@@ -19,8 +19,22 @@ use std::path::Path;
 /// transaction. The file is only read, and is not memory-mapped.
 pub(super) fn verify(path: &Path) -> Result<(Identity, u64), OpenError> {
     let file = fs::File::open(path.join(FILE)).map_err(|error| OpenError::Directory(path.into(), error.to_string()))?;
+    verify_file(path, &file)
+}
+
+/// [`verify`] for a data file that is open.
+pub(super) fn verify_file(path: &Path, file: &dyn Source) -> Result<(Identity, u64), OpenError> {
+    check_commits(path, lmdb_verify::verify(file)).map(|(identity, newest)| (identity, newest.transaction))
+}
+
+/// Verifies only the few pages that describe the last two commits. Returns the newest.
+pub(super) fn verify_heads(path: &Path, file: &dyn Source) -> Result<(Identity, CommitSummary), OpenError> {
+    check_commits(path, lmdb_verify::heads(file))
+}
+
+fn check_commits(path: &Path, commits: Checked<[CommitSummary; 2]>) -> Result<(Identity, CommitSummary), OpenError> {
     let damaged = |why: String| OpenError::Damaged(path.into(), format!("{FILE}: {why}"));
-    let [newest, before] = lmdb_verify::verify(&file).map_err(damaged)?;
+    let [newest, before] = commits.map_err(damaged)?;
     for summary in [&newest, &before] {
         checked_identity(path, summary)?;
     }
@@ -29,7 +43,7 @@ pub(super) fn verify(path: &Path) -> Result<(Identity, u64), OpenError> {
     if is_known(identity.format) && !newest.meta.keys().all(|key| known(key)) {
         return Err(damaged("a record of meta has an unknown name".into()));
     }
-    Ok((identity, newest.transaction))
+    Ok((identity, newest))
 }
 
 /// Like [`verify`], for a store that another process may be writing. Returns `None` if the file

@@ -1,8 +1,8 @@
 //! The reserve: a file that occupies room on the disk and is deleted when the disk is full.
 //!
 //! Deleting it frees enough space for small commits: changes of ballots and counters, log entries
-//! that write no values (such as deletes), and moving an entry from the log into the snapshot (see
-//! [`super::compaction`]). The last kind frees space for further commits. So the node still accepts
+//! that write no values (such as deletes), and moving an entry from the log into the snapshot
+//! (compaction). The last kind frees space for further commits. So the node still accepts
 //! deletes on a disk that other programs have filled.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
@@ -53,7 +53,7 @@ pub(super) fn take(path: &Path) -> io::Result<()> {
 /// Extends the reserve by what a journal that has grown to `journal_bytes` may take in LMDB.
 /// Returns whether it has that size. On a disk without ample room it stays as it is.
 pub(super) fn extend(path: &Path, journal_bytes: usize) -> io::Result<bool> {
-    let wanted = (BYTES + 2 * (journal_bytes - journal::BYTES)) as u64;
+    let wanted = (BYTES + 2 * journal_bytes.saturating_sub(journal::BYTES)) as u64;
     let file = fs::File::options().write(true).open(path.join(FILE))?;
     let before = file.metadata()?.len();
     if before >= wanted || free_bytes(path) < 4 * wanted {

@@ -24,9 +24,8 @@
 //! settings.
 
 use super::codec::{decode, encode};
-use super::delta::{changes, level_of};
 use super::identity::Identity;
-use super::journal::Start;
+use super::journal;
 use super::split_table::{SplitTable, Table, write_changes};
 use super::state_tables::{StateHeader, StateTables};
 use crate::machine::Hosted;
@@ -35,9 +34,13 @@ use imbl::OrdMap;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::executor::Executor;
+use paxos_model::replica::operation::{Entry, entry_level};
 use paxos_model::replica::settings::Settings;
 use paxos_model::replica::snapshot::Arriving;
 use paxos_model::replica::snapshot_items::SnapshotKeyOf;
+use paxos_model::storage::Start;
+use paxos_model::storage::delta::changes;
+use paxos_model::storage::recovery::check_value;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -59,9 +62,25 @@ const RESTS: [(&str, &str); 3] =
 const RESTS_SINCE: u32 = 4;
 
 /// The table for the ends of the long records in table `name`, if `format` has one.
-fn rests_of(name: &str, format: u32) -> Option<&'static str> {
+pub(super) fn rests_of(name: &str, format: u32) -> Option<&'static str> {
     let (_, rests) = RESTS.into_iter().find(|(of, _)| *of == name)?;
     (format >= RESTS_SINCE).then_some(rests)
+}
+
+/// Whether the table `name` has the ends of another table's records.
+pub(super) fn is_rests(name: &str) -> bool {
+    RESTS.iter().any(|(_, rests)| *rests == name)
+}
+
+/// A [`Start`] as it is stored: base, record, sector, and the size of the ring.
+type StartRecord = (u64, u32, usize, Option<usize>);
+
+/// Where the journal goes on after `transaction`, whose `journal` record this is.
+pub(super) fn journal_start(record: Option<&[u8]>, transaction: u64) -> Result<Start, String> {
+    let Some(record) = record else { return Ok(Start::after(transaction, journal::SECTORS)) };
+    let (base, record, sector, ring): StartRecord =
+        decode(JOURNAL, record).map_err(|why| format!("the start of its journal: {why}"))?;
+    Ok(Start { base, record, sector, sectors: ring.unwrap_or(journal::SECTORS) })
 }
 
 /// The names of all tables in `format`, in the order of their bytes.
@@ -191,15 +210,13 @@ impl Tables {
     }
 
     pub(super) fn write_journal_start(&self, txn: &mut RwTxn<'_>, start: Start) -> heed::Result<()> {
+        let start: StartRecord = (start.base, start.record, start.sector, Some(start.sectors));
         self.meta.put(txn, JOURNAL, &encode(JOURNAL, &start))
     }
 
     /// Where the journal has the commits that follow the transaction which `txn` reads.
     pub(super) fn journal_start(&self, txn: &RoTxn<'_, WithoutTls>) -> Result<Start, String> {
-        match self.meta.get(txn, JOURNAL).map_err(text)? {
-            Some(record) => decode(JOURNAL, record).map_err(|why| format!("the start of its journal: {why}")),
-            None => Ok(Start::after(txn.id() as u64, None)),
-        }
+        journal_start(self.meta.get(txn, JOURNAL).map_err(text)?, txn.id() as u64)
     }
 
     /// How many bytes of the data file all tables take.
@@ -207,10 +224,12 @@ impl Tables {
         let states = self.states.iter().flatten().flat_map(|state| [state.items, state.sessions]);
         let tables = [self.log, self.votes].into_iter().chain(states);
         let parts: Vec<Table> = tables.flat_map(|table| table.parts()).chain([self.meta]).collect();
-        let mut bytes = 0;
+        let mut bytes = 0u64;
         for table in parts {
             let stat = table.stat(txn)?;
-            bytes += (stat.branch_pages + stat.leaf_pages + stat.overflow_pages) as u64 * u64::from(stat.page_size);
+            // A damaged count may be any number.
+            let pages = stat.branch_pages.saturating_add(stat.leaf_pages).saturating_add(stat.overflow_pages);
+            bytes = bytes.saturating_add((pages as u64).saturating_mul(stat.page_size.into()));
         }
         Ok(bytes)
     }
@@ -360,7 +379,13 @@ fn settings_of<M: Hosted>(value: &Durable<M>) -> SettingsRecord {
 pub(super) fn level_of_change<M: Hosted>(before: &Durable<M>, value: &Durable<M>) -> u32 {
     let snapshots = [&value.snapshot].into_iter().chain(value.arriving.as_ref().map(|arriving| &arriving.executor));
     let levels = snapshots.map(|snapshot| snapshot.level().max(snapshot.machine.level()));
-    levels.fold(level_of::<M>(&changes(&before.log, &value.log)), u32::max).min(M::highest_level())
+    let of_log = level_of::<M>(changes(&before.log, &value.log).iter().filter_map(|(_, entry)| entry.as_ref()));
+    levels.fold(of_log, u32::max).min(M::highest_level())
+}
+
+/// The highest feature level of `entries`.
+pub(super) fn level_of<'a, M: Hosted>(entries: impl Iterator<Item = &'a Entry<M::Command>>) -> u32 {
+    entries.map(entry_level::<M>).max().unwrap_or(0).min(M::highest_level())
 }
 
 /// The two pairs of state tables, the one with the snapshot first.
@@ -392,31 +417,6 @@ fn arrived_becomes_snapshot<M: Hosted>(before: &Durable<M>, value: &Durable<M>) 
         if others.next().is_none() {
             return true;
         }
-    }
-}
-
-/// Fails if no replica can have saved `value`.
-pub(super) fn check_value<M: Hosted>(value: &Durable<M>) -> Result<(), String> {
-    let (applied, decided, first) = (value.snapshot.applied, value.decided, value.first());
-    if applied > decided || first > applied {
-        return Err(format!(
-            "its snapshot is of slot {applied}, and its log begins at {first} and is decided below {decided}"
-        ));
-    }
-    // Both sides are in order, so no slot has to be looked up.
-    let hole = (first..decided).zip(value.log.keys().map(Some).chain(std::iter::repeat(None)));
-    let hole = hole.into_iter().find(|(slot, found)| *found != Some(slot)).map(|(slot, _)| slot);
-    let loose = value.accepted.keys().find(|slot| **slot < decided || !value.log.contains_key(*slot));
-    if let Some(slot) = hole.or(loose.copied()) {
-        return Err(format!(
-            "slot {slot} has no entry, or a vote although it is decided; all slots below {decided} are"
-        ));
-    }
-    match &value.arriving {
-        Some(arriving) if arriving.executor.applied <= decided => {
-            Err(format!("a snapshot of slot {} arrives, and {decided} slots are decided", arriving.executor.applied))
-        }
-        _ => Ok(()),
     }
 }
 

@@ -3,52 +3,36 @@
 //! While a store is full, [`super::space_budget`] and the node still accept the less demanding
 //! classes, and refuse the others.
 
-use super::delta::changes_arriving;
 use crate::machine::Hosted;
 use imbl::ordmap::DiffItem;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::{Act, Entry, Operation};
+use paxos_model::storage::SpaceClass;
+use paxos_model::storage::delta::changes_arriving;
 
-/// Classifies a commit by its most demanding change. The variants are ordered from least to most
-/// demanding: a store that has no room for one class may still accept the earlier ones.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum SpaceClass {
-    /// Only ballots, slot numbers and counts change.
-    Marks,
-    /// The log gets entries without values: deletes, operations on sessions, or no-ops.
-    Entries,
-    /// The snapshot changes, or an incoming snapshot grows. A newer snapshot frees space by
-    /// replacing part of the log.
-    Snapshot,
-    /// The log gets entries with values.
-    Values,
-}
-
-impl SpaceClass {
-    /// The class of a commit of `value` to a store that holds `before`.
-    ///
-    /// After compaction (see `compaction.rs`), `value` may have log entries that the store has
-    /// already dropped, and an older snapshot than the stored one. The store writes neither, so
-    /// these differences do not affect the class.
-    pub(crate) fn of<M: Hosted>(before: &Durable<M>, value: &Durable<M>) -> SpaceClass {
-        let first = before.first();
-        let entries = || {
-            before.log.diff(&value.log).filter_map(move |change| match change {
-                DiffItem::Add(slot, entry) | DiffItem::Update { new: (slot, entry), .. } => {
-                    (*slot >= first).then_some(Some(entry))
-                }
-                DiffItem::Remove(..) => Some(None),
-            })
-        };
-        if entries().flatten().any(has_values::<M>) {
-            SpaceClass::Values
-        } else if value.snapshot.applied > before.snapshot.applied || changes_arriving(before, value) {
-            SpaceClass::Snapshot
-        } else if entries().next().is_some() {
-            SpaceClass::Entries
-        } else {
-            SpaceClass::Marks
-        }
+/// The class of a commit of `value` to a store that holds `before`.
+///
+/// After compaction, `value` may have log entries that the store has
+/// already dropped, and an older snapshot than the stored one. The store writes neither, so
+/// these differences do not affect the class.
+pub(crate) fn space_class<M: Hosted>(before: &Durable<M>, value: &Durable<M>) -> SpaceClass {
+    let first = before.first();
+    let entries = || {
+        before.log.diff(&value.log).filter_map(move |change| match change {
+            DiffItem::Add(slot, entry) | DiffItem::Update { new: (slot, entry), .. } => {
+                (*slot >= first).then_some(Some(entry))
+            }
+            DiffItem::Remove(..) => Some(None),
+        })
+    };
+    if entries().flatten().any(has_values::<M>) {
+        SpaceClass::Values
+    } else if value.snapshot.applied > before.snapshot.applied || changes_arriving(before, value) {
+        SpaceClass::Snapshot
+    } else if entries().next().is_some() {
+        SpaceClass::Entries
+    } else {
+        SpaceClass::Marks
     }
 }
 
@@ -88,9 +72,9 @@ mod tests {
         value.log.extend((0..9u64).map(|slot| (slot, Entry::Noop)));
         let mut compacted = Durable { log: value.log.clone().skip(5), ..value.clone() };
         compacted.snapshot.applied = 5;
-        assert_eq!(SpaceClass::of(&compacted, &value), SpaceClass::Marks);
+        assert_eq!(space_class(&compacted, &value), SpaceClass::Marks);
         value.log.insert(9, Entry::Noop);
-        assert_eq!(SpaceClass::of(&compacted, &value), SpaceClass::Entries);
+        assert_eq!(space_class(&compacted, &value), SpaceClass::Entries);
     }
 
     #[test]
@@ -106,8 +90,8 @@ mod tests {
         let mut value = before.clone();
         let mut expect = |needs, change: &dyn Fn(&mut Durable<Kv>)| {
             change(&mut value);
-            assert_eq!(SpaceClass::of(&before, &value), needs);
-            assert_eq!(SpaceClass::of(&value, &value), SpaceClass::Marks);
+            assert_eq!(space_class(&before, &value), needs);
+            assert_eq!(space_class(&value, &value), SpaceClass::Marks);
         };
         expect(SpaceClass::Marks, &|value| value.incarnation += 1);
         // Entries that were read again from the disk lie elsewhere in memory, and are equal.

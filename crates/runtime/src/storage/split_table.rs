@@ -36,6 +36,11 @@ fn bytes_on_last_page(bytes: usize) -> Option<usize> {
     (bytes + PAGE_HEADER >= PAGE).then_some((bytes + PAGE_HEADER) % PAGE)
 }
 
+/// Whether a stored record fills its last page exactly, as one does whose rest was cut off.
+pub(super) fn may_have_rest(record: &[u8]) -> bool {
+    bytes_on_last_page(record.len()) == Some(0)
+}
+
 /// Splits a record into the part that stays, and the rest.
 fn split(record: &[u8]) -> (&[u8], &[u8]) {
     let rest = bytes_on_last_page(record.len()).filter(|bytes| *bytes <= PAGE / 4);
@@ -80,7 +85,7 @@ impl SplitTable {
         let rests = self.rests;
         let whole = move |(key, record): (&'t [u8], &'t [u8])| {
             let rest = match rests {
-                Some(rests) if bytes_on_last_page(record.len()) == Some(0) => rests.get(txn, key)?,
+                Some(rests) if may_have_rest(record) => rests.get(txn, key)?,
                 _ => None,
             };
             Ok((key, rest.map_or(Cow::Borrowed(record), |rest| [record, rest].concat().into())))

@@ -5,9 +5,10 @@
 use super::directory::sync;
 use super::identity::Identity;
 use super::schema::Tables;
-use super::{CommitError, OpenError, journal, journal_replay};
+use super::{CommitError, OpenError, journal};
 use crate::machine::Hosted;
 use heed::{Env, WithoutTls};
+use paxos_model::storage::Start;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
@@ -37,7 +38,8 @@ pub(super) fn upgrade<M: Hosted>(
         let tables = Tables::open(env, &txn, from).map_err(damaged)?;
         let (stored, in_second) = tables.read::<M>(&txn).map_err(damaged)?.unzip();
         let before = stored.map(Arc::new);
-        if let Some(value) = journal_replay::replay_since(path, identity.store, newest, before.clone())? {
+        let records = journal::records(path, identity, Start::after(newest, journal::SECTORS), false)?;
+        if let Some(value) = journal::replay(path, before.clone(), &records)? {
             let before = before.unwrap_or_default();
             tables.write(&mut txn, (&before, in_second.unwrap_or_default()), &value).map_err(failed)?;
         }

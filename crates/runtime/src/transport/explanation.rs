@@ -36,6 +36,11 @@ pub(super) fn of_fence(fence: Fence) -> String {
         Fence::Removed => "it was removed from the cluster, and can be switched off. To come back it needs a new number and an empty data \
                            directory: see `kv member add`"
             .into(),
+        Fence::Damaged { .. } => "its store is damaged, and it asks its peers for a repair. They repair one node at a time, if most \
+            voters are healthy and reach this one at its registered address, and if it is no old copy. Otherwise stop it, move its data \
+            directory away, and run `kv member replace`, or `node replace` at a peer. If most voters are damaged, run `node recover` on a \
+            healthy one"
+            .into(),
         _ => format!("{fence:?}"),
     }
 }

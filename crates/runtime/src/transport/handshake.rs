@@ -8,7 +8,7 @@
 //! | [`Versions`], [`Told`] | protocol 4 |
 //! | [`Addendum`] | the rules of [`paxos_model::identity`] |
 //! | [`Hosts`] | certificates that name only hosts |
-//! | the draft of the highest feature level | feature level 3 |
+//! | the draft of the highest feature level, the request for a repair | feature level 3 |
 //!
 //! An answer has `Ok` before its `Hello`, or else is a [`Rejection`]. A caller that sent an
 //! addendum, and is refused for a store, gets a whole handshake after the rejection: it may be
@@ -47,6 +47,8 @@ pub(super) struct Handshake {
     pub(super) hosts: Hosts,
     /// The draft of the sender's highest feature level; 0 if that is released.
     pub(super) draft: u32,
+    /// See [`Greeting::successor`].
+    pub(super) successor: Option<u128>,
 }
 
 fn append(bytes: Vec<u8>, part: &impl Serialize) -> Vec<u8> {
@@ -64,6 +66,7 @@ impl Handshake {
             addendum: None,
             hosts: Hosts::new(),
             draft: 0,
+            successor: None,
         };
         if rest.is_empty() {
             return Some(read);
@@ -77,7 +80,9 @@ impl Handshake {
             if let Ok((addendum, rest)) = postcard::take_from_bytes(rest) {
                 read.addendum = Some(addendum);
                 let (hosts, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
-                (read.hosts, read.draft) = (hosts, postcard::from_bytes(rest).unwrap_or_default());
+                let (draft, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+                (read.hosts, read.draft, read.successor) =
+                    (hosts, draft, postcard::from_bytes(rest).unwrap_or_default());
             }
         }
         Some(read)
@@ -91,7 +96,7 @@ impl Handshake {
         // A handshake that is too long is refused. The newest members are the least known.
         let mut hosts = self.hosts.clone();
         loop {
-            let whole = append(bytes.clone(), &(&hosts, self.draft));
+            let whole = append(bytes.clone(), &(&hosts, self.draft, self.successor));
             if whole.len() <= HELLO_MAX || hosts.pop_first().is_none() {
                 return whole;
             }
@@ -113,7 +118,9 @@ impl Handshake {
     pub(super) fn greeting(&self) -> Greeting {
         let cluster = Some(self.told.cluster_id).filter(|cluster| *cluster != 0);
         let testimony = self.addendum.as_ref().map(|addendum| addendum.testimony.clone());
-        Greeting::new(id(self.hello.from), self.hello.store.0, cluster, testimony)
+        let mut greeting = Greeting::new(id(self.hello.from), self.hello.store.0, cluster, testimony);
+        greeting.successor = self.successor;
+        greeting
     }
 
     pub(super) fn is_probe(&self) -> bool {
@@ -146,7 +153,7 @@ mod tests {
         assert_eq!(Handshake::read(&[first.as_slice(), &[0x80]].concat()), None);
         let with_hosts = |count| Handshake { hosts: (0..count).map(|n| (n, "h".repeat(250))).collect(), ..own.clone() };
         assert_eq!(Handshake::read(&with_hosts(3).write(Vec::new())), Some(with_hosts(3)));
-        let drafted = Handshake { draft: 7, ..with_hosts(1) };
+        let drafted = Handshake { draft: 7, successor: Some(u128::MAX), ..with_hosts(1) };
         assert_eq!(Handshake::read(&drafted.write(Vec::new())), Some(drafted));
         let crowded = with_hosts(64).write(Vec::new());
         assert!(crowded.len() <= HELLO_MAX && Handshake::read(&crowded).unwrap().hosts.contains_key(&63));

@@ -10,7 +10,7 @@ use super::codec::{Hello, PROTOCOL};
 use super::explanation;
 use super::follow::abandon_with_peer;
 use super::handshake::{Addendum, Handshake};
-use super::pins::{Pins, id};
+use super::pins::{Pins, id, now_ms};
 use super::refused_stores::Reason;
 use super::rejection::Rejection;
 use super::versions::Versions;
@@ -65,6 +65,7 @@ impl AddressBook {
             }),
             hosts: pins.tls.as_ref().map(|_| pins.roster.hosts(self)).unwrap_or_default(),
             draft: pins.versions.own_draft(),
+            successor: greeting.successor,
         }
     }
 
@@ -105,6 +106,9 @@ impl AddressBook {
             None => identity.meet(&greeting, contact, view),
             Some(verdict) => identity.answered((&greeting, verdict), contact, view),
         });
+        if let Some(record) = pins.lock().identity.successor(&greeting, now_ms()) {
+            pins.successor.send_replace(Some(record));
+        }
         pins.conclude(&greeting, judged)?;
         pins.versions.note_draft(hello.from, peer.draft);
         pins.versions.admit(hello.from, *versions).map_err(Refused::Outright)?;

@@ -29,7 +29,7 @@ mod handshake;
 mod introduction;
 mod network;
 mod peer_queue;
-mod pin_files;
+pub(crate) mod pin_files;
 pub mod pins;
 mod probe;
 mod queued_messages;

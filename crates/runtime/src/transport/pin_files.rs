@@ -70,19 +70,52 @@ impl Peers {
 /// What `identity.json` holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Content {
-    pub(super) record: Record,
+pub(crate) struct Content {
+    pub(crate) record: Record,
     /// The addresses that the configuration had at the last start, this node's included.
-    pub(super) addresses: BTreeMap<u64, String>,
+    pub(crate) addresses: BTreeMap<u64, String>,
     /// See [`paxos_model::identity::Calling`].
-    pub(super) abandoned: Abandoned,
+    pub(crate) abandoned: Abandoned,
+    /// The [`version`] that last ran on the store. Earlier releases refuse this field and the next, so
+    /// they are saved only from feature level 3 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) opened_by: Option<String>,
+    /// Whether the record is that of a damaged store's successor, which is still to be created.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) awaits_store: bool,
+}
+
+/// The version of this program.
+pub(crate) fn version() -> String {
+    env!("CARGO_PKG_VERSION").into()
+}
+
+/// What is damaged in the two files, which `read` reads by their names.
+pub(crate) fn damage(read: impl Fn(&str) -> io::Result<Vec<u8>>) -> Option<String> {
+    let check = |name: &str, parse: fn(&[u8]) -> Option<String>| {
+        let why = match read(name) {
+            Ok(bytes) => parse(&bytes)?,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => "it is missing".into(),
+            Err(error) if error.raw_os_error() == Some(libc::EIO) => error.to_string(),
+            // A lack of file descriptors, for example, says nothing about the file.
+            Err(_) => return None,
+        };
+        Some(format!("{name}: {why}"))
+    };
+    check(FILE, |bytes| Peers::read(bytes).err()).or_else(|| check(RECORD_FILE, |bytes| RecordFile::read(bytes).err()))
 }
 
 impl Default for Content {
     /// No store has the number 0.
     fn default() -> Content {
         let record = Record::new(0, Origin::Existing, false, 0);
-        Content { record, addresses: BTreeMap::new(), abandoned: Abandoned::new() }
+        Content {
+            record,
+            addresses: BTreeMap::new(),
+            abandoned: Abandoned::new(),
+            opened_by: None,
+            awaits_store: false,
+        }
     }
 }
 
@@ -93,16 +126,24 @@ struct RecordFile {
     checksum: String,
 }
 
+impl RecordFile {
+    fn read(bytes: &[u8]) -> Result<Content, String> {
+        let Object(RecordFile { content, checksum }) =
+            serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
+        verify(&checksum, &content).map(|()| content)
+    }
+}
+
 /// The files of one data directory.
 #[derive(Debug)]
-pub(super) struct Files {
+pub(crate) struct Files {
     directory: PathBuf,
     /// What `peers.json` holds.
     peers: Peers,
 }
 
 impl Files {
-    pub(super) fn new(directory: &Path) -> Files {
+    pub(crate) fn new(directory: &Path) -> Files {
         Files { directory: directory.into(), peers: Peers::default() }
     }
 
@@ -158,19 +199,14 @@ impl Files {
     }
 
     /// `None` for a store that only earlier releases have used.
-    pub(super) fn read_record(&self) -> Result<Option<Content>, String> {
+    pub(crate) fn read_record(&self) -> Result<Option<Content>, String> {
         let file = self.directory.join(RECORD_FILE);
         let path = file.display();
         let bytes = match fs::read(&file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             read => read.map_err(|error| format!("{path} cannot be read: {error}"))?,
         };
-        let read = || {
-            let Object(RecordFile { content, checksum }) =
-                serde_json::from_slice(&bytes).map_err(|error| error.to_string())?;
-            verify(&checksum, &content).map(|()| Some(content))
-        };
-        read().map_err(|why| {
+        RecordFile::read(&bytes).map(Some).map_err(|why| {
             format!(
                 "{path} is damaged: {why}. It says whether this store may vote. Bring it back as it was, or replace this node as one that \
                  lost its disk"
@@ -180,10 +216,20 @@ impl Files {
 
     /// Writes and syncs both files. A pin must not count without its floor, so the record is first.
     pub(super) fn write(&mut self, content: &Content) -> io::Result<()> {
-        self.write_file(RECORD_FILE, &RecordFile { checksum: checksum(content), content: content.clone() })?;
+        self.write_record(content)?;
         let pins = content.record.pins.iter();
         let stores = pins.map(|(node, pin)| (usize::from(*node) as u64, placeholder_or_store(pin.holder)));
         self.write_peers(Peers::new(self.peers.nodes, stores.collect()))
+    }
+
+    pub(crate) fn write_record(&self, content: &Content) -> io::Result<()> {
+        self.write_file(RECORD_FILE, &RecordFile { checksum: checksum(content), content: content.clone() })
+    }
+
+    /// Writes both files for a new store, which has no pins. Its configuration has `nodes` nodes.
+    pub(crate) fn begin_again(&mut self, nodes: u64, content: &Content) -> io::Result<()> {
+        self.write_peers(Peers::new(nodes, BTreeMap::new()))?;
+        self.write_record(content)
     }
 
     fn write_peers(&mut self, peers: Peers) -> io::Result<()> {

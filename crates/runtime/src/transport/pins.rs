@@ -5,7 +5,7 @@
 
 use super::arrivals::Arrivals;
 use super::explanation;
-use super::pin_files::{Content, Files};
+use super::pin_files::{Content, Files, version};
 use super::refused_stores::RefusedStores;
 use super::roster::Roster;
 use super::versions::PeerVersions;
@@ -13,6 +13,7 @@ use crate::node::Admission;
 use crate::storage::identity::StoreId;
 use crate::telemetry::log_throttle;
 use crate::tls::Tls;
+use paxos_model::identity::repair::Request;
 use paxos_model::identity::{Contact, Fence, Greeting, History, Holder, Identity, Opened, Pin, Record, Refusal, View};
 use stateright::actor::Id;
 use std::collections::BTreeMap;
@@ -33,6 +34,12 @@ const SAVE_TIME: Duration = Duration::from_millis(250);
 
 pub(super) fn id(node: u64) -> Id {
     Id::from(node as usize)
+}
+
+/// The creation time of a store that is created now.
+#[allow(clippy::disallowed_methods, reason = "the time only says which of two clusters yields")]
+pub(super) fn now_ms() -> u64 {
+    SystemTime::UNIX_EPOCH.elapsed().map_or(1, |time| time.as_millis() as u64)
 }
 
 #[derive(Debug)]
@@ -65,7 +72,9 @@ impl State {
 
     /// Whether the files lack more than what can wait for a background task.
     fn must_save(&self) -> bool {
-        let own = |record: &Record| (record.origin, record.fence, record.cluster, record.is_replacement);
+        let own = |record: &Record| {
+            (record.origin, record.fence, record.cluster, record.is_replacement, record.is_repairable)
+        };
         let record = self.identity.record();
         own(record) != own(&self.saved.record) || record.pins.keys().any(|peer| self.is_unsaved_for(*peer))
     }
@@ -85,6 +94,10 @@ pub struct Pins {
     pub(super) newcomers: watch::Sender<BTreeMap<u64, StoreId>>,
     /// Notified whenever such a store calls, or one waits for a write of this node.
     pub(crate) awaited: Notify,
+    /// The answers of damaged peers, until a task has acted on them.
+    pub(crate) repair_requests: watch::Sender<BTreeMap<u64, Request>>,
+    /// If this node's store is damaged, the record of its successor once the peers have registered it.
+    pub(crate) successor: watch::Sender<Option<Record>>,
     /// Asks the background task to save now.
     pub(super) unsaved: Notify,
     /// Told whenever that task has tried to.
@@ -131,6 +144,13 @@ impl Pins {
         Pins::read(Some(directory), 0, used, true)
     }
 
+    /// The pins of a node that asks for a repair. They are never saved.
+    pub(crate) fn of_damaged(node: u64, identity: Identity, saved: Content) -> Result<Pins, String> {
+        let pins = Pins::read(None, 0, false, true)?;
+        *pins.lock() = State { identity, node, history: History::Voted, saved, sessions: BTreeMap::new() };
+        Ok(pins)
+    }
+
     fn read(directory: Option<&Path>, nodes: u64, used: bool, in_log: bool) -> Result<Pins, String> {
         let mut files = directory.map(Files::new);
         let saved = files.as_mut().map_or_else(|| Ok(Content::default()), |files| files.open(nodes, used, in_log))?;
@@ -142,6 +162,8 @@ impl Pins {
             admission: watch::Sender::default(),
             newcomers: watch::Sender::default(),
             awaited: Notify::new(),
+            repair_requests: watch::Sender::default(),
+            successor: watch::Sender::default(),
             unsaved: Notify::new(),
             save_tried: watch::Sender::default(),
             refused: Arc::default(),
@@ -157,12 +179,10 @@ impl Pins {
     }
 
     /// Says whose pins these are. A store that has no record gets one.
-    #[allow(clippy::disallowed_methods, reason = "the time only says which of two clusters yields")]
     pub(crate) fn adopt(&self, (node, store): (u64, StoreId), opened: Opened) -> Result<(), String> {
         let (mut state, history) = (self.lock(), opened.history());
         (state.node, state.history) = (node, history);
-        let now = SystemTime::UNIX_EPOCH.elapsed().map_or(1, |time| time.as_millis() as u64);
-        state.edit(|record| record.adopt(store.0, opened, now));
+        state.edit(|record| record.adopt(store.0, opened, now_ms()));
         let is_new = history == History::Blank && state.saved.record.store != store.0;
         drop(state);
         // A store with data must start on a full disk, too.
@@ -302,6 +322,10 @@ impl Pins {
             let state = self.lock();
             (state.saved.clone(), Content { record: state.identity.record().clone(), ..state.saved.clone() })
         };
+        // A replica runs only once this version has read the whole store.
+        if self.follows() && content.record.is_repairable {
+            content.opened_by = Some(version());
+        }
         change(&mut content);
         if content != saved {
             files.as_mut().map_or(Ok(()), |files| files.write(&content))?;

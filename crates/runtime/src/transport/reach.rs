@@ -12,6 +12,7 @@ use crate::config::{TlsMode, split};
 use crate::telemetry::log_throttle;
 use crate::tls::{Secured, of_io};
 use paxos_client::tls_errors::REVOKED;
+use paxos_model::identity::repair::Request;
 use paxos_model::identity::{Contact, Greeting, Refusal};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -148,6 +149,15 @@ async fn introduce(
         Some(peer) => book.check_all(peer, Some(refusal.map_or(Ok(()), Err)), contact, pins),
         None => Ok(()),
     };
+    if let Some(peer) = peer.as_ref().filter(|peer| peer.successor.is_some() && !is_probe) {
+        let request = Request {
+            peer: peer.greeting(),
+            is_at_its_address: contact.is_at_its_address,
+            original_answers: pins.versions.is_connected(node),
+            dialed_at: own.told.since,
+        };
+        pins.repair_requests.send_modify(|requests| drop(requests.insert(node, request)));
+    }
     if !is_probe {
         note_verdict(node, &verdict, peer.is_some(), pins);
         pins.until_saved().await;

@@ -68,6 +68,12 @@ const NO_WINNER: Kind = (
      network between the `rpc` addresses, and the certificates.",
 );
 const FENCED: Kind = (Critical, "fenced", "Do what the node says. Do not run `node init` on a disk that was lost.");
+const DAMAGED: Kind = (
+    Critical,
+    "store_damaged",
+    "Run `kv backup` while the node still has its data in memory, and check its disk. If most other voters are \
+     healthy, restart it: its peers repair it, or it says what to do.",
+);
 const FULL: Kind = (Critical, "store_full", "Delete keys, free space on its file system, or raise `store_max_mib`.");
 const REFUSED: Kind = (Warning, "store_refused", "Mount the right disk, or run `kv member replace`.");
 const SILENT: Kind = (
@@ -267,6 +273,9 @@ impl Rules<'_> {
             }
         }
         let (Some(vitals), limit) = (&status.vitals, in_ms(SLOW_SYNC)) else { return };
+        if let Some(why) = &vitals.reading.damage {
+            self.add(DAMAGED, &[node], format!("node {node} has damaged files"), why);
+        }
         if let Some(ms) = vitals.reading.sync_ms.filter(|ms| *ms >= limit) {
             let effect = if status.leads() { ". It leads, so every write waits for it" } else { "" };
             let detail = format!("a sync takes {ms:.0} ms, and should take less than {limit} ms{effect}");

@@ -52,6 +52,7 @@ fn each_fault_has_its_finding_and_no_other() {
         (0, "vitals", Value::Null, "", 1),
         (0, "vitals peers", json!([{"node": 1, "round_trip_ms": 150}]), "cut_off slow_link", 0),
         (1, "vitals sync_ms", json!(50), "slow_disk", 1),
+        (1, "vitals damage", json!("why"), "store_damaged", 1),
         (1, "vitals disk_error", json!("why"), "disk_error", 1),
         (1, "vitals connected", json!([0]), "broken_link", 1),
         (1, "vitals exposed", json!(true), "no_tls no_users", 1),

@@ -4,13 +4,13 @@
 
 use super::snapshots::{Life, Step, one, step, stories};
 use crate::storage::disk::DiskStore;
-use crate::storage::schema::check_value;
 use crate::storage::{Store, tests::open};
 use paxos_model::kv::Kv;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::{Configuration, Configurations};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::Entry;
+use paxos_model::storage::recovery::check_value;
 use proptest::prelude::*;
 use std::path::Path;
 use std::sync::Arc;

@@ -7,10 +7,9 @@ use super::snapshots::{Life, apply};
 use super::{ROOM, change_tables, entry, open, table, value};
 use crate::Command;
 use crate::storage::codec::encode;
-use crate::storage::delta::Delta;
 use crate::storage::disk::{self, DiskStore};
 use crate::storage::identity::{FORMAT_AT_LEVEL_0, Identity};
-use crate::storage::journal::{self, Journal};
+use crate::storage::journal;
 use crate::storage::lmdb_create::create;
 use crate::storage::lmdb_map::allocate_reader_table;
 use crate::storage::lmdb_peek::peek;
@@ -19,6 +18,7 @@ use crate::storage::{OpenError, Store, directory, reserve};
 use paxos_model::kv::{Kv, Put};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::{Act, Entry, Operation, OperationId, SessionId};
+use paxos_model::storage::delta::Delta;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -62,11 +62,17 @@ fn make_before(path: &Path, identity: &Identity, value: Option<&Durable<Kv>>) {
         trees.write(txn, (&Durable::default(), false), &before).unwrap();
     });
     if has_journal {
-        let base = journal::Start::after(base, None);
-        let bytes = journal::read_bytes(path).unwrap();
-        let found = journal::parse(&bytes, identity.store, base, None).unwrap();
-        let mut journal = Journal::open(path, (identity.store, base), bytes, &found, true).unwrap();
-        journal.append(&Delta::of(&before, value).unwrap().encode()).unwrap();
+        // As the releases write it: unused sectors are zeros.
+        let (record, mut file) = (journal::encode(&Delta::of(&before, value).unwrap()), Vec::new());
+        for (index, part) in record.chunks(484).enumerate() {
+            let fields = [0, index, record.len().div_ceil(484), part.len()].map(|field| (field as u32).to_le_bytes());
+            let mut sector = [&base.to_le_bytes(), fields.as_flattened(), part].concat();
+            sector.resize(508, 0);
+            let summed = [&identity.store.0.to_le_bytes()[..], &(index as u64).to_le_bytes(), &sector].concat();
+            file.extend(crc32fast::hash(&summed).to_le_bytes().into_iter().chain(sector));
+        }
+        file.resize(journal::BYTES, 0);
+        std::fs::write(path.join(journal::FILE), file).unwrap();
     }
 }
 

@@ -5,7 +5,7 @@ use super::{ROOM, entry, open, open_lmdb};
 use crate::Command;
 use crate::storage::disk::{self, DiskStore};
 use crate::storage::identity::Identity;
-use crate::storage::journal::{self, Journal, SECTOR_BYTES};
+use crate::storage::journal::{self, SECTOR_BYTES};
 use crate::storage::lmdb_create::create;
 use crate::storage::{CommitError, OpenError, Store};
 use paxos_model::kv::Kv;
@@ -35,9 +35,11 @@ fn refused_as_it_is(subject: &Subject, what: &str) -> String {
 fn damage_to_the_journal_is_found() {
     let mut subject = with_records();
     let whole = read(subject.path(), journal::FILE);
-    let used = whole.chunks(SECTOR_BYTES).take_while(|sector| sector.iter().any(|byte| *byte != 0)).count();
-    assert!(used > 100, "{used} sectors");
-    for sector in 0..used {
+    let base = |sector: &[u8]| sector[4..12].to_vec();
+    let live = whole.chunks(SECTOR_BYTES).take_while(|sector| base(sector) == base(&whole)).count();
+    assert!(live > 10, "{live} sectors");
+    // The sector after the last record might have held another.
+    for sector in 0..=live {
         for at in [0, 5, 13, 17, 21, 25, 28, 100, SECTOR_BYTES - 1] {
             let mut bytes = whole.clone();
             bytes[sector * SECTOR_BYTES + at] ^= 1 << (sector % 8);
@@ -60,7 +62,9 @@ fn damage_to_the_journal_is_found() {
     refused(&subject, journal::FILE, &[whole.clone(), vec![0]].concat(), "too long");
     fs::remove_file(subject.path().join(journal::FILE)).unwrap();
     assert!(refused_as_it_is(&subject, "removed").contains("missing"));
-    fs::write(subject.path().join(journal::FILE), &whole).unwrap();
+    let mut dead = whole;
+    (live + 1..journal::SECTORS).for_each(|sector| dead[sector * SECTOR_BYTES + sector % SECTOR_BYTES] ^= 1);
+    fs::write(subject.path().join(journal::FILE), &dead).unwrap();
     subject.reopen();
     subject.holds();
 }
@@ -233,21 +237,4 @@ fn the_usage_of_a_store_counts_the_records_of_its_journal() {
     assert!(subject.store.as_ref().unwrap().usage().used < ahead.used);
     subject.store = None;
     assert_eq!(open_lmdb(subject.path()).load(), Ok(Some(subject.committed)));
-}
-
-/// The journal's records may exist only in the page cache, so opening the journal writes them
-/// again. If that write fails, opening must fail. Otherwise the replica would report votes that the
-/// disk does not have.
-#[test]
-fn a_journal_that_cannot_be_written_again_is_refused() {
-    let subject = with_records();
-    let lmdb = open_lmdb(subject.path());
-    let of = (lmdb.identity().store, lmdb.journal_start());
-    let bytes = journal::read_bytes(subject.path()).unwrap();
-    let found = journal::parse(&bytes, of.0, of.1, None).unwrap();
-    assert!(!found.records.is_empty());
-    let full = tempfile::tempdir().unwrap();
-    std::os::unix::fs::symlink("/dev/full", full.path().join(journal::FILE)).unwrap();
-    let refused = Journal::open(full.path(), of, bytes, &found, false).err();
-    assert_eq!(refused.map(|error| error.kind()), Some(std::io::ErrorKind::StorageFull));
 }

@@ -9,10 +9,12 @@ mod earlier_formats;
 mod full_disk;
 mod journal;
 mod levels;
+mod maxima;
 mod mvcc;
 mod opening;
 mod other_process;
 mod record_sizes;
+mod scrub;
 mod snapshots;
 
 use super::codec::encode;
@@ -72,7 +74,7 @@ impl Store for LmdbStore {
     }
 
     fn commit(&mut self, value: &Stored) -> Result<(), CommitError> {
-        self.commit_of_class(SpaceClass::Values, value)
+        self.commit_of_class(SpaceClass::Values, value, super::journal::SECTORS)
     }
 
     fn usage(&self) -> Usage {

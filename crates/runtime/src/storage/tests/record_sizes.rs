@@ -28,11 +28,11 @@ fn verify(path: &Path) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, String> {
 }
 
 /// A length near a multiple of half a page, where LMDB changes how it stores a record.
-fn length(random: &mut StdRng) -> usize {
+pub(super) fn length(random: &mut StdRng) -> usize {
     (random.random_range(0..12) * PAGE / 2 + random.random_range(0..100)).saturating_sub(80)
 }
 
-fn settings(members: usize, host_bytes: usize) -> Option<Arc<Settings>> {
+pub(super) fn settings(members: usize, host_bytes: usize) -> Option<Arc<Settings>> {
     let address: Arc<str> = format!("{}:65535", "h".repeat(host_bytes)).into();
     let store = "f".repeat(16).into();
     let member = Registration { rpc: address.clone(), http: address, store, promotion: Promotion::Never };

@@ -1,0 +1,137 @@
+//! Replaces a damaged store with an empty one, which its peers fill. `paxos_model::identity::repair`
+//! has the rules; this file supplies their facts, and moves the files.
+
+use crate::cluster::maintenance::submit_apart;
+use crate::config::Config;
+use crate::machine::Hosted;
+use crate::node::NodeHandle;
+use crate::running::cluster_of;
+use crate::storage::directory::{Lock, lock};
+use crate::storage::disk::DiskStore;
+use crate::storage::identity::{Identity as StoreIdentity, StoreId};
+use crate::storage::memory::MemoryStore;
+use crate::storage::{OpenError, Store, set_aside};
+use crate::transport::pin_files::{Content, Files, version};
+use crate::transport::pins::{self, Pins};
+use paxos_model::identity::repair::{Damage, NoRepair};
+use paxos_model::identity::{Identity, Record};
+use stateright::actor::Id;
+use std::path::PathBuf;
+use std::sync::Arc;
+use tokio::sync::watch;
+
+/// The repair of this node's store. It holds the lock of the data directory.
+pub struct Repair {
+    data: PathBuf,
+    content: Content,
+    granted: watch::Receiver<Option<Record>>,
+    _lock: Lock,
+}
+
+impl Repair {
+    /// Node `number` has ended or not started, because of `error`. If its store is damaged and may be
+    /// repaired, returns the empty store and the pins with which the node asks its peers. Otherwise
+    /// returns the error, with the reason why there is no repair.
+    pub fn begin<M: Hosted>(
+        (config, index): (&Config, usize),
+        number: u64,
+        is_enabled: bool,
+        error: String,
+    ) -> Result<(Repair, MemoryStore<M>, Pins), String> {
+        let data = &config.nodes[index].data;
+        let content = OpenError::tells_damage(&error, data).then(|| Files::new(data).read_record());
+        let Some(Ok(Some(content))) = content else { return Err(error) };
+        let damage = Damage {
+            may_repair: is_enabled,
+            has_files_aside: data.join(set_aside::DIRECTORY).try_exists().unwrap_or(true),
+            is_new_version: content.opened_by != Some(version()),
+            second_store_fits: set_aside::second_store_fits(data),
+        };
+        let identity =
+            Identity::start_damaged(Id::from(number as usize), content.record.clone(), damage, rand::random());
+        let identity = identity.map_err(|why| format!("{error}. {}", explain(why)))?;
+        // Only a second look at the files, with a typed result, is evidence.
+        let cluster = cluster_of::<M>(config);
+        let loaded =
+            DiskStore::<M>::of_machine(data, &cluster, number, config.store_max_mib << 20).and_then(|mut it| it.load());
+        let (Err(OpenError::Damaged(_, why)), Ok(lock)) = (loaded, lock(data)) else { return Err(error) };
+        tracing::error!(path = %data.display(), why, "the store is damaged, so this node asks its peers for a repair");
+        let store = StoreIdentity { store: StoreId(content.record.store), ..StoreIdentity::new(&cluster, number) };
+        let pins = Pins::of_damaged(number, identity, content.clone())?;
+        let repair = Repair { data: data.clone(), content, granted: pins.successor.subscribe(), _lock: lock };
+        Ok((repair, MemoryStore::with_identity(store), pins))
+    }
+
+    /// Waits until the peers have registered the new store, and returns its record.
+    pub async fn granted(&mut self) -> Record {
+        let record = self.granted.wait_for(Option::is_some).await.ok().and_then(|record| record.clone());
+        match record {
+            Some(record) => record,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Saves the `record` of the new store. From then on, opening the directory finishes the repair.
+    pub fn accept(self, record: Record) -> Result<(), String> {
+        let Repair { data, content, .. } = self;
+        if !set_aside::second_store_fits(&data) {
+            return Err(format!("{} is damaged. {}", data.display(), explain(NoRepair::NoSpace)));
+        }
+        let content = Content { record, opened_by: None, awaits_store: true, ..content };
+        let saved = set_aside::prepare(&data, &[pins::RECORD_FILE, pins::FILE]);
+        let saved = saved.and_then(|()| Files::new(&data).write_record(&content));
+        saved.map_err(|error| format!("{} is damaged, and its files cannot be set aside: {error}", data.display()))
+    }
+}
+
+/// If a repair was accepted, sets the damaged files aside and creates the new store.
+pub(crate) fn finish<M: Hosted>(config: &Config, index: usize, (number, joins): (u64, bool)) -> Result<(), String> {
+    let data = &config.nodes[index].data;
+    let accepted = || Files::new(data).read_record().ok().flatten().filter(|content| content.awaits_store);
+    let Some(_lock) = accepted().map(|_| lock(data)).transpose().map_err(|error| error.to_string())? else {
+        return Ok(());
+    };
+    // Another process may have finished it before this one had the lock.
+    let Some(content) = accepted() else { return Ok(()) };
+    let store =
+        StoreIdentity { store: StoreId(content.record.store), ..StoreIdentity::new(&cluster_of::<M>(config), number) };
+    set_aside::finish(data, &store, config.store_max_mib << 20).map_err(|error| error.to_string())?;
+    let nodes = if joins { 0 } else { config.nodes.len() as u64 };
+    let saved = Files::new(data).begin_again(nodes, &Content { awaits_store: false, ..content });
+    saved.map_err(|error| format!("{} cannot be written: {error}", pins::RECORD_FILE))?;
+    let path = data.join(set_aside::DIRECTORY);
+    tracing::warn!(path = %path.display(), "the damaged files are set aside. Delete them once this node votes again");
+    Ok(())
+}
+
+fn explain(why: NoRepair) -> String {
+    let why = match why {
+        NoRepair::TurnedOff => "the node was started with --no-repair",
+        NoRepair::Fenced => "this store is fenced, or belongs to another node",
+        NoRepair::Unsupported => "that needs feature level 3 and three voters",
+        NoRepair::FilesAside => {
+            "the files of an earlier repair are still in the subdirectory `damaged`. Check the disk, delete that, and \
+             start the node again"
+        }
+        NoRepair::NewVersion => "this version has never opened the store, and may be wrong. Try the version before",
+        NoRepair::NoSpace => "the disk has no space for a second store. Free some, and start the node again",
+    };
+    format!("Its peers do not repair it, because {why}")
+}
+
+/// Takes a step for each damaged peer that has answered a call. Runs until the task is aborted.
+pub(crate) async fn run<M: Hosted>(pins: Arc<Pins>, node: NodeHandle<M>) {
+    let mut requests = pins.repair_requests.subscribe();
+    while requests.changed().await.is_ok() {
+        let mut taken = Default::default();
+        pins.repair_requests.send_if_modified(|requests| {
+            taken = std::mem::take(requests);
+            false
+        });
+        for request in taken.into_values() {
+            if let Some(act) = pins.apply(|identity, view| identity.repair(&request, view)) {
+                submit_apart(&node, act).await;
+            }
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Scrubs the data directory again and again, and reports what is damaged: in the log, to `kv doctor`
+//! and as a metric.
+
+use crate::node::no_thread;
+use crate::node::vitals::Vitals;
+use crate::storage::scrub::{Scrub, Stop};
+use crate::telemetry::log_throttle;
+use crate::transport::pin_files;
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The pause between two passes is this many times as long as the last pass, and at least
+/// [`PAUSE_MIN`].
+const PAUSE_FACTOR: u32 = 4;
+const PAUSE_MIN: Duration = Duration::from_secs(5);
+
+/// The thread ends when this is dropped.
+pub(crate) struct Scrubbing {
+    scrub: Arc<Scrub>,
+    vitals: Arc<Vitals>,
+    _runs: Sender<()>,
+}
+
+impl Scrubbing {
+    pub(crate) fn start(scrub: Scrub, vitals: Arc<Vitals>, node: u64) -> Result<Scrubbing, String> {
+        let (runs, ends) = bounded(0);
+        let scrubbing = Scrubbing { scrub: Arc::new(scrub), vitals: vitals.clone(), _runs: runs };
+        let (scrub, thread) = (scrubbing.scrub.clone(), std::thread::Builder::new().name("scrub".into()));
+        thread.spawn(move || run(&scrub, &vitals, node, &ends)).map_err(|error| no_thread(&error))?;
+        Ok(scrubbing)
+    }
+
+    /// Call this once the store is closed.
+    pub(crate) fn after_close(&self) {
+        if self.vitals.read().damage.is_some()
+            && let Err(error) = self.scrub.evict()
+        {
+            tracing::warn!(%error, "the next start may read the page cache, and miss the damage on the disk");
+        }
+    }
+}
+
+fn run(scrub: &Scrub, vitals: &Vitals, node: u64, ends: &Receiver<()>) {
+    let pause = |time| ends.recv_timeout(time) == Err(RecvTimeoutError::Timeout);
+    let (mut wait, passes) = (PAUSE_MIN, metrics::counter!("paxos_scrubs_total", "node" => node.to_string()));
+    passes.increment(0);
+    while pause(wait) {
+        let (begin, in_pins) = (Instant::now(), || pin_files::damage(|name| scrub.read(name)));
+        let ended = in_pins().and_then(|_| in_pins()).map_or_else(|| scrub.pass(&pause), |why| Err(Stop::Damaged(why)));
+        wait = PAUSE_MIN.max(PAUSE_FACTOR * begin.elapsed());
+        let damage = match ended {
+            _ if !pause(Duration::ZERO) => return,
+            Ok(()) => None,
+            Err(Stop::Damaged(why)) => Some(why),
+            Err(Stop::Undecided(why)) => {
+                log_throttle::warn("a scrub has not ended", "scrub", why);
+                continue;
+            }
+        };
+        match (vitals.set_damage(damage.clone()), damage) {
+            (None, Some(why)) => tracing::error!(why, "the data directory is damaged: `kv doctor` says what to do"),
+            (Some(_), None) => tracing::warn!("the damaged data has been overwritten or dropped. Check this disk"),
+            _ => {}
+        }
+        passes.increment(1);
+    }
+}

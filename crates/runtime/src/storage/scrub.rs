@@ -1,0 +1,201 @@
+//! Looks for damage in the files of a running store, so that it is found before a restart needs
+//! them. A scrub changes nothing.
+//!
+//! It reads past the page cache, at a bounded rate. LMDB's file is read in short read transactions:
+//! each takes the newest commit, and checks the pages and checksums of the next few records. They
+//! pin no pages, so the writer may reuse one meanwhile. Therefore a finding counts only if a second
+//! read, during which nothing was committed, finds it too.
+
+use super::codec::value_in;
+use super::direct_file::DirectFile;
+use super::lmdb_layout::{Checked, Source};
+use super::lmdb_transaction::Writer;
+use super::lmdb_verify::records_from;
+use super::open_check::{verify_file, verify_heads};
+use super::schema::{self, JOURNAL, rests_of};
+use super::split_table::may_have_rest;
+use super::{OpenError, journal, lmdb_files};
+use paxos_model::storage::Format;
+use std::cell::Cell;
+use std::io::{self, ErrorKind};
+use std::path::PathBuf;
+use std::time::Duration;
+
+const BYTES_A_SECOND: f64 = (8 << 20) as f64;
+/// A smaller read counts as this many bytes, which bounds the reads at 512 a second.
+const READ_BYTES_MIN: usize = 16 << 10;
+/// A read transaction ends after this many bytes.
+const TRANSACTION_BYTES: usize = 512 << 10;
+/// A direct read keeps appends to its file waiting, so those of the journal are short.
+const JOURNAL_READ_BYTES: usize = 64 << 10;
+/// A sector that is being written may look damaged, but not for this long.
+const CONFIRM_TIME: Duration = Duration::from_millis(100);
+
+/// Waits for so long. Returns false if the scrub must end instead.
+pub(crate) type Pause<'a> = &'a dyn Fn(Duration) -> bool;
+
+/// Why a pass has ended early.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Stop {
+    /// The file, and what is wrong with it.
+    Damaged(String),
+    /// The pass says nothing, for this reason.
+    Undecided(String),
+}
+
+/// The scrub of one store.
+pub struct Scrub {
+    pub(super) path: PathBuf,
+    pub(super) writer: Writer,
+}
+
+/// A file that counts what is read of it.
+struct Metered<'a> {
+    file: DirectFile,
+    bytes: Cell<usize>,
+    pause: Pause<'a>,
+}
+
+impl Metered<'_> {
+    /// Waits for as long as the reads so far may take.
+    fn rest(&self) -> Result<(), Stop> {
+        let goes_on = (self.pause)(Duration::from_secs_f64(self.bytes.take() as f64 / BYTES_A_SECOND));
+        if goes_on { Ok(()) } else { Err(Stop::Undecided("the node stops".into())) }
+    }
+}
+
+impl Source for Metered<'_> {
+    fn read_bytes(&self, bytes: &mut [u8], at: u64) -> io::Result<()> {
+        self.bytes.set(self.bytes.get() + bytes.len().max(READ_BYTES_MIN));
+        self.file.read_bytes(bytes, at)
+    }
+
+    fn length(&self) -> io::Result<u64> {
+        self.file.length()
+    }
+}
+
+/// LMDB's file for as long as nothing is committed to it.
+struct WhileIdle<'a> {
+    file: &'a Metered<'a>,
+    is_idle: &'a dyn Fn() -> bool,
+}
+
+impl Source for WhileIdle<'_> {
+    fn read_bytes(&self, bytes: &mut [u8], at: u64) -> io::Result<()> {
+        if self.file.bytes.get() >= TRANSACTION_BYTES && !(self.file.rest().is_ok() && (self.is_idle)()) {
+            return Err(ErrorKind::Interrupted.into());
+        }
+        self.file.read_bytes(bytes, at)
+    }
+
+    fn length(&self) -> io::Result<u64> {
+        self.file.length()
+    }
+}
+
+impl Scrub {
+    /// Reads both files once.
+    pub(crate) fn pass(&self, pause: Pause<'_>) -> Result<(), Stop> {
+        let file = self.open(lmdb_files::FILE, pause)?;
+        let (identity, start) = self.confirmed(|| {
+            let (identity, newest) = verify_heads(&self.path, &file).map_err(in_words)?;
+            Ok((identity, schema::journal_start(newest.meta.get(JOURNAL).map(Vec::as_slice), newest.transaction)?))
+        })?;
+        let (sectors, format) = (journal::sectors_of(identity.store), journal::format_of(identity.format));
+        self.journal(start.sectors, pause, &|at, sector| {
+            sectors.is_intact(at, sector) || format < Format::Checksummed && sector.iter().all(|byte| *byte == 0)
+        })?;
+        for table in schema::table_names(identity.format).into_iter().filter(|table| !schema::is_rests(table)) {
+            let (rests, mut next) = (rests_of(table, identity.format), Some(Vec::new()));
+            while let Some(from) = next {
+                next = self.confirmed(|| some_records(&file, (table, rests), &from))?;
+                file.rest()?;
+            }
+        }
+        self.whole_commit(&file)
+    }
+
+    /// Lets the next start read the disk, where the damage is, and not the page cache. The store must
+    /// be closed. The journal needs none of this, since a start writes it again.
+    pub(crate) fn evict(&self) -> io::Result<()> {
+        DirectFile::open(&self.path.join(lmdb_files::FILE))?.evict()
+    }
+
+    /// The content of a small file of the data directory, as the disk has it.
+    pub(crate) fn read(&self, name: &str) -> io::Result<Vec<u8>> {
+        let file = DirectFile::open(&self.path.join(name))?;
+        let mut bytes = vec![0; (file.length()? as usize).min(16 << 20)];
+        file.read_bytes(&mut bytes, 0).map(|()| bytes)
+    }
+
+    fn open<'a>(&self, name: &str, pause: Pause<'a>) -> Result<Metered<'a>, Stop> {
+        match DirectFile::open(&self.path.join(name)) {
+            Ok(file) => Ok(Metered { file, bytes: Cell::new(0), pause }),
+            Err(error) if error.kind() == ErrorKind::NotFound => Err(Stop::Damaged(format!("{name}: it is missing"))),
+            Err(error) => Err(Stop::Undecided(format!("{name} cannot be opened: {error}"))),
+        }
+    }
+
+    /// Runs a short read transaction. If it fails, runs it again while the writer waits.
+    fn confirmed<T>(&self, read: impl Fn() -> Checked<T>) -> Result<T, Stop> {
+        read().or_else(|_| match *self.writer.lock() {
+            Some(_) => read().map_err(Stop::Damaged),
+            None => Err(Stop::Undecided("the last write to LMDB has failed".into())),
+        })
+    }
+
+    /// Counts of pages and lists of free pages can be checked only against one whole commit, so this
+    /// gives up at the next one. That commit writes those pages again.
+    fn whole_commit(&self, file: &Metered<'_>) -> Result<(), Stop> {
+        let before = *self.writer.lock();
+        let is_idle = || before.is_some() && *self.writer.lock() == before;
+        let verify = || verify_file(&self.path, &WhileIdle { file, is_idle: &is_idle });
+        let found = verify().or_else(|_| verify());
+        file.rest()?;
+        found.err().filter(|_| is_idle()).map_or(Ok(()), |error| Err(Stop::Damaged(in_words(error))))
+    }
+
+    fn journal(&self, sectors: usize, pause: Pause<'_>, is_sound: &dyn Fn(usize, &[u8]) -> bool) -> Result<(), Stop> {
+        let (file, length) = (self.open(journal::FILE, pause)?, sectors * journal::SECTOR_BYTES);
+        for at in (0..length).step_by(JOURNAL_READ_BYTES) {
+            let first = at / journal::SECTOR_BYTES;
+            // The finding, and the bytes for which it holds.
+            let look = || {
+                let mut bytes = vec![0; JOURNAL_READ_BYTES.min(length - at)];
+                if let Err(error) = file.read_bytes(&mut bytes, at as u64) {
+                    return Some((format!("it cannot be read from sector {first} on: {error}"), Vec::new()));
+                }
+                let (at, sector) =
+                    (first..).zip(bytes.chunks(journal::SECTOR_BYTES)).find(|(at, it)| !is_sound(*at, it))?;
+                Some((format!("the checksum of sector {at} does not match"), sector.to_vec()))
+            };
+            if let Some((why, _)) = look().filter(|found| pause(CONFIRM_TIME) && look().as_ref() == Some(found)) {
+                return Err(Stop::Damaged(format!("{}: {why}", journal::FILE)));
+            }
+            file.rest()?;
+        }
+        Ok(())
+    }
+}
+
+/// Checks the records of `table` from the key `from` on, and returns the key at which to go on.
+fn some_records(file: &Metered<'_>, (table, rests): (&str, Option<&str>), from: &[u8]) -> Checked<Option<Vec<u8>>> {
+    let (begin, mut next) = (file.bytes.get(), None);
+    let checked = records_from(file, table, from, &mut |key, mut record| {
+        if let Some(rests) = rests.filter(|_| may_have_rest(&record) && value_in(key, &record).is_err()) {
+            records_from(file, rests, key, &mut |of, rest| {
+                record.extend(rest.iter().filter(|_| of == key));
+                Ok(false)
+            })?;
+        }
+        value_in(key, &record)?;
+        next = (file.bytes.get() - begin >= TRANSACTION_BYTES).then(|| [key, &[0]].concat());
+        Ok(next.is_none())
+    });
+    checked.map(|()| next).map_err(|why| format!("{}: {why}", lmdb_files::FILE))
+}
+
+fn in_words(error: OpenError) -> String {
+    if let OpenError::Damaged(_, why) = error { why } else { error.to_string() }
+}

@@ -1,0 +1,163 @@
+//! Whatever commits also opens: seeded runs on real LMDB, with each field at its documented maximum,
+//! bulk loads, deletes and compactions. `STORAGE_SEEDS` says how many seeds run.
+
+use super::mvcc::entry;
+use super::record_sizes::{length, settings};
+use crate::storage::Store;
+use crate::storage::disk::DiskStore;
+use paxos_model::machine::StateMachine;
+use paxos_model::mvcc::limits::{
+    KEY_BYTES_MAX, LEASES_MAX, OPERATIONS_MAX, PERMISSIONS_MAX, REMEMBERED_MAX, REPLY_BYTES_MAX, REQUEST_BYTES_MAX,
+    TTL_MAX, USERS_MAX,
+};
+use paxos_model::mvcc::{
+    Call, Caller, Command, Delete, FirstToken, IdempotencyKey, KeyRange, Maintenance, Mvcc, NEWEST_LEVEL, Operation,
+    Permission, Put, Reply, Request, TokenChange, Txn, UserChange,
+};
+use paxos_model::replica::ballot::Ballot;
+use paxos_model::replica::durable::Durable;
+use paxos_model::replica::executor::Session;
+use paxos_model::replica::message::{Act, Done, SessionId};
+use paxos_model::replica::snapshot::Arriving;
+use paxos_model::replica::snapshot_items::SnapshotKey;
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom;
+use rand::{RngExt, SeedableRng};
+use std::sync::Arc;
+
+struct Subject {
+    value: Durable<Mvcc>,
+    random: StdRng,
+}
+
+fn put(key: Vec<u8>, bytes: usize) -> Operation {
+    Operation::Put(Put { key: key[..].into(), value: vec![0xff; bytes][..].into(), ..Put::default() })
+}
+
+impl Subject {
+    fn new(seed: u64) -> Subject {
+        let promised = Ballot { round: u64::MAX, node: 65_535.into() };
+        let mut value = Durable::<Mvcc> { promised, incarnation: u64::MAX, decided: 1 << 63, ..Durable::default() };
+        value.snapshot.machine.raise_level(NEWEST_LEVEL);
+        let [number, name, hash, secret] = ["1", "admin", "hash", "secret"].map(Arc::from);
+        let first = FirstToken { node: 0, number, name, hash, secret, enforce: false };
+        value.snapshot.machine.apply(&Maintenance::FirstToken(first).into());
+        Subject { value, random: StdRng::seed_from_u64(seed) }
+    }
+
+    /// Applies a request that must succeed. It also becomes a vote, and a session keeps its reply.
+    fn call(&mut self, request: Request) {
+        let idempotency_key = Some(IdempotencyKey { name: self.random.random(), checksum: self.random.random() });
+        let command = Command::from(Call { idempotency_key, ..Call::new(Caller::Token("hash".into()), request) });
+        let (reply, value) = (self.value.snapshot.machine.apply(&command), &mut self.value);
+        assert!(matches!(&reply, Reply::Returned(it) if it.result.is_ok()), "{reply:?}");
+        let done = imbl::OrdMap::unit(u64::MAX, Done::Applied(reply));
+        let session = Session { owner: None, used: u64::MAX, acknowledged_below: u64::MAX, done };
+        value.snapshot.sessions.insert(SessionId { slot: u64::MAX, position: u32::MAX }, session);
+        value.log = imbl::OrdMap::unit(value.decided, entry(Act::Apply(command)));
+        value.accepted = imbl::OrdMap::unit(value.decided, value.promised);
+    }
+
+    fn txn(&mut self, operations: Vec<Operation>) {
+        self.call(Request::Txn(Txn::of(operations)));
+    }
+
+    fn delete(&mut self, prefix: &[u8], previous: bool) {
+        self.txn(vec![Operation::Delete(Delete { keys: KeyRange::prefix(prefix), previous })]);
+    }
+
+    fn largest_request(&mut self) {
+        let key = vec![self.random.random(); KEY_BYTES_MAX];
+        let rest = REQUEST_BYTES_MAX - Request::Txn(Txn::of(vec![put(key.clone(), 0)])).size();
+        self.txn(vec![put(key, rest)]);
+    }
+
+    fn largest_reply(&mut self) {
+        (0..4).for_each(|number| self.txn(vec![put(vec![b'r', b'/', number], REPLY_BYTES_MAX / 4 - 256)]));
+        self.delete(b"r/", true);
+    }
+
+    /// Each grant also leaves an idempotency key.
+    fn most_leases(&mut self) {
+        const { assert!(LEASES_MAX >= REMEMBERED_MAX) };
+        (0..LEASES_MAX as i64).for_each(|number| self.call(Request::Grant { id: i64::MAX - number, ttl: TTL_MAX }));
+    }
+
+    /// The longest permissions of a few users take most of the bytes that all may have.
+    fn most_users(&mut self) {
+        for number in (1..USERS_MAX).rev() {
+            let permissions =
+                (0..PERMISSIONS_MAX).filter(|_| number <= 27).map(|at| Permission::Write(format!("{at:0511}").into()));
+            let name: Arc<str> = format!("{number:064}").into();
+            let change = UserChange::Set {
+                token: TokenChange::Replace(name.clone()),
+                name,
+                permissions: Some(permissions.collect()),
+            };
+            self.call(Request::Users { change, takes_certificates: false });
+        }
+    }
+
+    /// A peer's snapshot has arrived up to the longest key.
+    fn most_members(&mut self) {
+        let mut peer = Subject::new(0);
+        peer.largest_request();
+        let mut executor = peer.value.snapshot;
+        let longest = executor.machine.items(None).max_by_key(|(place, item)| Mvcc::item_size(place, item));
+        (executor.applied, executor.settings, self.value.snapshot.settings) =
+            (u64::MAX, settings(64, 253), settings(64, 253));
+        self.value.arriving = Some(Arriving { executor, after: longest.map(|(place, _)| SnapshotKey::Item(place)) });
+    }
+
+    fn bulk_load(&mut self) {
+        let shift = self.random.random_range(0..6);
+        for _ in 0..4 << shift {
+            let mut one = |_| {
+                let key = format!("{:x}{}", self.random.random::<u64>(), "k".repeat(self.random.random_range(0..600)));
+                put(key.into_bytes(), length(&mut self.random) >> shift)
+            };
+            let puts = (0..OPERATIONS_MAX / 2).map(&mut one).collect();
+            self.txn(puts);
+        }
+    }
+
+    fn bulk_delete(&mut self) {
+        for _ in 0..self.random.random_range(1..40) {
+            let digit = format!("{:x}", self.random.random_range(0..16));
+            self.delete(digit.as_bytes(), false);
+        }
+    }
+
+    fn compact(&mut self) {
+        self.txn(vec![put(b"compacted".into(), 0)]);
+        self.call(Request::Compact(self.value.snapshot.machine.revision()));
+        (0..100).for_each(|_| drop(self.value.snapshot.machine.apply(&Maintenance::Sweep.into())));
+        (self.value.arriving, self.value.snapshot.settings) = (None, settings(1, 1));
+    }
+}
+
+#[test]
+fn every_commit_opens_again_and_passes_the_scrub() {
+    for seed in 0..std::env::var("STORAGE_SEEDS").map_or(1, |seeds| seeds.parse().unwrap()) {
+        let directory = tempfile::tempdir().unwrap();
+        let open = || DiskStore::<Mvcc>::of_machine(directory.path(), "c", 1, 1 << 30).unwrap();
+        let (mut subject, mut store) = (Subject::new(seed), open());
+        let mut steps = [Subject::bulk_load, Subject::bulk_delete, Subject::compact].repeat(4);
+        steps.extend([Subject::largest_request, Subject::largest_reply, Subject::most_users, Subject::most_members]);
+        steps.shuffle(&mut subject.random);
+        // The leases come last, since they make each later step slow.
+        steps.push(Subject::most_leases);
+        for (number, step) in steps.iter().enumerate() {
+            let value = &mut subject.value;
+            (value.decided, value.snapshot.applied) = (value.decided + 1, value.decided + 1);
+            (value.log, value.accepted) = Default::default();
+            step(&mut subject);
+            let value = Arc::new(subject.value.clone());
+            store.commit(&value).unwrap_or_else(|error| panic!("seed {seed}, step {number}: {error}"));
+            drop(store);
+            store = open();
+            assert!(store.load().unwrap() == Some(value), "seed {seed}, step {number}");
+        }
+        assert_eq!(store.scrub().unwrap().pass(&|_| true), Ok(()), "seed {seed}");
+    }
+}

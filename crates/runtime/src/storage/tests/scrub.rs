@@ -1,0 +1,118 @@
+//! The scrub finds what a restart would find, and nothing else. Damage that a commit meets is called
+//! damage.
+
+#![allow(clippy::disallowed_types, reason = "files are damaged here")]
+
+use super::mvcc::{entry, put};
+use crate::storage::disk::DiskStore;
+use crate::storage::lmdb_files::FILE as LMDB;
+use crate::storage::scrub::Stop;
+use crate::storage::{CommitError, OpenError, Store, journal};
+use paxos_model::machine::StateMachine;
+use paxos_model::mvcc::{Mvcc, NEWEST_LEVEL};
+use paxos_model::replica::durable::Durable;
+use paxos_model::replica::message::Act;
+use paxos_model::storage::Limits;
+use std::cell::Cell;
+use std::fs;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+const PAGE: usize = 4096;
+
+fn open(path: &Path) -> Result<DiskStore<Mvcc>, OpenError> {
+    let mut store = DiskStore::with_limits(path, "c", 1, 1 << 30, Limits::SMALL)?;
+    store.load().map(|_| store)
+}
+
+/// Writes `keys` keys to LMDB, some of them on overflow pages and with rests, and a vote to the journal.
+fn write(store: &mut DiskStore<Mvcc>, value: &mut Durable<Mvcc>, keys: u8) -> Result<(), CommitError> {
+    for key in 0..keys {
+        value.snapshot.machine.apply(&put(&[key], &vec![1; [300, 700, 900, 4200][usize::from(key) % 4]]));
+    }
+    (value.decided, value.snapshot.applied) = (value.decided + 1, value.decided + 1);
+    value.accepted.clear();
+    store.commit(&Arc::new(value.clone()))?;
+    value.log.insert(value.decided, entry(Act::Apply(put(b"k", b"v"))));
+    value.accepted.insert(value.decided, value.promised);
+    store.commit(&Arc::new(value.clone()))
+}
+
+fn filled(path: &Path) -> (DiskStore<Mvcc>, Durable<Mvcc>) {
+    let (mut store, mut value) = (open(path).unwrap(), Durable::<Mvcc>::default());
+    value.snapshot.machine.raise_level(NEWEST_LEVEL);
+    (0..4).for_each(|_| write(&mut store, &mut value, 20).unwrap());
+    (store, value)
+}
+
+fn overwrite(file: &Path, at: usize, bytes: &[u8]) {
+    fs::File::options().write(true).open(file).unwrap().write_all_at(bytes, at as u64).unwrap();
+}
+
+#[test]
+fn a_running_store_finds_exactly_the_damage_that_a_restart_would() {
+    let [directory, copy] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let (store, _) = filled(directory.path());
+    let (scrub, file) = (store.scrub().unwrap(), directory.path().join(LMDB));
+    let (sound, mut found) = (fs::read(&file).unwrap(), 0);
+    fs::copy(directory.path().join(journal::FILE), copy.path().join(journal::FILE)).unwrap();
+    for at in (0..sound.len()).step_by(PAGE).flat_map(|page| [page + 10, page + 72, page + PAGE - 20]) {
+        overwrite(&file, at, &[sound[at] ^ 4]);
+        fs::copy(&file, copy.path().join(LMDB)).unwrap();
+        let (scrubbed, restarted) = (scrub.pass(&|_| true), open(copy.path()).err());
+        assert_eq!(matches!(scrubbed, Err(Stop::Damaged(_))), restarted.is_some(), "{at}: {scrubbed:?}, {restarted:?}");
+        found += usize::from(restarted.is_some());
+        overwrite(&file, at, &[sound[at]]);
+    }
+    assert!(found > 80, "{found}");
+    overwrite(&directory.path().join(journal::FILE), 0, &[0; journal::SECTOR_BYTES]);
+    assert_eq!(scrub.pass(&|_| true), Err(Stop::Damaged("journal: the checksum of sector 0 does not match".into())));
+}
+
+#[test]
+fn commits_beside_a_scrub_cause_no_finding_and_hide_none() {
+    let directory = tempfile::tempdir().unwrap();
+    let (mut store, mut value) = filled(directory.path());
+    value.snapshot.machine.apply(&put(b"cold", &[0xab; 9000]));
+    let (scrub, file) = (store.scrub().unwrap(), directory.path().join(LMDB));
+    for is_damaged in [false, true] {
+        std::thread::scope(|scope| {
+            let writer = scope.spawn(|| (0..150).for_each(|_| write(&mut store, &mut value, 4).unwrap()));
+            while !writer.is_finished() {
+                let scrubbed = scrub.pass(&|_| true);
+                assert_eq!(scrubbed.is_err(), is_damaged, "{scrubbed:?}");
+            }
+        });
+        let at = fs::read(&file).unwrap().windows(8000).position(|bytes| bytes.iter().all(|byte| *byte == 0xab));
+        overwrite(&file, at.unwrap(), &[0]);
+    }
+}
+
+#[test]
+fn a_scrub_pauses_for_what_it_has_read() {
+    let directory = tempfile::tempdir().unwrap();
+    let (store, _) = filled(directory.path());
+    let paused = Cell::new(Duration::ZERO);
+    let pause = |time: Duration| paused.replace(paused.get() + time) < Duration::MAX;
+    assert_eq!(store.scrub().unwrap().pass(&pause), Ok(()));
+    assert!(paused.get().as_secs_f64() >= (store.usage().used as usize / PAGE) as f64 / 512.0, "{paused:?}");
+}
+
+#[test]
+fn damaged_numbers_of_pages_are_not_taken_for_a_full_disk() {
+    // The last page in both meta pages, and the number of leaves of each version of a table.
+    let of_table = |bytes: &[u8]| {
+        (0..bytes.len() - 40).filter(|at| bytes[*at..].starts_with(b"votes")).map(|at| at + 24).collect()
+    };
+    let places: [fn(&[u8]) -> Vec<usize>; 2] = [|_| vec![139, PAGE + 139], of_table];
+    for places in places {
+        let directory = tempfile::tempdir().unwrap();
+        let (mut store, mut value) = filled(directory.path());
+        let file = directory.path().join(LMDB);
+        places(&fs::read(&file).unwrap()).into_iter().for_each(|at| overwrite(&file, at, &[0x40]));
+        let written = write(&mut store, &mut value, 200);
+        assert!(matches!(&written, Err(CommitError::Failed(why)) if why.contains("is damaged")), "{written:?}");
+    }
+}
