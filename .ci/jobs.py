@@ -41,7 +41,7 @@ PARTS = {"tests": (CHECK_AND_RENEW, TEST), "lints": (FORMAT, *LINT_SCRIPTS, *LIN
 # The gate runs after small edits, so it compiles incrementally. The model's tests are too short to
 # be worth optimising.
 INCREMENTAL = "--config profile.dev.incremental=true"
-MODEL_CRATES = ("paxos-consensus", "paxos-store", "paxos-model")
+MODEL_CRATES = ("paxos-consensus", "paxos-storage", "paxos-store", "paxos-model")
 UNOPTIMISED = " ".join(f"--config profile.dev.package.{name}.opt-level=0" for name in MODEL_CRATES)
 GATE = (
     FORMAT,
@@ -81,9 +81,10 @@ CHEAP_SCOPES = (
 
 # A package's manifest brings in the locked packages that it uses, and the profiles.
 CONSENSUS = (".cargo", "model/Cargo.toml", "model/src", "model/consensus", "crates/step", "crates/flags")
-STORE = ("model/store", "spec/rules/src/store")
+# No scope of consensus runs storage either, so it goes with the store.
+STORE = ("model/store", "model/storage", "spec/rules/src/store", "spec/rules/src/storage")
 # What a scope runs that has only `Kv`, and what one runs that has the store.
-OF_CONSENSUS = (*CONSENSUS, "spec/engine", "spec/rules", "!spec/rules/src/store")
+OF_CONSENSUS = (*CONSENSUS, "spec/engine", "spec/rules", "!spec/rules/src/store", "!spec/rules/src/storage")
 OF_SEARCH = (*OF_CONSENSUS, *STORE)
 # The tools that start a search, and those that show or replay one.
 MUTANTS_TOOL = (
@@ -101,7 +102,7 @@ OF_EXPLORER = (*OF_CHECK, "spec/src/explorer/page")
 CONSOLE = "src/api/http/console"
 OF_NODE = (
     *CONSENSUS,
-    *("model/store", "Cargo.toml", "build.rs", "src", "crates", "clients/rust"),
+    *("model/store", "model/storage", "Cargo.toml", "build.rs", "src", "crates", "clients/rust"),
     *("!crates/patch", f"!{CONSOLE}", f"{CONSOLE}/mod.rs"),
 )
 OF_HARNESS = (*OF_REPLAY, *OF_NODE, "tests/harness")
@@ -216,7 +217,7 @@ def mutants() -> list[Job]:
     command = f'CARGO_BUILD_BUILD_DIR="$PWD/{MUTANTS_CACHE}" {CHECK} mutants'
     return [
         search(
-            f"mutants:{short_name(file)}{'+store' if needs_store and not file.startswith(STORE[0]) else ''}",
+            f"mutants:{short_name(file)}{'+store' if needs_store and not file.startswith(STORE) else ''}",
             (*(OF_SEARCH if needs_store else OF_CONSENSUS), *MUTANTS_TOOL),
             f"{command} {' '.join(entry['name'] for entry in entries)}",
             version=without_descriptions(entries),
@@ -238,7 +239,7 @@ def mutation() -> list[Job]:
     listed = re.findall(r"^\[(.+)\]( \+store)?$", Path("spec/mutation/survivors.txt").read_text(), re.MULTILINE)
     run, jobs = "spec/mutation/run", []
     for file, with_store in listed:
-        inputs = OF_SEARCH if with_store or file.startswith("store/") else OF_CONSENSUS
+        inputs = OF_SEARCH if with_store or file.startswith(("store/", "storage/")) else OF_CONSENSUS
         jobs.append(search(f"mutation:{file}", (*inputs, "spec/mutation"), f"{run} {file}", for_group=run))
     return jobs
 
@@ -345,11 +346,23 @@ def catalogue() -> list[Job]:
             builds=(BUILD_CHECK, SEED_MUTANTS_CACHE),
         ),
         rust("fire:soak", OF_HARNESS, f"{BUILT}/soak --seconds 20 --nodes 5 --seed 1 --quiet", builds=harness),
-        # A node that writes a trace leaves no snapshot to a checkpoint.
+        # Without traces, nodes are faster.
         rust("fire:untraced", OF_HARNESS, f"{BUILT}/soak --seconds 60 --untraced --seed 2 --quiet", builds=harness),
         rust("fire:moves", OF_HARNESS, f"{BUILT}/moves --times 10 --seed 1 --quiet", builds=harness),
         rust("fire:accidents", OF_HARNESS, f"{BUILT}/moves --accidents --times 24 --seed 1 --quiet", builds=harness),
         rust("fire:simulation", OF_HARNESS, f"{BUILT}/simulate --seed 1000 --lives 1000", builds=harness),
+        rust(
+            "fire:power-cuts",
+            (*OF_NODE, "tests/fire/power_cuts.py", "tests/fire/power_cuts.c", "tests/launcher.py"),
+            *(f"tests/fire/power_cuts.py {run}" for run in ("--seed 1", "--seed 2 --small-journal", "--without-sync")),
+            builds=("cargo build --bins",),
+        ),
+        rust(
+            "reopening",
+            OF_NODE,
+            "STORAGE_SEEDS=20 cargo test --tests storage::tests::maxima",
+            builds=("cargo test --tests --no-run",),
+        ),
         *upgrades(),
         *etcd(),
         rust(
@@ -392,7 +405,7 @@ def catalogue() -> list[Job]:
         rust("packages", (".",), "packaging/test", counts=Counts.TEXT, builds=("cargo build --bins",)),
         rust(
             "checked",
-            (*CONSENSUS, "model/build.rs", "model/store", "build.rs", "crates/digest", *packaging),
+            (*CONSENSUS, "model/build.rs", "model/store", "model/storage", "build.rs", "crates/digest", *packaging),
             "packaging/test-checked",
         ),
         # The benchmark is a workspace of its own, which nothing else compiles.

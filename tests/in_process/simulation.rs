@@ -1,13 +1,15 @@
 //! Runs short simulations of clusters, and checks that every guarantee holds.
 //! `cargo simulate` runs more of them.
 
-use paxos_harness::simulation::{EFFECTS, ON_DISK, REVISIONS, drawn, live};
+use paxos_harness::simulation::{EFFECTS, OF_RING, ON_DISK, REVISIONS, drawn, live};
 use std::collections::BTreeMap;
 
 /// How many lives the test runs that stay below feature level 2, and how many that are meant to
 /// reach it.
 const LIVES: u64 = 200;
 const LIVES_AT_LEVEL_2: u64 = 50;
+/// Seeds in which a node that does not lead proposes an expiry. Few runs have that.
+const RARE: [u64; 3] = [345, 402, 441];
 /// Lives are independent, and some wait for a real disk, so several run at a time.
 const THREADS: usize = 3;
 
@@ -22,7 +24,7 @@ fn short_lives_with_faults_keep_every_promise() {
     let (mut operations, mut counts) = (0, BTreeMap::new());
     let below = (1..).filter(|seed| seed % REVISIONS != 0).take(LIVES as usize);
     let raised = (1..=LIVES_AT_LEVEL_2).map(|number| number * REVISIONS);
-    let seeds: Vec<u64> = below.chain(raised).chain(FAILED_ONCE.map(|(seed, _)| seed)).collect();
+    let seeds: Vec<u64> = below.chain(raised).chain(RARE).chain(FAILED_ONCE.map(|(seed, _)| seed)).collect();
     let lives: Vec<_> = std::thread::scope(|scope| {
         let shares = seeds.chunks(seeds.len().div_ceil(THREADS));
         let threads: Vec<_> =
@@ -34,9 +36,11 @@ fn short_lives_with_faults_keep_every_promise() {
         for (what, count) in &lived.counts {
             *counts.entry(*what).or_insert(0) += count;
         }
+        let (seed, lacks) = (lived.seed, OF_RING.into_iter().find(|what| !lived.counts.contains_key(what)));
         if let Some(failure) = lived.failure() {
             panic!("{failure}");
         }
+        assert_eq!(lacks, None, "seed {seed}");
     }
     assert!(operations > 50 * LIVES, "{operations} operations");
     let missing: Vec<&str> = EFFECTS.iter().copied().filter(|what| !counts.contains_key(what)).collect();

@@ -14,14 +14,14 @@ use std::fs;
 const KEY: &str = "k";
 
 /// Three ready nodes that were made by `node init`, with their stores in the log.
-fn three(fields: &[(&str, Value)]) -> Cluster {
+pub(crate) fn three(fields: &[(&str, Value)]) -> Cluster {
     let cluster = Cluster::started(3, fields);
     until_whole(&cluster, 3);
     cluster
 }
 
 /// A cluster whose file has `file` nodes, and that has grown to three.
-fn grown(file: usize) -> Cluster {
+pub(crate) fn grown(file: usize) -> Cluster {
     let mut cluster = Cluster::started(file, &[]);
     until_whole(&cluster, file);
     for _ in file..3 {
@@ -33,7 +33,7 @@ fn grown(file: usize) -> Cluster {
 }
 
 /// Waits until the nodes below `count` are ready, and each knows that all vote with their stores.
-fn until_whole(cluster: &Cluster, count: usize) {
+pub(crate) fn until_whole(cluster: &Cluster, count: usize) {
     for node in 0..count {
         until_ready(cluster, node);
         until("all nodes to vote", || {
@@ -44,7 +44,7 @@ fn until_whole(cluster: &Cluster, count: usize) {
     }
 }
 
-fn write(cluster: &Cluster, node: usize, value: &str) {
+pub(crate) fn write(cluster: &Cluster, node: usize, value: &str) {
     until("a write", || cluster.put(node, KEY, value, None).filter(|answer| answer.status == 200));
 }
 
@@ -80,7 +80,7 @@ fn succeed(cluster: &Cluster, command: &str, arguments: &[&str]) {
 }
 
 /// The value of the sample of a metric whose line begins with `name`.
-fn metric(cluster: &Cluster, node: usize, name: &str) -> Option<f64> {
+pub(crate) fn metric(cluster: &Cluster, node: usize, name: &str) -> Option<f64> {
     let metrics = cluster.ask(node, "GET", "/metrics", None)?.body;
     metrics.as_str()?.lines().find(|line| line.starts_with(name))?.rsplit(' ').next()?.parse().ok()
 }
@@ -103,7 +103,7 @@ fn serves_nobody(cluster: &Cluster, node: usize, timeout_ms: u64) -> [Value; 4] 
 
 /// Waits until a node is fenced, and requires that it says so wherever a client or an operator
 /// looks. Returns the cause and the remedy that it gives.
-fn until_fenced(cluster: &Cluster, node: usize) -> String {
+pub(crate) fn until_fenced(cluster: &Cluster, node: usize) -> String {
     let why = until("a node to be fenced", || cluster.status(node)?["fenced"].as_str().map(str::to_owned));
     assert_eq!(serves_nobody(cluster, node, 1000), ["not_ready"; 4].map(Value::from), "{why}");
     let [alive, ready] = ["/healthz", "/readyz"].map(|path| cluster.ask(node, "GET", path, None).expect("an answer"));
@@ -113,7 +113,7 @@ fn until_fenced(cluster: &Cluster, node: usize) -> String {
 }
 
 /// Requires that each of `nodes` serves `value`, and is not fenced.
-fn are_healthy(cluster: &Cluster, nodes: &[usize], value: &str) {
+pub(crate) fn are_healthy(cluster: &Cluster, nodes: &[usize], value: &str) {
     for node in nodes {
         assert_eq!(read(cluster, *node), value, "at node {node}");
         assert_eq!(cluster.status(*node).expect("an answer")["fenced"], Value::Null, "at node {node}");
@@ -122,13 +122,13 @@ fn are_healthy(cluster: &Cluster, nodes: &[usize], value: &str) {
 }
 
 /// What `node` has saved of its identity.
-fn record(cluster: &Cluster, node: usize) -> Option<Value> {
+pub(crate) fn record(cluster: &Cluster, node: usize) -> Option<Value> {
     let saved: Value = serde_json::from_slice(&fs::read(cluster.data(node).join("identity.json")).ok()?).ok()?;
     Some(saved["content"]["record"].clone())
 }
 
 /// Waits until `node` has met the latest run of `peer`.
-fn until_met(cluster: &Cluster, node: usize, peer: usize) {
+pub(crate) fn until_met(cluster: &Cluster, node: usize, peer: usize) {
     until("a handshake", || {
         (record(cluster, node)?["pins"][peer.to_string()]["runs"] == record(cluster, peer)?["runs"]).then_some(())
     });

@@ -39,6 +39,7 @@ mod pages;
 mod printed_commands;
 mod raise;
 mod released;
+mod repair;
 mod replaced;
 mod security;
 mod small_store;

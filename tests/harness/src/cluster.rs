@@ -158,7 +158,8 @@ impl Cluster {
 
     /// The data directory of a node.
     pub fn data(&self, node: usize) -> PathBuf {
-        self.launcher.data(node)
+        let joined = self.joined.get(&node).and_then(|words| words.iter().skip_while(|word| *word != "--data").nth(1));
+        joined.map_or_else(|| self.launcher.data(node), |data| self.directory.path().join(data))
     }
 
     /// Kills the process of a node, and waits until it is gone.

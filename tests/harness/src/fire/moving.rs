@@ -126,7 +126,11 @@ impl Mover<'_> {
     /// Starts a node, which listens at the ports with its number.
     pub(super) fn start(&mut self, number: usize, arguments: Vec<String>) -> Result<(), String> {
         let mut command = Command::new(&self.settings.node);
-        command.arg("--log-level=info").args(&arguments).current_dir(self.launcher.directory());
+        command
+            .arg("--log-level=info")
+            .args(super::nodes::STORAGE_FLAGS)
+            .args(&arguments)
+            .current_dir(self.launcher.directory());
         if self.settings.check.is_some() {
             command.args(["--trace", TRACES]);
         }

@@ -14,6 +14,9 @@ use std::time::{Duration, Instant};
 /// How long a node may take to stop after it was asked to.
 const STOP_TIME: Duration = Duration::from_secs(20);
 
+/// No injected fault may damage a store, so a repair would only hide a bug.
+pub(super) const STORAGE_FLAGS: [&str; 2] = ["--small-journal", "--no-repair"];
+
 /// The faults that a node has.
 struct Node {
     hangs: bool,
@@ -87,7 +90,8 @@ impl<'a> Nodes<'a> {
             return Ok(());
         }
         let mut command = self.network.command(node, &self.program);
-        command.arg(self.launcher.config()).arg(node.to_string()).arg("--log-level=warn");
+        command.arg(self.launcher.config()).arg(node.to_string()).args(STORAGE_FLAGS);
+        command.arg("--log-level=warn,paxos_runtime::storage::files=debug");
         if self.encrypts {
             // Clients are not encrypted, and may be in another namespace.
             command.arg("--insecure");
@@ -167,6 +171,15 @@ impl<'a> Nodes<'a> {
     /// The last 12 lines of a node's log.
     pub fn told(&self, node: usize) -> String {
         self.launcher.log_tail(node)
+    }
+
+    /// Returns an error unless the logs tell of a checkpoint, a growth and a wrap-around.
+    pub fn used_ring(&self) -> Result<(), String> {
+        let logs: io::Result<Vec<_>> = (0..self.count()).map(|node| fs::read(self.launcher.log(node))).collect();
+        let logs = crate::text(&logs.map_err(|error| error.to_string())?.concat());
+        let missing =
+            ["Checkpointed", "Grown", "Wrapped"].into_iter().find(|it| !logs.contains(&format!("journal: {it}")));
+        missing.map_or(Ok(()), |event| Err(format!("no node has logged `journal: {event}`")))
     }
 
     /// Returns an error if the log of any node contains a panic.

@@ -97,6 +97,7 @@ impl Report {
         self.compared = *logs.as_ref().unwrap_or(&0);
         self.verdict("all logs have the same entry in each slot", logs.map(drop));
         self.verdict("no node panicked", nodes.panics());
+        self.verdict("journals grow, wrap around and are checkpointed", nodes.used_ring());
         let faults = load.faults.lock().map_or_else(|_| vec!["a client panicked".into()], |faults| faults.clone());
         let sound = if faults.is_empty() { Ok(()) } else { Err(faults.join("\n    ")) };
         self.verdict("every answer is one that there may be", sound);

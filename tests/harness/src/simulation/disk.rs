@@ -1,21 +1,33 @@
-//! The store of a simulated node, in memory or on a real disk. The simulation can make it full or
+//! The store of a simulated node: the storage that ships, with small thresholds, in memory or on a
+//! real disk. The simulation decides when a checkpoint ends. It can make the store full or
 //! nearly full, or fail a commit. It also detects outputs that leave a node before the state that
 //! they depend on is saved.
 
 use super::Stored;
+use super::memory_files::InMemory;
+use super::record::Record;
 use crate::outbox::Outbox;
+use crate::random::Random;
 use paxos::node::OutputRouter;
 use paxos::storage::disk::DiskStore;
 use paxos::storage::identity::Identity;
-use paxos::storage::memory::MemoryStore;
 use paxos::storage::{CommitError, OpenError, Store, Usage};
 use paxos_model::mvcc::Mvcc;
+use paxos_model::replica::configuration::{Configuration, Configurations};
 use paxos_model::replica::durable::Durable;
+use paxos_model::replica::executor::Executor;
+use paxos_model::storage::equivalence::starts_alike;
+use paxos_model::storage::{Event, Limits};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 const CLUSTER: &str = "simulation";
 const BYTES_MAX: usize = 16 << 20;
+
+/// Counters that rise in every run.
+pub const OF_RING: [&str; 3] = ["checkpoints", "growths of a journal", "wraps of a journal"];
+pub(super) const TORN: &str = "torn records";
+pub(super) const CRASH_IN_CHECKPOINT: &str = "crashes within a checkpoint";
 
 /// What the disk has no room for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -28,7 +40,7 @@ pub(crate) enum Full {
 }
 
 enum Under {
-    Memory(MemoryStore<Mvcc>),
+    Memory(Box<InMemory>),
     /// An LMDB store, its directory, and the node's number. The store is `None` before it is first
     /// opened and while it is being reopened.
     Lmdb(Option<Box<DiskStore<Mvcc>>>, PathBuf, u64),
@@ -37,6 +49,9 @@ enum Under {
 /// The store of a node. It outlives the node's processes.
 pub(crate) struct Disk {
     under: Under,
+    random: Random,
+    /// The members in the node's configuration file.
+    pub(crate) file: Configurations,
     /// The level for which the store gets the founder's mark when it is first opened.
     founds: Option<u32>,
     /// What the disk has no room for at present.
@@ -77,13 +92,15 @@ impl Outputs {
 impl Disk {
     /// An empty store for node `node`. It lies below `directory` if there is one, and in memory
     /// otherwise. With `founds`, it is created for a new cluster at that level.
-    pub(crate) fn new(directory: Option<&Path>, node: u64, founds: Option<u32>) -> Disk {
+    pub(crate) fn new(directory: Option<&Path>, node: u64, founds: Option<u32>, seed: u64) -> Disk {
         let under = match directory {
             Some(directory) => Under::Lmdb(None, directory.join(node.to_string()), node),
-            None => Under::Memory(MemoryStore::of_machine(CLUSTER, node)),
+            None => Under::Memory(InMemory::new(Identity::new(CLUSTER, node)).into()),
         };
         Disk {
             under,
+            random: Random::new(seed, 7000 + node),
+            file: Configurations::new(Configuration::of_voters(0)),
             founds,
             full: None,
             nearly_full: false,
@@ -96,23 +113,53 @@ impl Disk {
 
     /// A store in memory that holds `value`.
     pub(crate) fn holding(node: u64, value: &Stored) -> Disk {
-        let mut disk = Disk::new(None, node, None);
+        let mut disk = Disk::new(None, node, None, value.incarnation);
         disk.write(value).expect("a store in memory takes any value");
         disk
     }
 
     /// Opens the store, as a new process of the node does.
-    pub(crate) fn open(&mut self) -> Result<(), String> {
-        if let Under::Lmdb(store, path, node) = &mut self.under {
-            // A process must not open an LMDB environment twice.
-            *store = None;
-            let opened = DiskStore::of_machine(path, CLUSTER, *node, BYTES_MAX);
-            *store = Some(Box::new(opened.map_err(|error| error.to_string())?));
+    pub(crate) fn open(&mut self, record: &mut Record) -> Result<(), String> {
+        match &mut self.under {
+            Under::Memory(store) => {
+                if store.has_checkpoint() {
+                    record.count(CRASH_IN_CHECKPOINT);
+                }
+                store.reopen(&mut self.random)?;
+            }
+            Under::Lmdb(store, path, node) => {
+                // A process must not open an LMDB environment twice.
+                *store = None;
+                let opened = DiskStore::with_limits(path, CLUSTER, *node, BYTES_MAX, Limits::SMALL);
+                *store = Some(Box::new(opened.map_err(|error| error.to_string())?));
+            }
         }
+        self.count_events(record);
         if let Some(level) = self.founds.take() {
             self.write(&Arc::new(Durable::of_founder_at(0, level))).map_err(|error| error.to_string())?;
         }
         Ok(())
+    }
+
+    /// Counts what storage has done since the last call.
+    pub(crate) fn count_events(&mut self, record: &mut Record) {
+        let events = match &mut self.under {
+            Under::Memory(store) => std::mem::take(&mut store.files.events),
+            Under::Lmdb(store, ..) => store.as_mut().map(|store| store.simulated_events()).unwrap_or_default(),
+        };
+        let names =
+            [Event::Checkpointed, Event::Grown, Event::Wrapped].into_iter().zip(OF_RING).chain([(Event::Torn, TORN)]);
+        for (kind, name) in names {
+            events.iter().filter(|event| **event == kind).for_each(|_| record.count(name));
+        }
+    }
+
+    /// The power fails while `value` is written, so that the store keeps the value before.
+    pub(crate) fn tear(&mut self, value: &Stored) {
+        if let Under::Memory(store) = &mut self.under {
+            store.files.loses_power = true;
+            store.commit(value).expect_err("no commit returns without a sync");
+        }
     }
 
     /// Ends all faults of the disk.
@@ -132,55 +179,27 @@ impl Disk {
         }
     }
 
-    fn under(&self) -> &dyn Underlying {
+    fn under(&self) -> &dyn Store<Mvcc> {
         match &self.under {
-            Under::Memory(store) => store,
+            Under::Memory(store) => &**store,
             Under::Lmdb(store, ..) => store.as_deref().expect("the store is open while its node runs"),
         }
     }
 
-    fn under_mut(&mut self) -> &mut dyn Underlying {
+    fn under_mut(&mut self) -> &mut dyn Store<Mvcc> {
         match &mut self.under {
-            Under::Memory(store) => store,
+            Under::Memory(store) => &mut **store,
             Under::Lmdb(store, ..) => store.as_deref_mut().expect("the store is open while its node runs"),
         }
     }
 
     fn write(&mut self, value: &Stored) -> Result<(), CommitError> {
+        if self.random.percent(25) {
+            self.while_idle();
+        }
         self.under_mut().commit(value)?;
         self.committed = Some(value.clone());
         Ok(())
-    }
-}
-
-/// The functions of [`Store`] that a simulated disk calls, whichever kind of store it has.
-trait Underlying {
-    fn identity(&self) -> Identity;
-    fn load(&mut self) -> Result<Option<Stored>, OpenError>;
-    fn commit(&mut self, value: &Stored) -> Result<(), CommitError>;
-    fn usage(&self) -> Usage;
-    fn has_room(&mut self) -> bool;
-}
-
-impl<S: Store<Mvcc>> Underlying for S {
-    fn identity(&self) -> Identity {
-        Store::identity(self)
-    }
-
-    fn load(&mut self) -> Result<Option<Stored>, OpenError> {
-        Store::load(self)
-    }
-
-    fn commit(&mut self, value: &Stored) -> Result<(), CommitError> {
-        Store::commit(self, value)
-    }
-
-    fn usage(&self) -> Usage {
-        Store::usage(self)
-    }
-
-    fn has_room(&mut self) -> bool {
-        Store::has_room(self)
     }
 }
 
@@ -190,7 +209,14 @@ impl Store<Mvcc> for Disk {
     }
 
     fn load(&mut self) -> Result<Option<Stored>, OpenError> {
-        self.under_mut().load()
+        let found = self.under_mut().load()?;
+        let is_alike = match (&found, &self.committed) {
+            (Some(found), Some(saved)) => starts_alike(found, saved, &self.file),
+            (found, saved) => found == saved,
+        };
+        assert!(is_alike, "what was committed is stored: {:?}, and not {found:?}", self.committed);
+        self.committed.clone_from(&found);
+        Ok(found)
     }
 
     fn commit(&mut self, value: &Stored) -> Result<(), CommitError> {
@@ -213,5 +239,26 @@ impl Store<Mvcc> for Disk {
 
     fn has_room(&mut self) -> bool {
         self.full.is_none() && self.under_mut().has_room()
+    }
+
+    fn allow_compaction(&mut self, configurations: Configurations) {
+        self.under_mut().allow_compaction(configurations);
+    }
+
+    fn wants_applied(&self) -> bool {
+        self.under().wants_applied()
+    }
+
+    fn offer_applied(&mut self, applied: Executor<Mvcc>) {
+        self.under_mut().offer_applied(applied);
+    }
+
+    /// The pause is long enough for a checkpoint to end.
+    fn while_idle(&mut self) {
+        match &mut self.under {
+            Under::Memory(store) => store.await_checkpoint(),
+            Under::Lmdb(store, ..) => store.iter_mut().for_each(|store| _ = store.await_checkpoint()),
+        }
+        self.under_mut().while_idle();
     }
 }

@@ -134,6 +134,7 @@ impl Life {
                 self.record.count("commits written at a crash");
                 self.watch.committed(id, &value)?;
             } else {
+                node.disk.tear(value);
                 self.record.count("commits not written at a crash");
             }
         }

@@ -25,6 +25,7 @@ use paxos::storage::Store;
 use paxos_model::identity::Identity;
 use paxos_model::mvcc::{LEVEL, NEWEST_LEVEL};
 use paxos_model::replica::ballot::{Ballot, Slot};
+use paxos_model::replica::configuration::Configurations;
 use paxos_model::replica::message::Message;
 use stateright::actor::Id;
 use std::collections::BTreeMap;
@@ -102,7 +103,8 @@ impl Life {
         // All nodes have stores for a new cluster, or all but node 0, or none.
         let level = plan.founders_level();
         let founds = |id| level == NEWEST_LEVEL || seed.is_multiple_of(FOUNDED) || seed % FOUNDED == 1 && id > 0;
-        let node = |id| Node::new(Disk::new(path, id, founds(id).then_some(level)));
+        // LMDB has no ring below feature level 2, so node 0 is always in memory.
+        let node = |id| Node::new(Disk::new(path.filter(|_| id > 0), id, founds(id).then_some(level), seed));
         let scripts = plan.revisions.iter().flat_map(|revisions| Script::all(revisions, plan.clients, seed));
         let scripts = (0..plan.clients).map(|_| None).chain(scripts.map(Some));
         let client = |(script, number)| {
@@ -139,7 +141,7 @@ impl Life {
     /// Runs the life to its end, and judges it.
     pub(crate) fn live(&mut self) -> Result<(), String> {
         self.plan.options.validate()?;
-        if self.plan.on_disk {
+        if self.plan.on_disk && self.plan.nodes > 1 {
             self.record.count(ON_DISK);
         }
         self.install();
@@ -232,11 +234,10 @@ impl Life {
         if node.up.is_some() || node.is_stopped {
             return Ok(());
         }
-        node.disk.open()?;
+        node.disk.file = Configurations::new(self.plan.file(id));
+        node.disk.open(&mut self.record)?;
         let stored = node.disk.load().map_err(|error| format!("what is stored can be read: {error}"))?;
-        if stored != node.disk.committed {
-            return Err(format!("what was committed is stored: {:?}, and not {stored:?}", node.disk.committed));
-        }
+        node.disk.allow_compaction(node.disk.file.clone());
         let outbox = Arc::new(Outbox::default());
         let router = Arc::new(OutputRouter::new(Id::from(id), outbox.clone(), None));
         let settings = Settings {
@@ -404,6 +405,7 @@ impl Life {
             return Err(format!("what was committed is stored: {value:?}, and not {:?}", disk.committed));
         }
         up.report = Some(report);
+        self.nodes[id].disk.count_events(&mut self.record);
         self.record.count(kind);
         self.record.event(self.now, (kind, id), || format!("disk of node {id}: {kind}"));
         if let Some(value) = committed {

@@ -24,6 +24,7 @@ pub(crate) mod gate;
 pub(crate) mod inflict;
 pub(crate) mod level_2;
 pub(crate) mod life;
+mod memory_files;
 pub(crate) mod network;
 pub(crate) mod node;
 pub(crate) mod operator;
@@ -37,6 +38,7 @@ pub(crate) mod watch;
 pub use crate::judge::history::Time;
 use crate::judge::revisions::counts;
 use crate::random::Random;
+pub use disk::OF_RING;
 use life::Life;
 use paxos_model::mvcc::{Command, Mvcc};
 use plan::Plan;
@@ -59,6 +61,8 @@ pub const ON_DISK: &str = "runs with stores of LMDB";
 /// fault has no effect, or the runs have become less varied than intended.
 pub const EFFECTS: &[&str] = &[
     ON_DISK,
+    disk::TORN,
+    disk::CRASH_IN_CHECKPOINT,
     level_2::FOUNDED,
     level_2::RAISED,
     level_2::WENT_BACK,

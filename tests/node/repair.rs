@@ -1,0 +1,220 @@
+//! A node whose store is damaged is repaired by its peers, and a scrub finds damage while it runs.
+
+use crate::identity::{are_healthy, grown, metric, record, three, until_fenced, until_whole, write};
+use paxos_harness::programs::{copy_data, kv};
+use paxos_harness::{Cluster, text, until};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+const PAGE: usize = 4096;
+
+fn edit(file: &Path, change: impl FnOnce(&mut Vec<u8>)) {
+    let before = fs::read(file).expect("the file is there");
+    let mut bytes = before.clone();
+    change(&mut bytes);
+    assert!(bytes != before, "{} has no such place", file.display());
+    fs::write(file, bytes).expect("the file can be written");
+}
+
+/// Zeroes the sector of the journal that was written last, and the next, which may have been.
+fn zero_last_record(data: &Path) {
+    edit(&data.join("journal"), |bytes| {
+        let number = |at: usize| u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"));
+        let last = (0..bytes.len()).step_by(512).max_by_key(|at| [4, 12, 16].map(|field| number(at + field)));
+        // A commit to LMDB may have begun the journal again.
+        for at in [0, last.expect("a sector"), (last.expect("a sector") + 512) % bytes.len()] {
+            bytes[at..at + 512].fill(0);
+        }
+    });
+}
+
+/// Zeroes each page of LMDB that has these flags.
+fn zero_pages(data: &Path, flags: u8) {
+    edit(&data.join("data.mdb"), |bytes| {
+        bytes.chunks_mut(PAGE).filter(|page| page[10..12] == [flags, 0]).for_each(|page| page.fill(0));
+    });
+}
+
+/// Flips a bit in the byte after each occurrence of `name`.
+fn flip_after(data: &Path, name: &[u8]) {
+    edit(&data.join("data.mdb"), |bytes| {
+        let places: Vec<usize> = (name.len()..bytes.len()).filter(|at| bytes[..*at].ends_with(name)).collect();
+        places.into_iter().for_each(|at| bytes[at + 1] ^= 1);
+    });
+}
+
+/// Zeroes the root of the free list, in both commits.
+fn zero_free_list(data: &Path) {
+    edit(&data.join("data.mdb"), |bytes| {
+        for at in [80, PAGE + 80] {
+            let root = usize::from_ne_bytes(bytes[at..at + 8].try_into().expect("eight bytes"));
+            bytes[root * PAGE..][..PAGE].fill(0);
+        }
+    });
+}
+
+fn files(data: &Path) -> BTreeMap<&'static str, Option<Vec<u8>>> {
+    ["journal", "data.mdb", "identity.json", "peers.json"].map(|name| (name, fs::read(data.join(name)).ok())).into()
+}
+
+fn store(cluster: &Cluster, node: usize) -> Option<Value> {
+    Some(cluster.status(node)?["store"].clone())
+}
+
+/// Stops `node`, once it has saved that it may be repaired. Returns the ID of its store.
+fn stop(cluster: &mut Cluster, node: usize) -> Value {
+    until("the record", || (record(cluster, node)?["is_repairable"] == true).then_some(()));
+    let store = store(cluster, node).expect("it runs");
+    assert!(cluster.terminate(node).success());
+    store
+}
+
+fn until_repaired(cluster: &Cluster, node: usize, old: &Value) {
+    until("a new store", || store(cluster, node).filter(|new| new != old));
+    until_whole(cluster, 3);
+}
+
+/// Runs `node`, which must end by itself and change no file. Returns what it says.
+fn refused(cluster: &Cluster, node: usize, flags: &[&str]) -> String {
+    let before = files(&cluster.data(node));
+    let output = cluster.command(node).args(flags).output().expect("the program is built");
+    assert!(output.status.code() == Some(1) && files(&cluster.data(node)) == before, "{output:?}");
+    assert!(text(&output.stderr).contains("node replace"), "{output:?}");
+    text(&output.stderr)
+}
+
+fn repairs_each(damages: &[fn(&Path)]) {
+    let mut cluster = three(&[("snapshot_every", json!(16))]);
+    for key in 0..60 {
+        let value = format!("a value: {}", "v".repeat([500, 9000][key % 2]));
+        until("a write", || cluster.put(0, &format!("key{key}"), &value, None).filter(|answer| answer.status == 200));
+    }
+    for (round, damage) in damages.iter().enumerate() {
+        let (node, value) = (round % 3, format!("round {round}"));
+        write(&cluster, node, &value);
+        let (old, data) = (stop(&mut cluster, node), cluster.data(node));
+        damage(&data);
+        let damaged = files(&data);
+        cluster.start(node);
+        until_repaired(&cluster, node, &old);
+        are_healthy(&cluster, &[node], &value);
+        assert!(files(&data.join("damaged")) == damaged, "{value}: the files are set aside as they were");
+        fs::remove_dir_all(data.join("damaged")).expect("it is there");
+    }
+    assert_eq!(cluster.get(0, "key59").expect("an answer").body["val"].as_str().map(str::len), Some(9009));
+}
+
+#[test]
+fn a_damaged_journal_and_a_missing_file_are_repaired() {
+    repairs_each(&[
+        zero_last_record,
+        |data| edit(&data.join("journal"), |bytes| bytes.truncate(5000)),
+        |data| fs::remove_file(data.join("journal")).expect("it is there"),
+        |data| edit(&data.join("data.mdb"), |bytes| bytes.truncate(3 * PAGE)),
+        |data| fs::remove_file(data.join("data.mdb")).expect("it is there"),
+    ]);
+}
+
+#[test]
+fn every_kind_of_page_is_repaired() {
+    // Branches, leaves, overflow pages, and meta pages.
+    repairs_each(&[
+        |data| zero_pages(data, 1),
+        |data| zero_pages(data, 2),
+        |data| zero_pages(data, 4),
+        |data| zero_pages(data, 8),
+        zero_free_list,
+    ]);
+}
+
+#[test]
+fn every_kind_of_record_is_repaired() {
+    repairs_each(&[
+        |data| flip_after(data, b"a value: "),
+        // The lengths of the keys of sessions, and of slots.
+        |data| flip_after(data, &[0, 0, 12, 0, 0, 0, 0, 0]),
+        |data| flip_after(data, &[0, 0, 8, 0, 0, 0, 0, 0]),
+        |data| flip_after(data, b"identity"),
+        |data| flip_after(data, b"marks"),
+        |data| flip_after(data, b"settings"),
+        |data| flip_after(data, b"stamp"),
+        |data| flip_after(data, b"journal"),
+    ]);
+}
+
+#[test]
+fn two_damaged_nodes_of_three_touch_nothing_and_lose_nothing() {
+    let mut cluster = three(&[]);
+    stop(&mut cluster, 0);
+    write(&cluster, 1, "only on the damaged nodes");
+    let (stores, sound) = ([1, 2].map(|node| stop(&mut cluster, node)), files(&cluster.data(1)));
+    let damaged = [1, 2].map(|node| {
+        zero_last_record(&cluster.data(node));
+        files(&cluster.data(node))
+    });
+    (0..3).for_each(|node| cluster.start(node));
+    for node in [1, 2] {
+        assert!(until_fenced(&cluster, node).contains("node recover"));
+    }
+    assert_ne!(cluster.ask(0, "GET", "/kvstore/k?timeout_ms=4000", None).expect("an answer").status, 200);
+    assert!([1, 2].map(|node| files(&cluster.data(node))) == damaged && !cluster.data(1).join("damaged").exists());
+    // One alarm was false.
+    assert!(cluster.terminate(1).success());
+    fs::write(cluster.data(1).join("journal"), sound["journal"].as_ref().expect("it was there")).expect("a file");
+    cluster.start(1);
+    until_repaired(&cluster, 2, &stores[1]);
+    are_healthy(&cluster, &[0, 1, 2], "only on the damaged nodes");
+}
+
+#[test]
+fn a_node_that_has_joined_is_repaired_unless_that_is_turned_off_or_files_lie_aside() {
+    let mut cluster = grown(1);
+    write(&cluster, 0, "v");
+    let old = stop(&mut cluster, 2);
+    zero_last_record(&cluster.data(2));
+    assert!(refused(&cluster, 2, &["--no-repair"]).contains("--no-repair"));
+    cluster.start(2);
+    until_repaired(&cluster, 2, &old);
+    are_healthy(&cluster, &[2], "v");
+    stop(&mut cluster, 2);
+    zero_last_record(&cluster.data(2));
+    assert!(refused(&cluster, 2, &[]).contains("earlier repair"));
+}
+
+#[test]
+fn a_damaged_old_copy_is_not_repaired() {
+    let mut cluster = three(&[]);
+    let (old, copy) = (stop(&mut cluster, 1), cluster.directory.path().join("copy"));
+    copy_data(&cluster.data(1), &copy);
+    cluster.start(1);
+    [0, 2].into_iter().for_each(|node| crate::identity::until_met(&cluster, node, 1));
+    stop(&mut cluster, 1);
+    fs::remove_dir_all(cluster.data(1)).and_then(|()| fs::rename(copy, cluster.data(1))).expect("it can be moved");
+    zero_last_record(&cluster.data(1));
+    cluster.start(1);
+    let calls = || metric(&cluster, 1, "paxos_dropped_total{reason=\"recipient\"}");
+    until("more calls than a repair takes", || calls().filter(|calls| *calls >= 12.0));
+    let members = cluster.ask(0, "GET", "/members", None).expect("an answer").body;
+    assert_eq!((&members["members"][1]["role"], store(&cluster, 1)), (&json!("voter"), Some(old)));
+}
+
+#[test]
+fn the_scrub_reports_damage_and_the_commit_that_meets_it_begins_the_repair() {
+    let cluster = three(&[("snapshot_every", json!(64))]);
+    until("a scrub", || metric(&cluster, 1, "paxos_scrubs_total").filter(|scrubs| *scrubs > 0.0));
+    assert_eq!(metric(&cluster, 1, "paxos_store_damaged"), Some(0.0));
+    let (old, file) = (store(&cluster, 1).expect("it runs"), cluster.data(1).join("data.mdb"));
+    let file = fs::File::options().write(true).open(file).expect("the file is there");
+    // The root of the list of tables, in both meta pages.
+    [132, PAGE as u64 + 132].into_iter().for_each(|at| file.write_all_at(&[1], at).expect("it can be written"));
+    until("the gauge", || metric(&cluster, 1, "paxos_store_damaged").filter(|damaged| *damaged == 1.0));
+    let (status, said, _) = kv(&cluster.stores[..1], &["doctor"]);
+    assert!(status == 1 && said.contains("node 1 has damaged files"), "{said}");
+    assert_eq!(store(&cluster, 1).as_ref(), Some(&old), "a scrub only reports");
+    (0..140).for_each(|_| write(&cluster, 0, "v"));
+    until_repaired(&cluster, 1, &old);
+    are_healthy(&cluster, &[1], "v");
+}
