@@ -22,9 +22,6 @@ import survivors
 from program import DIRECTORY, Failed, Program
 
 NOTES = DIRECTORY / "notes.json"
-# To guess the cost of a scope that has not run here yet.
-TRANSITIONS_A_SECOND = 200_000
-TRANSITIONS_UNRECORDED = 20_000
 # A mutant may have far more states than the original, or infinitely many. Its search is given up
 # after so many times the CPU time of the original, plus one second. That does not refute it.
 SLOWDOWN_MAX = 5
@@ -65,19 +62,22 @@ class Search:
     def __init__(self, program: Program, notes: Notes, threads: int, with_store: set[str]) -> None:
         self.program, self.notes, self.threads, self.with_store = program, notes, threads, with_store
         record = json.loads(Path("spec/record.json").read_text())
-        self._transitions: dict[str, int] = {scope["name"]: scope["generated_states"] for scope in record["scopes"]}
         self._store_scopes = set(record["searched"]["store_scopes"])
         self.lists_of_cases = {scope for scope, bounds in program.scopes().items() if "fixed cases" in bounds}
 
     def meets(self, name: str, scope: str) -> bool:
         """Whether the mutant `name` is tried in `scope`."""
+        if name.startswith("storage/") or scope.startswith("storage-"):
+            return name.startswith("storage/") and scope.startswith("storage-")
         if name.startswith("store/"):
             return scope in self._store_scopes
         return scope not in self._store_scopes or name.partition(":")[0] in self.with_store
 
     def cost(self, scope: str) -> float:
-        guess = self._transitions.get(scope, TRANSITIONS_UNRECORDED) / TRANSITIONS_A_SECOND
-        return self.notes.cpu_seconds.get(scope, guess)
+        """The CPU seconds of a search. Its transitions are no guide: one of them can be a whole run."""
+        if scope not in self.notes.cpu_seconds:
+            self.notes.cpu_seconds[scope] = self.program.probe(scope, [])[1]
+        return self.notes.cpu_seconds[scope]
 
     def run(self, names: list[str], also_probed: list[str], cost_max: float, last: set[str]) -> list[str]:
         """Searches until each mutant is refuted or has passed. Returns the scopes that cost too much.
@@ -92,6 +92,7 @@ class Search:
         for name in names:
             if (scope := notes.refuted_in.get(name, "")) in last or not self.meets(name, scope):
                 notes.refuted_in.pop(name, None)
+        scopes = {scope: bounds for scope, bounds in scopes.items() if any(self.meets(name, scope) for name in names)}
         for scope in scopes:
             self._search(scope, [name for name in names if notes.refuted_in.get(name) == scope])
         known = known_bugs({name.partition(":")[0] for name in names})

@@ -18,7 +18,8 @@ from mutants import Mutant, mutants, numbered, steps, wrapped
 from survivors import source
 
 DIRECTORY = Path("target/mutation").absolute()
-CONSENSUS, STORE = Path("model/consensus/src"), Path("model/store/src")
+CRATES = [Path("model", name, "src") for name in ("consensus", "storage", "store")]
+CONSENSUS = CRATES[0]
 MEMORY_MIB = 4096
 
 
@@ -52,16 +53,17 @@ class Program:
         listed = subprocess.check_output(["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"])
         paths = map(Path, os.fsdecode(listed).split("\0"))
         sources = {path: path.read_bytes() for path in paths if path.is_file()}
-        of_model = [path for path in sources if path.match("*.rs") and {CONSENSUS, STORE} & set(path.parents)]
+        of_model = [path for path in sources if path.match("*.rs") and set(CRATES) & set(path.parents)]
         wraps = {path: list(steps(sources[path])) for path in of_model}
         for name, mutant in self.mutants.items():
             if name not in left_out:
                 wraps[source(name.partition(":")[0])].append(numbered(mutant.wrap, self._numbers[name]))
         sources |= {path: wrapped(sources[path], of_file) for path, of_file in wraps.items()}
-        # Both crates share one switch, since a step of the replica contains steps of the store.
+        # The crates share one switch, since a step of the replica contains steps of the store.
         sources[CONSENSUS / "switch.rs"] = Path(__file__).with_name("switch.rs").read_bytes()
         root = b"#![allow(warnings, arithmetic_overflow, unconditional_panic)]\n%b\n%b\n"
-        for crate, switch in (CONSENSUS, b"pub mod switch;"), (STORE, b"use paxos_consensus::switch;"):
+        for crate in CRATES:
+            switch = b"pub mod switch;" if crate == CONSENSUS else b"use paxos_consensus::switch;"
             sources[crate / "lib.rs"] = root % (sources[crate / "lib.rs"], switch)
         return sources
 
