@@ -201,6 +201,8 @@ def results(function: Node) -> Iterator[Mutant]:
 def expressions(node: Node) -> Iterator[Node]:
     """What is evaluated below `node`, the outer before the inner."""
     for index, child in enumerate(node.children):
+        if child.type.endswith("comment"):
+            continue
         name = node.field_name_for_child(index)
         is_pattern = name == "pattern" and child.type != "match_pattern"
         is_pattern |= node.type == "match_pattern" and name != "condition"
