@@ -1,6 +1,7 @@
 //! Cases of the feature level at which a cluster is founded, and of raising it.
 
 use super::{Cluster, elected};
+use crate::properties::audit::Tagged;
 use crate::scopes::probe::{Broken, Probe, configuration, openings, operation, receivers};
 use paxos_model::machine::StateMachine;
 use paxos_model::replica::Timer;
@@ -21,17 +22,16 @@ pub(super) fn cases(cluster: &Cluster<'_>) -> Result<(), Broken> {
 /// A cluster is founded at the lowest level that a founder wants. A vote is no such wish.
 fn founders(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let mut replica = cluster.listed.clone();
-    replica.level = 2;
+    replica.level = 3;
     let earlier = Ballot { round: 1, node: 1.into() };
-    for (own, others) in [(1, 1), (1, 2), (2, 1), (2, 2)] {
+    for (own, others) in (1..=3).flat_map(|own| (1..=3).map(move |others| (own, others))) {
         for has_voted in [false, true] {
             cluster.tally.situation();
             let situation = "all stores are for a new cluster, and may have a vote in slot 1";
             let mut node = Probe::start(cluster.tally, &replica, 0, Executor::default(), situation);
             node.state.durable = Arc::new(Durable { promised: earlier, ..Durable::of_founder_at(77, own) });
             node.fire(Timer::Election);
-            let mark = if others == 1 { Entry::Noop } else { Entry::Batch([].into()) };
-            let mut votes = vec![Vote { slot: 0, ballot: Ballot::default(), entry: mark }];
+            let mut votes = vec![mark(others)];
             votes.extend(has_voted.then_some(Vote { slot: 1, ballot: earlier, entry: Entry::Noop }));
             let promise = Message::Promise { ballot: node.ballot(), first: 0, votes };
             node.deliver(1, promise.clone());
@@ -45,7 +45,21 @@ fn founders(cluster: &Cluster<'_>) -> Result<(), Broken> {
             node.expect("the level at which it founds the cluster", level, Some(own.min(others)))?;
         }
     }
-    Ok(())
+    let mut node = Probe::start(cluster.tally, &replica, 0, Executor::default(), "only another node is a founder");
+    node.fire(Timer::Election);
+    let sends = node.deliver(1, Message::Promise { ballot: node.ballot(), first: 0, votes: vec![mark(3)] });
+    let proposes = sends.iter().any(|(_, sent)| matches!(sent, Message::Accept { slot: 0, .. }));
+    node.expect("whether it leads without waiting for the third voter", proposes, true)
+}
+
+/// The mark of a founder that wants `level`.
+fn mark(level: u32) -> Vote<Tagged> {
+    let opens = (2..level).map(|_| Operation::Open { node: 0.into(), incarnation: 0 });
+    Vote {
+        slot: 0,
+        ballot: Ballot::default(),
+        entry: if level == 1 { Entry::Noop } else { Entry::Batch(opens.collect()) },
+    }
 }
 
 /// At level 0 the leader's file has the members, whatever the file of the asking node says.

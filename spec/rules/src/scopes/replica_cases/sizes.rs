@@ -14,6 +14,7 @@ use paxos_model::replica::durable::Durable;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::{Act, Entry, Message};
 use paxos_model::replica::operation::{entry_level, operation_bytes};
+use paxos_model::replica::registration::{Promotion, Registration, TEXT_MAX};
 use paxos_model::replica::settings::{Change, Settings};
 use std::time::Duration;
 
@@ -36,6 +37,7 @@ fn levels(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let levels = sent.map(|message| (message.level(), message.is_of_first_release()));
     node.expect("the levels of three messages", levels, [(0, true), (1, false), (1, false)])?;
     let told = (LevelsTold::highest_level(), LevelsTold::command_level(&()), LevelsTold::default().level());
+    node.expect("the draft of a machine that names none", LevelsTold::draft(), 0)?;
     node.expect("the highest level, and those of a command and a state, if a machine names none", told, (1, 0, 0))
 }
 
@@ -49,7 +51,10 @@ fn sizes(cluster: &Cluster<'_>) -> Result<(), Broken> {
     };
     let writes = [write(500, 1, 1), write(1, 500, 1), write(1, 1, 100)];
     let applies = writes.iter().map(|command| Act::Apply(Tagged { tag: 1, command: command.clone() }));
-    for act in applies.chain([naming(1, &many), Act::ChangeSettings(vec![Change::Window(1); 100])]) {
+    let [rpc, http, store] = [(); 3].map(|()| "x".repeat(TEXT_MAX).into());
+    let registration = Registration { rpc, http, store, promotion: Promotion::Votes }.into();
+    let register = Act::Register { based_on: 1, node: 1.into(), registration };
+    for act in applies.chain([register, naming(1, &many), Act::ChangeSettings(vec![Change::Window(1); 100])]) {
         let operation = operation(1, act);
         node.expect(
             "whether it counts an operation's bytes",

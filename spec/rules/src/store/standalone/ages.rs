@@ -210,6 +210,10 @@ pub(super) fn large_reports() -> Check {
             apply(&mut state, call(Request::Grant { id, ttl: 86_400 }));
             timers.observe(apart_ms, Contact::Quorum, &state);
         }
+        // The oldest age now calls for a coarser resolution, which only too many leases may get.
+        if leases == AGES_MAX {
+            timers.observe(apart_ms, Contact::Quorum, &state);
+        }
         timers.observe(1000, Contact::NoLeader, &state);
         let Some(Maintenance::Ages(ages)) = timers.take_report() else { return Err("there is no report".into()) };
         same!(ages.len(), wanted, "the number of ages of {leases} leases that are {apart_ms} ms apart");

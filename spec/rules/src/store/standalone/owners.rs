@@ -176,6 +176,7 @@ fn last_leases() -> Check {
         store.put(ItemKey::Lease(id), Item::Table(TableItem::Lease(Lease { ttl: 5, serial: 0 })));
     }
     let ids = [(); 3].map(|()| rewrite(&mut store, "k"));
+    ensure!(ids[1] != ids[2], "a write is refused although an abandoned lease could make room");
     same!(ids.map(|id| store.lease(id).is_some()), [false, true, true], "whether the leases of three writes exist");
     let grant = call(Request::Grant { id: 0, ttl: 5 });
     ensure!(is_done(&mut store, &grant), "the rewrites of one key keep another client from the last lease");
