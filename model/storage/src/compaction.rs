@@ -165,7 +165,7 @@ impl<S: StateMachine> Compaction<S> {
 /// Drops the log before slot `first`, except for what the snapshot needs.
 pub(crate) fn drop_before<S: StateMachine>(value: &mut Durable<S>, first: Slot) {
     let first = first.min(value.snapshot.applied);
-    while let Some(slot) = value.log.get_min().map(|(slot, _)| *slot).filter(|slot| *slot < first) {
+    for slot in Vec::from_iter(value.log.range(..first).map(|(slot, _)| *slot)) {
         value.log.remove(&slot);
     }
 }

@@ -3,8 +3,8 @@
 
 use super::catalogue::PLAIN;
 use super::disk::{Action, Choices, Codec, Files, Room, Run, SECTOR};
-use super::saves::Save::{Chunk, PeerSnapshot, Promise, Snapshot, Votes};
-use super::saves::{Value, applied, chosen};
+use super::saves::Save::{Chunk, LosingVote, PeerSnapshot, Promise, Snapshot, Votes};
+use super::saves::{Value, applied, chosen, means};
 use super::search::{Scope, State, take};
 use super::world::Step::{self, Commit, FlipBit, Idle, Kill, Measure, Offer, PowerCut, Raise, RunRelease, Start, Zero};
 use super::world::{Check, STORE};
@@ -15,7 +15,7 @@ use paxos_model::replica::durable::Durable;
 use paxos_model::storage::equivalence::starts_alike;
 use paxos_model::storage::recovery::{Scan, check_value, replay};
 use paxos_model::storage::sector::Sectors;
-use paxos_model::storage::{Disk, Format};
+use paxos_model::storage::{Disk, Fault, Format, Limits, Storage};
 
 pub(super) const SCOPE: Alone = Alone {
     name: "storage-cases",
@@ -181,6 +181,27 @@ const SCRIPTS: &[(&str, Scope, Script)] = &[
         ],
     ),
     (
+        "a ring without checksums takes checkpoints, while space is ample",
+        Scope { format: Format::Ring, sectors: (24, 24), ..PLAIN },
+        &[
+            (Commit(Votes(3)), &[], "Write(0, 4) Sync Appended WantsApplied(true)"),
+            (Commit(Votes(1)), &[], "Write(4, 2) Sync Appended"),
+            (Commit(Snapshot(3)), &[], "Write(6, 1) Sync Appended BeginCheckpoint(3, 2) WantsApplied(false)"),
+            (Idle, &[1], "EndCheckpoint Checkpointed"),
+            (Measure(Room::TwoRecords), &[], ""),
+            (Commit(Promise), &[], "Write(7, 1) Sync Appended"),
+            (Commit(Votes(1)), &[], "Write(8, 2) Sync Appended WantsApplied(true)"),
+            (Commit(Promise), &[], "Commit(3, 2)"),
+            (Measure(Room::Scarce), &[], "WantsApplied(false)"),
+            (Commit(Snapshot(4)), &[], "Commit(4, 2)"),
+        ],
+    ),
+    (
+        "storage that may not compact keeps the whole tail, and wants no applied state",
+        Scope { compacts: false, script: &[Commit(Votes(3)), Commit(Votes(1)), Commit(Snapshot(3))], ..PLAIN },
+        &[(Commit(Votes(2)), &[], "Write(0, 3) Sync Appended BeginCheckpoint(3, 0)")],
+    ),
+    (
         "an intact older sector proves that a record is torn",
         Scope { faults: 1, ..PLAIN },
         &[
@@ -200,6 +221,7 @@ fn explore() -> Found {
     let scripts = SCRIPTS.iter().map(|(story, scope, script)| (*story, follow(scope, script)));
     let others = [
         ("files are altered", altered_files()),
+        ("storage is loaded again", later_loads().unwrap_or_else(|fault| Err(format!("{fault:?}")))),
         ("values are impossible", impossible_values()),
         ("values are compared", compared_values()),
     ];
@@ -247,9 +269,14 @@ fn altered_files() -> Check {
     if !SECTORS.is_intact(4, &sound.journal[4].cached) || SECTORS.is_intact(3, &sound.journal[4].cached) {
         return Err("a sector is intact elsewhere than at its place".into());
     }
+    let mut zeros = [0; SECTOR];
+    zeros[..4].copy_from_slice(&0x9376_f423_u32.to_le_bytes());
+    if SECTORS.is_intact(0, &zeros) {
+        return Err("zeros are intact because their checksum matches".into());
+    }
     let lose = |files: &mut Files, at: usize| files.journal[at] = blank.journal[at].clone();
     type Alter<'a> = &'a dyn Fn(&mut Files);
-    let cases: [(Alter<'_>, &str); 12] = [
+    let cases: [(Alter<'_>, &str); 13] = [
         (&|_| (), "3 records"),
         (&|files| files.journal.truncate(11), "it has 352 bytes"),
         (&|files| files.database.start.sectors = 11, "3 records"),
@@ -260,6 +287,7 @@ fn altered_files() -> Check {
         (&|files| files.database.start.sector = 1, "sector 1 belongs to record 0"),
         (&|files| files.journal.swap(2, 3), "the checksum of sector 2"),
         (&|files| files.journal[4].cached.fill(0), "later, the checksum of sector 4"),
+        (&|files| (files.journal[5].cached[9], files.database.format) = (1, Format::Ring), "the checksum of sector 5"),
         (&|files| lose(files, 1), "later, sector 2 belongs to record 1"),
         (&|files| lose(files, 2), "later, sector 3 belongs to record 2"),
     ];
@@ -286,6 +314,32 @@ fn altered_files() -> Check {
         Ok(_) => Err("records are applied to a database that they do not continue".into()),
         Err(_) => Ok(()),
     }
+}
+
+/// Calls in an order that no step has. An outer error is a fault that the disk has not caused.
+fn later_loads() -> Result<Check, Fault> {
+    let scope = Scope { format: Format::Linear, script: &[Commit(Votes(1))], sectors: (24, 24), faults: 2, ..PLAIN };
+    let mut codec = Codec::default();
+    let files = scope.begin(&mut codec).map_err(Fault::Failed)?.files;
+    let mut run = Run::new(files, Choices::default(), &mut codec);
+    let mut storage = Storage::open(&mut run, STORE, Limits { ring: 20 * SECTOR, ..scope.limits() })?;
+    let value = Votes(1).after(&Votes(1).after(&Durable::default()));
+    run.files.needed = Format::Ring;
+    storage.commit(&mut run, &value)?;
+    if storage.load(&mut run)?.as_ref() != Some(&value) || run.start().sectors != 20 {
+        return Ok(Err("a first commit to a ring keeps the records or the size of the linear journal".into()));
+    }
+    // The sync of a vote fails, and yet the vote is stored. Then the entry before it is decided.
+    storage.allow_compaction(Configurations::new(Configuration::of_voters(3)));
+    (run.files.room, run.choices) = (Room::Tight, Choices::of(&[0, 1]));
+    let is_refused = storage.commit(&mut run, &LosingVote.after(&value)).is_err();
+    let decided = Snapshot(2).after(&Votes(0).after(&storage.load(&mut run)?.unwrap_or_default()));
+    storage.commit(&mut run, &decided)?;
+    if !is_refused || !storage.committed().is_some_and(|stored| means(stored, &decided)) {
+        return Ok(Err("the entry of a failed commit stays in a decided slot".into()));
+    }
+    run.choices = Choices::of(&[0, 1]);
+    Ok(storage.load(&mut run).err().map(drop).ok_or("a load hides that its sync has failed".into()))
 }
 
 /// It has a snapshot of slot 1, three decided slots, a vote, and a part of a peer's snapshot.

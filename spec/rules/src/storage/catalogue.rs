@@ -69,6 +69,10 @@ const FORMATS: Scope = Scope {
     witnesses: &[Noted(Torn)],
     ..PLAIN
 };
+const FULL_RING: Scope = Scope { script: &[Commit(Votes(1)), Commit(Promise), Commit(Votes(1))], ..RING };
+const LAGGING: Scope =
+    Scope { script: &[Commit(Votes(2)), Offer, Commit(Votes(1))], witnesses: &[CrashInCheckpoint], ..COMPACTION };
+const ZEROS: Scope = Scope { format: Format::Ring, script: &[Kill, RunRelease], ..FORMATS };
 const NUMBERS: Scope = Scope { record: u32::MAX - 2, ..PLAIN };
 
 /// A scope whose bounds in words are those of its search.
@@ -120,6 +124,12 @@ pub(crate) const SCOPES: &[Alone] = &[
         EXACT, sectors 6 to 6, steps 2, crashes 1, faults 0, damages 0),
     scope!("storage-formats", true, "A journal of an earlier release, with zeros, gets the later formats.",
         FORMATS, sectors 5 to 5, steps 3, crashes 1, faults 1, damages 0),
+    scope!("storage-full-ring", true, "The ring fills up while one checkpoint follows another.",
+        FULL_RING, sectors 6 to 6, steps 2, crashes 1, faults 0, damages 0),
+    scope!("storage-lagging", true, "Space runs short while the database still has an older snapshot.",
+        LAGGING, sectors 12 to 12, steps 2, crashes 1, faults 0, damages 0),
+    scope!("storage-only-zeros", true, "An empty journal of an earlier release gets checksums, unless space lacks.",
+        ZEROS, sectors 3 to 3, steps 2, crashes 1, faults 1, damages 0),
     scope!("storage-last-record", true, "The numbers of records run out.",
         NUMBERS, sectors 6 to 6, steps 3, crashes 1, faults 0, damages 0),
     cases::SCOPE,

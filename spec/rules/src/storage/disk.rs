@@ -42,6 +42,8 @@ pub(super) enum Room {
     /// Each transaction compacts the log.
     Tight,
     NearlyFull,
+    /// Ample, until the journal has more than two records.
+    TwoRecords,
 }
 
 /// A data directory.
@@ -170,6 +172,7 @@ impl<'a> Run<'a> {
     }
 
     fn attempt(&mut self, action: Action) -> Result<(), Fault> {
+        assert!(self.actions.len() < 100, "a step does not end");
         if let Some(moments) = &mut self.moments {
             moments.push((self.actions.len(), self.files.clone()));
         }
@@ -317,9 +320,10 @@ impl Disk<Kv> for Run<'_> {
         Ok(self.codec.deltas.get(record).expect("recovery takes bytes for a record that nobody has written").clone())
     }
 
-    fn space(&self, _: (u64, usize)) -> Space {
+    fn space(&self, (records, _): (u64, usize)) -> Space {
         match self.files.room {
-            Room::Ample | Room::NoReserve => Space::Ample,
+            Room::TwoRecords if records > 2 => Space::NearlyFull,
+            Room::Ample | Room::NoReserve | Room::TwoRecords => Space::Ample,
             Room::Scarce | Room::Tight => Space::Scarce,
             Room::NearlyFull => Space::NearlyFull,
         }

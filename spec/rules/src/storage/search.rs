@@ -55,10 +55,9 @@ pub(super) struct State {
 struct Edge(usize, Step, Vec<Action>, bool);
 
 impl Scope {
-    /// The state after the script.
-    pub(super) fn begin(&self, codec: &mut Codec) -> Result<State, String> {
+    pub(super) fn limits(&self) -> Limits {
         let (ring, ring_max, entry) = (self.sectors.0 * SECTOR, self.sectors.1 * SECTOR, entry_bytes::<Kv>(&chosen(0)));
-        let limits = Limits {
+        Limits {
             sector: SECTOR,
             linear: ring,
             ring,
@@ -68,10 +67,14 @@ impl Scope {
             tail: entry,
             early_snapshot: 7,
             compaction_step: entry as u64,
-        };
+        }
+    }
+
+    /// The state after the script.
+    pub(super) fn begin(&self, codec: &mut Codec) -> Result<State, String> {
         // Bases cross 32 bits. Like a real store, this one gets its format with its first commit.
         let mut files = Files::new(Start::after(u64::from(u32::MAX) - 1, self.sectors.0), Format::Linear);
-        let mut node = Node::new(limits, self.compacts);
+        let mut node = Node::new(self.limits(), self.compacts);
         let first = [Step::Start, Step::Raise(self.format), Step::Commit(Save::Promise), Step::Kill, Step::Start];
         for (number, step) in first.iter().chain(self.script).enumerate() {
             let mut run = Run::new(files, Choices::default(), codec);
