@@ -54,6 +54,10 @@ impl Repair {
         let cluster = cluster_of::<M>(config);
         let loaded =
             DiskStore::<M>::of_machine(data, &cluster, number, config.store_max_mib << 20).and_then(|mut it| it.load());
+        if loaded.is_ok() {
+            let finding = error.split(". It is left as it is").next().unwrap_or_default();
+            return Err(format!("{finding}. But a second look finds the store sound: start the node again"));
+        }
         let (Err(OpenError::Damaged(_, why)), Ok(lock)) = (loaded, lock(data)) else { return Err(error) };
         tracing::error!(path = %data.display(), why, "the store is damaged, so this node asks its peers for a repair");
         let store = StoreIdentity { store: StoreId(content.record.store), ..StoreIdentity::new(&cluster, number) };
@@ -110,11 +114,15 @@ fn explain(why: NoRepair) -> String {
         NoRepair::Fenced => "this store is fenced, or belongs to another node",
         NoRepair::Unsupported => "that needs feature level 3 and three voters",
         NoRepair::FilesAside => {
-            "the files of an earlier repair are still in the subdirectory `damaged`. Check the disk, delete that, and \
-             start the node again"
+            "the files of an earlier repair are still in the subdirectory `damaged`. To have it repaired instead, check \
+             the disk, delete that, and start the node again"
         }
-        NoRepair::NewVersion => "this version has never opened the store, and may be wrong. Try the version before",
-        NoRepair::NoSpace => "the disk has no space for a second store. Free some, and start the node again",
+        NoRepair::NewVersion => {
+            "this version has never opened the store, and may be wrong. First try the version before"
+        }
+        NoRepair::NoSpace => {
+            "the disk has no space for a second store. To have it repaired instead, free some and start it"
+        }
     };
     format!("Its peers do not repair it, because {why}")
 }

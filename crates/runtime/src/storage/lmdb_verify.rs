@@ -59,6 +59,12 @@ pub(super) fn heads(file: &dyn Source) -> Checked<[CommitSummary; 2]> {
     Ok([newest?, older?])
 }
 
+/// Verifies the lists of free pages of the newest commit. They take eight bytes for each free page.
+pub(super) fn free_lists(file: &dyn Source) -> Checked<()> {
+    let [newest, _] = meta_pages(file)?;
+    Walk::new(file, &newest)?.check_disjoint(&newest)
+}
+
 /// Gets a key and its record, and returns whether to go on.
 type Reader<'r> = &'r mut dyn FnMut(&[u8], Vec<u8>) -> Checked<bool>;
 

@@ -10,7 +10,7 @@ use super::codec::value_in;
 use super::direct_file::DirectFile;
 use super::lmdb_layout::{Checked, Source};
 use super::lmdb_transaction::Writer;
-use super::lmdb_verify::records_from;
+use super::lmdb_verify::{free_lists, records_from};
 use super::open_check::{verify_file, verify_heads};
 use super::schema::{self, JOURNAL, rests_of};
 use super::split_table::may_have_rest;
@@ -113,6 +113,7 @@ impl Scrub {
                 file.rest()?;
             }
         }
+        self.confirmed(|| free_lists(&file).map_err(|why| format!("{}: {why}", lmdb_files::FILE)))?;
         self.whole_commit(&file)
     }
 
@@ -145,8 +146,8 @@ impl Scrub {
         })
     }
 
-    /// Counts of pages and lists of free pages can be checked only against one whole commit, so this
-    /// gives up at the next one. That commit writes those pages again.
+    /// The counts of a large table, and that no page is used twice, can be checked only against one
+    /// whole commit. So this gives up at the next one.
     fn whole_commit(&self, file: &Metered<'_>) -> Result<(), Stop> {
         let before = *self.writer.lock();
         let is_idle = || before.is_some() && *self.writer.lock() == before;

@@ -6,6 +6,7 @@
 use super::mvcc::{entry, put};
 use crate::storage::disk::DiskStore;
 use crate::storage::lmdb_files::FILE as LMDB;
+use crate::storage::lmdb_layout::meta_pages;
 use crate::storage::scrub::Stop;
 use crate::storage::{CommitError, OpenError, Store, journal};
 use paxos_model::machine::StateMachine;
@@ -91,6 +92,17 @@ fn commits_beside_a_scrub_cause_no_finding_and_hide_none() {
 }
 
 #[test]
+fn damaged_lists_of_free_pages_are_found_although_no_commit_lasts() {
+    let directory = tempfile::tempdir().unwrap();
+    let (store, _) = filled(directory.path());
+    let (scrub, file) = (store.scrub().unwrap(), directory.path().join(LMDB));
+    let [newest, _] = meta_pages(&fs::File::open(&file).unwrap()).unwrap();
+    overwrite(&file, (newest.free.root as usize + 1) * PAGE - 1800, &[0; 1800]);
+    let scrubbed = scrub.pass(&|_| scrub.writer.lock().as_mut().map(|commit| *commit += 1).is_some());
+    assert!(matches!(&scrubbed, Err(Stop::Damaged(why)) if why.contains("tree free")), "{scrubbed:?}");
+}
+
+#[test]
 fn a_scrub_pauses_for_what_it_has_read() {
     let directory = tempfile::tempdir().unwrap();
     let (store, _) = filled(directory.path());
@@ -106,7 +118,8 @@ fn damaged_numbers_of_pages_are_not_taken_for_a_full_disk() {
     let of_table = |bytes: &[u8]| {
         (0..bytes.len() - 40).filter(|at| bytes[*at..].starts_with(b"votes")).map(|at| at + 24).collect()
     };
-    let places: [fn(&[u8]) -> Vec<usize>; 2] = [|_| vec![139, PAGE + 139], of_table];
+    type Places = fn(&[u8]) -> Vec<usize>;
+    let places: [Places; 2] = [|_| vec![139, PAGE + 139], of_table];
     for places in places {
         let directory = tempfile::tempdir().unwrap();
         let (mut store, mut value) = filled(directory.path());
