@@ -56,7 +56,7 @@ fn a_node_whose_journal_finds_no_room_while_it_is_synced_goes_on_by_itself() {
     let directory = tempfile::tempdir().unwrap();
     let network = Network::new(1, false, 1).unwrap();
     let node = Path::new(env!("CARGO_BIN_EXE_node"));
-    let mut nodes = Nodes::new(directory.path(), node, &network, &[], &["tcp"], None).unwrap();
+    let mut nodes = Nodes::new(directory.path(), node, &network, &[], &["tcp"], None).unwrap().with_default_journal();
     let (sender, store) = (Sender::default(), network.stores()[0]);
     let put =
         |val: &str| sender.send(store, ("PUT", "/kvstore/k", &format!("{{\"val\": \"{val}\"}}")), &[], TIMEOUT_MS);
@@ -83,7 +83,7 @@ fn a_node_whose_journal_cannot_be_synced_stops_and_does_not_start_until_it_can()
     let directory = tempfile::tempdir().unwrap();
     let network = Network::new(1, false, 1).unwrap();
     let node = Path::new(env!("CARGO_BIN_EXE_node"));
-    let mut nodes = Nodes::new(directory.path(), node, &network, &[], &["tcp"], None).unwrap();
+    let mut nodes = Nodes::new(directory.path(), node, &network, &[], &["tcp"], None).unwrap().with_default_journal();
     let (sender, store) = (Sender::default(), network.stores()[0]);
     let put =
         |val: &str| sender.send(store, ("PUT", "/kvstore/k", &format!("{{\"val\": \"{val}\"}}")), &[], TIMEOUT_MS);

@@ -34,6 +34,7 @@ pub struct Nodes<'a> {
     trace_mib: Option<u64>,
     /// Whether the nodes encrypt what they send each other.
     encrypts: bool,
+    storage_flags: &'static [&'static str],
 }
 
 impl<'a> Nodes<'a> {
@@ -65,7 +66,20 @@ impl<'a> Nodes<'a> {
                 return Err(io::Error::other(String::from_utf8_lossy(&made.stderr).into_owned()));
             }
         }
-        Ok(Nodes { launcher, program: program.into(), network, nodes, trace_mib, encrypts })
+        Ok(Nodes {
+            launcher,
+            program: program.into(),
+            network,
+            nodes,
+            trace_mib,
+            encrypts,
+            storage_flags: &STORAGE_FLAGS,
+        })
+    }
+
+    /// For faults of the journal alone: beside a small one, many commits go to LMDB instead.
+    pub fn with_default_journal(self) -> Self {
+        Nodes { storage_flags: &[], ..self }
     }
 
     pub fn count(&self) -> usize {
@@ -90,7 +104,7 @@ impl<'a> Nodes<'a> {
             return Ok(());
         }
         let mut command = self.network.command(node, &self.program);
-        command.arg(self.launcher.config()).arg(node.to_string()).args(STORAGE_FLAGS);
+        command.arg(self.launcher.config()).arg(node.to_string()).args(self.storage_flags);
         command.arg("--log-level=warn,paxos_runtime::storage::files=debug");
         if self.encrypts {
             // Clients are not encrypted, and may be in another namespace.
