@@ -221,7 +221,7 @@ fn every_rule_of_a_replay_has_its_row() {
 
 #[test]
 fn every_name_in_backquotes_exists() {
-    let crates = ["client", "consensus", "digest", "model", "rules", "runtime", "spec", "store"];
+    let crates = ["client", "consensus", "digest", "model", "rules", "runtime", "spec", "storage", "store"];
     let packages = set(crates.map(|name| format!("paxos-{name}")));
     let programs = set(["paxos-check", "paxos-kv", "paxos-logcat", "paxos-node"]);
     let values = set(["new-number", "no-op", "too-late"]);

@@ -91,6 +91,9 @@ pub(crate) fn meaning(name: &str) -> Option<&'static str> {
         }
         "one-committed" => "No two nodes commit different values in one slot.",
         "identity-as-specified" => "Each rule of founding, admission and fencing decides as its listed cases say.",
+        "repair-is-allowed" => "A damaged store is replaced only after its demotion, and only one at a time.",
+        "commit-survives" => "A restart gives the last commit or the one in flight, unless a needed sector is damaged.",
+        "storage-as-specified" => "In each listed case, storage takes exactly the actions that the case describes.",
         "settings-as-specified" => "Changes of members and settings do what a simple reference model does.",
         "roles-as-specified" => "In each phase of a change of members, a node acts as its role allows.",
         "steps-as-specified" => "In each listed case, a node takes exactly the step that the case describes.",

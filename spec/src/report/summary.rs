@@ -206,9 +206,8 @@ fn not_checked(text: &mut Text, ended: &[&ScopeReport], context: &Context<'_>) {
     text.say("- ", "Not proved: copied disks, and `node replace` at level 0, in a pair or with --accept-lost-writes.");
     text.say(
         "- ",
-        "Assumed (spec/README.md): no lying node or altered message; atomic sectors, honest syncs, and damage fails a \
-         checksum; a peer can tell a lost or copied disk; no promise outlives its connection; for leases, no clock \
-         runs fast.",
+        "Assumed (spec/README.md): no lying node or altered message; atomic sectors, honest syncs; a peer can tell a \
+         lost or copied disk; no promise outlives its connection; for leases, no fast clock.",
     );
 }
 
@@ -222,7 +221,6 @@ fn next(text: &mut Text, run: &RunReport, context: &Context<'_>) {
         Some(scope) => check(&format!("explore {scope}")),
         None => check("explore"),
     };
-    text.gap();
     text.say("Next: watch it in a browser:       ", &explore);
     if !context.is_other_machine {
         text.say(

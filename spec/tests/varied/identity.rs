@@ -24,7 +24,7 @@ const BOUNDED: &[(&str, &str)] = &[
 ];
 
 /// Small scopes that vary between them what the scopes of identity vary.
-const SEARCHED: [&str; 9] = [
+const SEARCHED: [&str; 10] = [
     "replaced-during-demotion",
     "first-node-replaced",
     "replaced-before-an-upgrade",
@@ -34,6 +34,7 @@ const SEARCHED: [&str; 9] = [
     "removed-nodes-found",
     "foreign-cluster",
     "replaced-among-five",
+    "repair-interrupted",
 ];
 
 #[test]
