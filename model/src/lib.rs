@@ -26,7 +26,8 @@
 //!
 //! This crate only re-exports three others. `paxos-consensus` has the replica, and knows nothing of
 //! the store. `paxos-store` is [`mvcc`]. `paxos-storage` has the journal, checkpoints and recovery.
-//! Programs depend on this crate: its paths are promised, and items marked `#[doc(hidden)]` are not.
+//! Programs depend on this crate: its paths are promised, and items marked `#[doc(hidden)]` are
+//! not.
 
 #![forbid(unsafe_code)]
 

@@ -27,8 +27,8 @@ pub(crate) fn with_short_tail<S: StateMachine>(value: &Stored<S>, bytes_max: usi
 }
 
 /// Takes snapshots between those of the replica, which counts slots and not bytes. So checkpoints
-/// stay short, and large values go from the journal to the snapshot without a stay in the database's
-/// log.
+/// stay short, and large values go from the journal to the snapshot without a stay in the
+/// database's log.
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct EarlySnapshots<S: StateMachine> {
     /// The bytes of the journal's records since the last snapshot, up to the limit for them.

@@ -95,8 +95,8 @@ pub struct Limits {
     /// The part of the journal that is kept for records without log entries, such as promises. In
     /// a full store, the journal may be the only place with space for them.
     pub for_marks: usize,
-    /// The entries before the snapshot that a checkpoint stores. They serve only peers that lag when
-    /// this node restarts, and storing all would write each value once more.
+    /// The entries before the snapshot that a checkpoint stores. They serve only peers that lag
+    /// when this node restarts, and storing all would write each value once more.
     pub tail: usize,
     /// After so many bytes of records, storage takes a snapshot of its own.
     pub early_snapshot: usize,
@@ -180,8 +180,8 @@ pub trait Disk<S: StateMachine> {
     fn reserve(&mut self, bytes: usize) -> bool;
     /// If a snapshot may not fit beside the log: the bytes of log that a transaction compacts.
     fn tight_step(&self) -> Option<u64>;
-    /// If the snapshot of `value` is too far from that of `stored` for one transaction: the bytes of
-    /// log that a transaction applies.
+    /// If the snapshot of `value` is too far from that of `stored` for one transaction: the bytes
+    /// of log that a transaction applies.
     fn gradual_step(&self, stored: &Durable<S>, value: &Durable<S>) -> Option<u64>;
     /// Tells what has happened.
     fn note(&mut self, event: Event);

@@ -63,8 +63,8 @@ impl Journal {
     /// Recovers the journal, and returns it with its records.
     ///
     /// Blanks each later sector that is torn, unreadable or zeros. Then writes the whole ring again
-    /// and syncs it: any sector may be only in the page cache, if its writer died before its sync or
-    /// the sync failed.
+    /// and syncs it: any sector may be only in the page cache, if its writer died before its sync
+    /// or the sync failed.
     ///
     /// If there is no space for that, the journal still opens provided that no record is at risk:
     /// there are none, or `is_synced` says that this process has synced them.

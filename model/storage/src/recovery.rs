@@ -1,5 +1,5 @@
-//! Decides which records count after a restart, and tells a torn write from damage (R. Alagappan and
-//! others, *Protocol-Aware Recovery for Consensus-Based Storage*, FAST 2018).
+//! Decides which records count after a restart, and tells a torn write from damage (R. Alagappan
+//! and others, *Protocol-Aware Recovery for Consensus-Based Storage*, FAST 2018).
 //!
 //! A record is written only after the one before is synced. So a crash leaves whole records, and
 //! then at most one *torn* record: each of its sectors has the new content or the old one, and both
@@ -131,7 +131,8 @@ impl<'a> Scan<'a> {
     }
 }
 
-/// Applies the journal's `records` to `stored`, the value in the database. An error names the damage.
+/// Applies the journal's `records` to `stored`, the value in the database. An error names the
+/// damage.
 pub fn replay<S: StateMachine>(
     stored: Option<Stored<S>>,
     records: &[Vec<u8>],

@@ -13,8 +13,9 @@
 //!
 //! A sync can fail for lack of space, for example on a thin-provisioned volume. It is then unknown
 //! whether the commit reached the disk, and storage is *unsettled*. It refuses commits until it has
-//! written and synced both files again. After that, the disk has all of the failed commit or none of
-//! it, and [`Storage::load`] tells which. After any other failure, storage refuses commits for good.
+//! written and synced both files again. After that, the disk has all of the failed commit or none
+//! of it, and [`Storage::load`] tells which. After any other failure, storage refuses commits for
+//! good.
 
 use crate::checkpoint::{EarlySnapshots, with_short_tail};
 use crate::compaction::{Compaction, Pace};
@@ -139,8 +140,8 @@ impl<S: StateMachine> Storage<S> {
         is_due && self.compaction.is_some() && self.takes_checkpoints(disk)
     }
 
-    /// Takes the replica's applied state, which becomes the snapshot once a commit says that all its
-    /// slots are decided.
+    /// Takes the replica's applied state, which becomes the snapshot once a commit says that all
+    /// its slots are decided.
     pub fn offer_applied(&mut self, applied: Executor<S>) {
         self.early.offered = Some(Box::new(applied));
     }
@@ -155,8 +156,8 @@ impl<S: StateMachine> Storage<S> {
         self.committed.as_ref()
     }
 
-    /// Waits for the checkpoint, and returns whether there was one. One that found no space has lost
-    /// nothing, and leaves its work to a later commit.
+    /// Waits for the checkpoint, and returns whether there was one. One that found no space has
+    /// lost nothing, and leaves its work to a later commit.
     pub fn end_checkpoint(&mut self, disk: &mut dyn Disk<S>) -> Result<bool, Fault> {
         if !std::mem::take(&mut self.has_checkpoint) {
             return Ok(false);
@@ -301,7 +302,8 @@ impl<S: StateMachine> Storage<S> {
         }
     }
 
-    /// Extends the journal's file, if it may grow. The next commit to the database puts that to use.
+    /// Extends the journal's file, if it may grow. The next commit to the database puts that to
+    /// use.
     fn grow(&mut self, disk: &mut dyn Disk<S>) -> Result<bool, Fault> {
         let bytes = (self.limits.growth * self.journal.capacity()).min(self.limits.ring_max).min(disk.journal_max());
         let sectors = bytes / self.limits.sector;
@@ -375,11 +377,11 @@ impl<S: StateMachine> Storage<S> {
         }
     }
 
-    /// Frees space after a commit found none. Applies decided log entries to the stored snapshot and
-    /// drops them from the log, as far as space allows. Returns whether any were dropped.
+    /// Frees space after a commit found none. Applies decided log entries to the stored snapshot
+    /// and drops them from the log, as far as space allows. Returns whether any were dropped.
     ///
-    /// Compaction needs free space itself, so it proceeds in transactions of growing size. The first
-    /// needs almost none: it only drops entries that the snapshot already covers. Each later
+    /// Compaction needs free space itself, so it proceeds in transactions of growing size. The
+    /// first needs almost none: it only drops entries that the snapshot already covers. Each later
     /// transaction applies entries up to a byte limit, which doubles after each success.
     fn compact(&mut self, disk: &mut dyn Disk<S>) -> Result<bool, Fault> {
         let (mut bytes, mut has_failed, mut has_dropped) = (0, false, false);

@@ -4,8 +4,9 @@
 //! passes, and `spec/record.json` covers all of it. It knows nothing of the command line, reports,
 //! the Explorer, trace replay or mutants: those are `paxos-spec`.
 //!
-//! The folder `store` has the scopes and properties of the store that nodes run, and `storage` those
-//! of the disk. All other files are about consensus, and use only the small state machine `Kv`.
+//! The folder `store` has the scopes and properties of the store that nodes run, and `storage`
+//! those of the disk. All other files are about consensus, and use only the small state machine
+//! `Kv`.
 //!
 //! This crate is optimised in every profile, so its tests are in `spec/tests/rules/`, where they
 //! build quickly. Items marked `#[doc(hidden)]` are public only for those tests and for

@@ -63,7 +63,8 @@ struct Cli {
     /// Ends with status 1 if the store is damaged, instead of asking the peers to repair it.
     #[arg(long, global = true)]
     no_repair: bool,
-    /// For fault injection: the journal grows, wraps around and takes checkpoints every few commits.
+    /// For fault injection: the journal grows, wraps around and takes checkpoints every few
+    /// commits.
     #[arg(long, global = true, hide = true)]
     small_journal: bool,
     /// The number and the host of a member that was added while this node was down, for

@@ -1,5 +1,6 @@
-//! Replaces a damaged store with an empty one, which its peers fill. `paxos_model::identity::repair`
-//! has the rules; this file supplies their facts, and moves the files.
+//! Replaces a damaged store with an empty one, which its peers fill.
+//! `paxos_model::identity::repair` has the rules; this file supplies their facts, and moves the
+//! files.
 
 use crate::cluster::maintenance::submit_apart;
 use crate::config::Config;
@@ -29,9 +30,9 @@ pub struct Repair {
 }
 
 impl Repair {
-    /// Node `number` has ended or not started, because of `error`. If its store is damaged and may be
-    /// repaired, returns the empty store and the pins with which the node asks its peers. Otherwise
-    /// returns the error, with the reason why there is no repair.
+    /// Node `number` has ended or not started, because of `error`. If its store is damaged and may
+    /// be repaired, returns the empty store and the pins with which the node asks its peers.
+    /// Otherwise returns the error, with the reason why there is no repair.
     pub fn begin<M: Hosted>(
         (config, index): (&Config, usize),
         number: u64,
@@ -75,7 +76,8 @@ impl Repair {
         }
     }
 
-    /// Saves the `record` of the new store. From then on, opening the directory finishes the repair.
+    /// Saves the `record` of the new store. From then on, opening the directory finishes the
+    /// repair.
     pub fn accept(self, record: Record) -> Result<(), String> {
         let Repair { data, content, .. } = self;
         if !set_aside::second_store_fits(&data) {

@@ -1,5 +1,5 @@
-//! Scrubs the data directory again and again, and reports what is damaged: in the log, to `kv doctor`
-//! and as a metric.
+//! Scrubs the data directory again and again, and reports what is damaged: in the log, to `kv
+//! doctor` and as a metric.
 
 use crate::node::no_thread;
 use crate::node::vitals::Vitals;

@@ -1,12 +1,12 @@
-//! The thresholds of storage for fault injection. [`Config`] can gain no field, so the choice is stored
-//! in the first element of [`Config::details`].
+//! The thresholds of storage for fault injection. [`Config`] can gain no field, so the choice is
+//! stored in the first element of [`Config::details`].
 
 use super::{Config, NodeDetails};
 use paxos_model::storage::Limits;
 
 impl Config {
-    /// The same configuration with a journal that grows, wraps around and takes checkpoints within a
-    /// few dozen commits, if `is_small` is set.
+    /// The same configuration with a journal that grows, wraps around and takes checkpoints within
+    /// a few dozen commits, if `is_small` is set.
     #[doc(hidden)]
     pub fn with_small_journal(mut self, is_small: bool) -> Config {
         self.details.resize_with(self.details.len().max(1), NodeDetails::default);

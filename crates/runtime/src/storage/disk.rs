@@ -64,8 +64,8 @@ impl<M: Hosted> DiskStore<M> {
         Ok(DiskStore { storage, files, last_given: None })
     }
 
-    /// For a simulation: returns the events since the last call. From the first call on, a checkpoint
-    /// has no thread, and runs only when it is awaited.
+    /// For a simulation: returns the events since the last call. From the first call on, a
+    /// checkpoint has no thread, and runs only when it is awaited.
     #[doc(hidden)]
     pub fn simulated_events(&mut self) -> Vec<Event> {
         self.files.events.replace(Vec::new()).unwrap_or_default()

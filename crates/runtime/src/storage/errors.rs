@@ -63,8 +63,8 @@ impl OpenError {
         }
     }
 
-    /// Whether `message` has the text of [`OpenError::Damaged`] for the store in `path`. The released
-    /// functions that start and run a node return only text.
+    /// Whether `message` has the text of [`OpenError::Damaged`] for the store in `path`. The
+    /// released functions that start and run a node return only text.
     pub(crate) fn tells_damage(message: &str, path: &Path) -> bool {
         message.contains(&format!("{} is damaged: ", path.display()))
     }

@@ -17,7 +17,8 @@ const PARTS: u64 = 8;
 /// operations.
 const OPERATION_PART: u64 = 1024;
 
-/// See [`paxos_model::storage::Disk::gradual_step`]. `bytes_min` is [`GRADUAL_BYTES_MIN`] in a node.
+/// See [`paxos_model::storage::Disk::gradual_step`]. `bytes_min` is [`GRADUAL_BYTES_MIN`] in a
+/// node.
 pub(super) fn step<M: Hosted>(stored: &Durable<M>, value: &Durable<M>, bytes_min: u64) -> Option<u64> {
     let (own, new) = (stored.snapshot.applied, value.snapshot.applied);
     let (mut operations, mut bytes) = (0, 0);

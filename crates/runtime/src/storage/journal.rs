@@ -1,5 +1,5 @@
-//! The journal's file, and the bytes of its records. [`paxos_model::storage`] decides what is written
-//! where, and what counts after a restart.
+//! The journal's file, and the bytes of its records. [`paxos_model::storage`] decides what is
+//! written where, and what counts after a restart.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
@@ -103,8 +103,8 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>, OpenError> {
     read.map_err(|error| unusable(path, &error))
 }
 
-/// The records from `start` on, for a reader that changes nothing. `has_writer` says whether another
-/// process may be appending.
+/// The records from `start` on, for a reader that changes nothing. `has_writer` says whether
+/// another process may be appending.
 pub(super) fn records(path: &Path, of: &Identity, start: Start, has_writer: bool) -> Result<Vec<Vec<u8>>, OpenError> {
     if of.format < SINCE_FORMAT {
         return Ok(Vec::new());

@@ -12,8 +12,8 @@ use paxos_model::storage::{Format, Start};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Locked during each write transaction. It holds the number of the last one, or `None` if a write to
-/// the file has failed since.
+/// Locked during each write transaction. It holds the number of the last one, or `None` if a write
+/// to the file has failed since.
 #[derive(Clone, Default)]
 pub(super) struct Writer(Arc<Mutex<Option<u64>>>);
 

@@ -117,8 +117,8 @@ impl Scrub {
         self.whole_commit(&file)
     }
 
-    /// Lets the next start read the disk, where the damage is, and not the page cache. The store must
-    /// be closed. The journal needs none of this, since a start writes it again.
+    /// Lets the next start read the disk, where the damage is, and not the page cache. The store
+    /// must be closed. The journal needs none of this, since a start writes it again.
     pub(crate) fn evict(&self) -> io::Result<()> {
         DirectFile::open(&self.path.join(lmdb_files::FILE))?.evict()
     }

@@ -76,8 +76,8 @@ pub(crate) struct Content {
     pub(crate) addresses: BTreeMap<u64, String>,
     /// See [`paxos_model::identity::Calling`].
     pub(crate) abandoned: Abandoned,
-    /// The [`version`] that last ran on the store. Earlier releases refuse this field and the next, so
-    /// they are saved only from feature level 3 on.
+    /// The [`version`] that last ran on the store. Earlier releases refuse this field and the next,
+    /// so they are saved only from feature level 3 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) opened_by: Option<String>,
     /// Whether the record is that of a damaged store's successor, which is still to be created.

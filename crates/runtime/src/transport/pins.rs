@@ -96,7 +96,8 @@ pub struct Pins {
     pub(crate) awaited: Notify,
     /// The answers of damaged peers, until a task has acted on them.
     pub(crate) repair_requests: watch::Sender<BTreeMap<u64, Request>>,
-    /// If this node's store is damaged, the record of its successor once the peers have registered it.
+    /// If this node's store is damaged, the record of its successor once the peers have registered
+    /// it.
     pub(crate) successor: watch::Sender<Option<Record>>,
     /// Asks the background task to save now.
     pub(super) unsaved: Notify,

@@ -37,7 +37,8 @@
 //! 4. The operator declares the old disk lost. The cluster admits the new one, with a *floor*: a
 //!    slot from which the lost disk's votes cannot matter (`replacement.rs`).
 //!
-//! A disk that is damaged, and still has its record, is replaced without the operator (`repair.rs`).
+//! A disk that is damaged, and still has its record, is replaced without the operator
+//! (`repair.rs`).
 //!
 //! A copy of a disk has the same disk ID as the original. So each start also gets a random number,
 //! a *run*, and peers refuse a disk that lacks the last run they saw (`runs.rs`). If a whole cluster
@@ -144,8 +145,8 @@ pub struct Record {
     pub runs: Runs,
     /// What the node knows of the disk of each peer.
     pub pins: BTreeMap<Id, Pin>,
-    /// Whether the log registers this disk, in a cluster that repairs damaged ones. Earlier releases
-    /// refuse the field, so it is saved only if it is set.
+    /// Whether the log registers this disk, in a cluster that repairs damaged ones. Earlier
+    /// releases refuse the field, so it is saved only if it is set.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_repairable: bool,
 }

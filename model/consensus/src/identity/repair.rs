@@ -4,15 +4,15 @@
 //!    file. Its handshakes name its disk, its runs, and the ID that it has drawn for a *successor*.
 //! 2. A peer that dials the node's address takes one step of `replacement.rs` for each such answer:
 //!    it demotes the node, and once that is complete it registers the successor.
-//! 3. The node learns of that registration, sets its files aside, and creates the successor, which is
-//!    admitted like any replacement. The leader promotes it when it has caught up.
+//! 3. The node learns of that registration, sets its files aside, and creates the successor, which
+//!    is admitted like any replacement. The leader promotes it when it has caught up.
 //!
 //! Each step is a conditional entry of the log, so it needs a quorum without the damaged node. If
 //! most nodes call themselves damaged, nothing changes. A node whose alarm was false can start from
 //! its files again until the successor is registered.
 //!
-//! The successor's ID lasts as long as the process that drew it, so no ID is created twice. The next
-//! process asks with another one.
+//! The successor's ID lasts as long as the process that drew it, so no ID is created twice. The
+//! next process asks with another one.
 
 use super::replacement::replace_in_log;
 use super::{Contact, Fence, Greeting, Holder, Identity, Known, Origin, Record, Runs, Step, StoreNumber, View};
@@ -148,7 +148,8 @@ fn returning(settings: &Settings) -> Vec<Id> {
     waiting.map(|(node, _)| *node).collect()
 }
 
-/// Whether a cluster with these settings repairs its nodes. One that is being repaired still counts.
+/// Whether a cluster with these settings repairs its nodes. One that is being repaired still
+/// counts.
 pub(super) fn allows_repair(settings: &Settings) -> bool {
     settings.level >= REPAIR_LEVEL && settings.latest().voters().count() + returning(settings).len() >= VOTERS_MIN
 }

@@ -148,7 +148,8 @@ impl Disk<Mvcc> for Files {
     }
 
     fn commit(&mut self, value: &Stored, _: SpaceClass, sectors: usize) -> Result<(), Fault> {
-        // A journal may begin at any sector. From the last one, it wraps around even in a short run.
+        // A journal may begin at any sector. From the last one, it wraps around even in a short
+        // run.
         let start = Start { sector: sectors - 1, ..Start::after(self.start().base + 1, sectors) };
         self.has_power().map(|()| self.database = (Some(value.clone()), start))
     }

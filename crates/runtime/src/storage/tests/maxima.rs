@@ -1,5 +1,5 @@
-//! Whatever commits also opens: seeded runs on real LMDB, with each field at its documented maximum,
-//! bulk loads, deletes and compactions. `STORAGE_SEEDS` says how many seeds run.
+//! Whatever commits also opens: seeded runs on real LMDB, with each field at its documented
+//! maximum, bulk loads, deletes and compactions. `STORAGE_SEEDS` says how many seeds run.
 
 use super::mvcc::entry;
 use super::record_sizes::{length, settings};

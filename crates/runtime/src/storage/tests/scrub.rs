@@ -1,5 +1,5 @@
-//! The scrub finds what a restart would find, and nothing else. Damage that a commit meets is called
-//! damage.
+//! The scrub finds what a restart would find, and nothing else. Damage that a commit meets is
+//! called damage.
 
 #![allow(clippy::disallowed_types, reason = "files are damaged here")]
 
@@ -28,7 +28,8 @@ fn open(path: &Path) -> Result<DiskStore<Mvcc>, OpenError> {
     store.load().map(|_| store)
 }
 
-/// Writes `keys` keys to LMDB, some of them on overflow pages and with rests, and a vote to the journal.
+/// Writes `keys` keys to LMDB, some of them on overflow pages and with rests, and a vote to the
+/// journal.
 fn write(store: &mut DiskStore<Mvcc>, value: &mut Durable<Mvcc>, keys: u8) -> Result<(), CommitError> {
     for key in 0..keys {
         value.snapshot.machine.apply(&put(&[key], &vec![1; [300, 700, 900, 4200][usize::from(key) % 4]]));

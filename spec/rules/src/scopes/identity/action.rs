@@ -73,8 +73,8 @@ pub enum Action {
     Remove(usize, Vec<usize>),
     /// The group raises the feature level from 1 or above to the next.
     RaiseAgain(Vec<usize>),
-    /// The process crashes if it runs. The next one calls its store damaged, and asks for a repair or
-    /// ends. The disk stays as it is.
+    /// The process crashes if it runs. The next one calls its store damaged, and asks for a repair
+    /// or ends. The disk stays as it is.
     Damage(usize),
 }
 

@@ -1,5 +1,5 @@
-//! A host calls its disk damaged, and its peers repair it: the part of the runtime, and the property
-//! `repair-is-allowed`.
+//! A host calls its disk damaged, and its peers repair it: the part of the runtime, and the
+//! property `repair-is-allowed`.
 //!
 //! Every alarm may be false: the disk stays as it is, and a restart runs on it again.
 
@@ -46,7 +46,8 @@ impl World {
         self.hosts[host].process = Some(Process { state, identity, calling, barriers, repairs });
     }
 
-    /// Whether the store of `host` has asked for a repair, and the log has registered another since.
+    /// Whether the store of `host` has asked for a repair, and the log has registered another
+    /// since.
     pub(super) fn is_repaired(&self, host: usize) -> bool {
         let (site, store) = (self.site(host), self.past(host).store);
         let registered = site.settings.as_ref().and_then(|settings| registered_store(settings, self.node(host)));
