@@ -173,6 +173,9 @@ fn scopes_of(judged_in: &str) -> BTreeSet<String> {
         "scopes with stores for a new cluster" => those(&|scope| scope.bounds().contains("a new store at")),
         "scopes of identity" => set(paxos_rules::scopes::identity::scopes().iter().map(|scope| scope.name)),
         "scopes of replacement" => set(paxos_rules::scopes::identity::replacement::scopes().iter().map(|it| it.name)),
+        "scopes of storage" => {
+            set(scope_names().into_iter().filter(|name| name.starts_with("storage-") && name != "storage-cases"))
+        }
         "scopes of level 2" => set(paxos_rules::scopes::level_2::scopes().iter().map(|scope| scope.name)),
         "scopes with a script" => with_store(those(&|scope| !scope.prefix.is_empty()), &|_| true),
         "scopes whose bounds say so" => those(&|scope| scope.bounds().contains("progress checked")),
