@@ -129,7 +129,8 @@ fn members_are_listed_and_changed_and_agree_on_a_hash() {
         (call(0, "Maintenance/Status", message()).unwrap().number(4) == to).then_some(())
     });
 
-    let url = format!("http://{}", cluster.address());
+    // The cluster derives a port for clients, which on the same host may be that of a member.
+    let url = format!("http://{}", cluster.address().replace("127.0.0.1", "127.0.0.2"));
     let added = call(0, "Cluster/MemberAdd", message().with(1, &url).with_number(2, 1)).unwrap().at(2);
     assert_eq!((added.text(2), added.text(3), added.number(5), members().len()), (String::new(), url, 1, 4));
     let id = || message().with_number(1, added.number(1));
