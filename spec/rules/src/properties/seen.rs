@@ -65,5 +65,6 @@ pub enum Extent {
     /// - It does not test that the applied state can be split into snapshot items and restored.
     /// - It checks the byte counters of an outgoing snapshot transfer only in steps that start or
     ///   advance that transfer.
+    /// - It lets a node start with a snapshot of any slot, since storage takes its own.
     AtWhatChanges,
 }

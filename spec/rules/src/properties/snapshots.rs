@@ -40,7 +40,7 @@ pub fn broken<S: Judged>(
         return Some(why);
     }
     goes_back(seen, before, after)
-        .or_else(|| elsewhere(options, seen, before, after))
+        .or_else(|| elsewhere(options, seen, before, after, extent))
         .or_else(|| cut_elsewhere(options, seen, before, after))
         .or_else(|| gone_too_soon(seen, after))
         .or_else(|| given_up(options, seen, before, after))
@@ -94,7 +94,16 @@ pub fn not_the_common_one<S: Judged>(options: &Options, state: &State<S>) -> Opt
 /// at a later slot, because that node may use another interval, or may have sent its applied state
 /// to a node that joins. A snapshot that is still arriving must cover more slots than the replica
 /// has decided.
-fn elsewhere<S: Judged>(options: &Options, seen: &Seen<'_, S>, before: &State<S>, state: &State<S>) -> Option<String> {
+///
+/// A deployed node starts with the snapshot that its storage has chosen, which may be of any slot.
+/// It keeps that one until it reaches the next multiple.
+fn elsewhere<S: Judged>(
+    options: &Options,
+    seen: &Seen<'_, S>,
+    before: &State<S>,
+    state: &State<S>,
+    extent: Extent,
+) -> Option<String> {
     let decided = state.durable.decided;
     let has = state.durable.snapshot.applied;
     if state.durable.arriving.is_none() && state.source.is_some() {
@@ -113,7 +122,9 @@ fn elsewhere<S: Judged>(options: &Options, seen: &Seen<'_, S>, before: &State<S>
     };
     let is_sent = matches!(seen.delivered(), Some((_, Message::Part { slot, .. })) if *slot == has);
     let may_be_later = due(options, state).is_none_or(|slot| has > slot) && (is_sent || had == has);
-    if may_be_later { None } else { not_the_common_one(options, state) }
+    let reaches_none = seen.is_restart() || due(options, before) == due(options, state);
+    let is_of_storage = extent != Extent::Everywhere && had == has && reaches_none;
+    if may_be_later || is_of_storage { None } else { not_the_common_one(options, state) }
 }
 
 /// Checks that a replica truncates neither too much nor too little of its log when it takes a
