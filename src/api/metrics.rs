@@ -87,7 +87,8 @@ pub const METRICS: &[Metric] = &[
         "paxos_store_full",
         Kind::Gauge,
         "node",
-        "1 if there is no space for values: `store_max_mib` is nine tenths used, or the file system is full",
+        "1 if there is no space for values: `store_max_mib` is nine tenths used, or the file system is full. Old \
+         revisions and the log don't count",
     ),
     metric("paxos_store_bytes", Kind::Gauge, "node", "bytes that the data directory takes on the disk"),
     metric("paxos_store_damaged", Kind::Gauge, "node", "1 if the last scrub has found damage in the data directory"),

@@ -147,6 +147,11 @@ impl Gate {
         let idempotency_key = key.map(|key| key.of_request(context, &request)).transpose()?;
         // Peers refuse a message with an invalid request.
         request.validate()?;
+        // The state machine would refuse, too. But a session would keep that answer for good.
+        if self.node.vitals().awaits_restore() {
+            let state = Box::pin(self.node.confirmed_state(context.deadline, Consistency::Linearizable)).await?;
+            state.machine.check_restored_for(&request)?;
+        }
         let attempt = if context.session.is_some() { rand::random::<u64>().max(1) } else { 0 };
         let command = Command::from(Call { caller: context.caller.for_store(), attempt, idempotency_key, request });
         let mut reply = self.node.apply(context, command.clone()).await?;

@@ -48,7 +48,9 @@ pub(crate) use admin::{Changed, ClusterSettings, How, ListedMember, NewMember, S
 pub use admin::{first_token, join_command};
 pub use assembly::Service;
 pub use backup::format as backup_format;
-pub(crate) use backup::{BackupFormat, Restored, required_to_restore};
+#[doc(hidden)]
+pub use backup::of_directory as backup_of_directory;
+pub(crate) use backup::{BackupFormat, BackupSource, Restored, required_to_restore};
 pub(crate) use monitor::NodeStatus;
 pub use monitor::{checked_build, diagnosis};
 pub use node::About;

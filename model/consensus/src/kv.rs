@@ -318,6 +318,13 @@ impl StateMachine for Kv {
         }
     }
 
+    fn adds_data(command: &Command) -> bool {
+        match command {
+            Command::Write { puts, .. } => puts.iter().any(|put| !put.val.is_empty()),
+            Command::Collect { .. } | Command::RaiseFloor { .. } => false,
+        }
+    }
+
     fn query(&self, query: &Query) -> Answer {
         match query {
             Query::Get(key) => Answer::Entry(self.get(key)),

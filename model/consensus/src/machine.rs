@@ -62,6 +62,12 @@ pub trait StateMachine: Clone + Debug + Default + Eq + Hash + Send + Sync + 'sta
     /// The approximate size of an item and its key in a message, in bytes.
     fn item_size(place: &Self::Place, item: &Self::Item) -> usize;
 
+    /// Whether `command` may make the state larger. A leader proposes such a command only while a
+    /// quorum has space for it.
+    fn adds_data(_command: &Self::Command) -> bool {
+        false
+    }
+
     /// The highest [feature level](crate::replica::settings) that replicas of this machine support.
     fn highest_level() -> u32 {
         crate::replica::settings::LEVEL

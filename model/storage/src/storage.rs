@@ -146,6 +146,12 @@ impl<S: StateMachine> Storage<S> {
         self.early.offered = Some(Box::new(applied));
     }
 
+    /// Whether another commit of the last value would free space that is needed now.
+    pub fn may_free(&self, disk: &dyn Disk<S>) -> bool {
+        let has_decided_entries = self.committed.as_ref().is_some_and(|stored| stored.first() < stored.decided);
+        self.compaction.is_some() && has_decided_entries && disk.space(self.held()) == Space::NearlyFull
+    }
+
     /// The number of records that the database lacks, and the bytes that they take.
     pub fn held(&self) -> (u64, usize) {
         self.journal.held()

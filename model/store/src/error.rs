@@ -74,6 +74,8 @@ pub enum Error {
     WriteInRead,
     /// The user with this name would take this lease from the user who was granted it.
     LeaseOfAnotherUser(Arc<str>, LeaseId),
+    /// A restore or an import has begun, and has not ended.
+    RestoreUnfinished,
 }
 
 impl fmt::Display for Error {
@@ -124,6 +126,10 @@ impl fmt::Display for Error {
                  certificates (`tls.client_ca`). `kv user remove-all` lets everybody do everything again",
             ),
             Error::InvalidBackup => f.write_str("the backup has an entry that no store can have"),
+            Error::RestoreUnfinished => f.write_str(
+                "a restore or an import is unfinished, so the cluster has only a part of its data, and serves no \
+                 client. Unless it still runs, go on with `kv restore --resume FILE` or `kv import --resume`",
+            ),
             Error::WriteInRead => f.write_str("a transaction that may write must go through the log"),
             Error::LeaseOfAnotherUser(name, id) => write!(
                 f,

@@ -123,6 +123,10 @@ impl Mvcc {
         let mut keys = 0;
         for Expiry { lease, serial } in expiries {
             if keys < KEYS_MAX && self.lease(*lease).is_some_and(|present| present.serial == *serial) {
+                if self.check_restored().is_err() {
+                    self.renew(*lease);
+                    continue;
+                }
                 keys += self.keyspace.leased(*lease).len();
                 let _ = self.revoke(*lease);
             }

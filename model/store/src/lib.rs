@@ -80,12 +80,13 @@ use std::sync::Arc;
 
 /// The feature level from which the store has revisions.
 pub const LEVEL: u32 = 2;
-/// The highest feature level. With it, leases have owners, and nodes exchange the ages of leases.
+/// The highest feature level. With it, leases have owners, nodes exchange the ages of leases, and
+/// an unfinished restore serves no client.
 #[doc(hidden)]
 pub const NEWEST_LEVEL: u32 = 3;
 /// [`StateMachine::draft`]. Raise it with each change of what [`NEWEST_LEVEL`] means or stores.
 #[doc(hidden)]
-pub const DRAFT: u32 = 2;
+pub const DRAFT: u32 = 3;
 /// This crate's share of `paxos_model::OVERFLOW_CHECKS`.
 #[doc(hidden)]
 pub const OVERFLOW_CHECKS: Option<bool> = compiler_flags::overflow_checks!();
@@ -261,6 +262,7 @@ impl Mvcc {
     pub fn read(&self, caller: &Caller, read: &Read) -> Returned {
         let required = if self.users.are_enforced() { read.required() } else { Vec::new() };
         let allowed = self.check_level().and_then(|()| self.authorize_all(caller, &required));
+        let allowed = allowed.and_then(|()| self.check_restored());
         self.returned(allowed.and_then(|()| read.validate()).and_then(|()| match read {
             Read::Get(key) => Ok(Response::Record(self.get(key))),
             Read::Range(range) => Draft::to_read(self).range(range).map(Response::Range),
@@ -277,6 +279,7 @@ impl Mvcc {
         let Call { caller, attempt, idempotency_key, request } = call;
         let required = if self.users.are_enforced() || *attempt != 0 { request.required() } else { Vec::new() };
         let allowed = self.check_level().and_then(|()| self.authorize_all(caller, &required));
+        let allowed = allowed.and_then(|()| self.check_restored_for(request));
         let earlier = allowed.and_then(|()| request.validate()).and_then(|()| match idempotency_key {
             Some(key) => self.recall(caller, key, request),
             None => Ok(None),
@@ -419,6 +422,13 @@ impl StateMachine for Mvcc {
         }
     }
 
+    fn adds_data(command: &Command) -> bool {
+        match command {
+            Command::Call(call) => call.request.adds_data(),
+            _ => command.released().is_some_and(|command| Kv::adds_data(&command)),
+        }
+    }
+
     fn query(&self, query: &Query) -> Answer {
         match (query, self.released().zip(query.released())) {
             (Query::Read(read), _) => Answer::Returned(Arc::new(self.read(&read.0, &read.1))),
@@ -474,8 +484,9 @@ impl StateMachine for Mvcc {
             self.keyspace.base.remove("");
             self.head.level = LEVEL;
         }
-        if level >= NEWEST_LEVEL {
-            self.head.level = NEWEST_LEVEL;
+        if level >= NEWEST_LEVEL && self.head.level < NEWEST_LEVEL {
+            // Level 2 has served clients during a restore, so the cluster may be in use since.
+            (self.head.level, self.head.is_restoring) = (NEWEST_LEVEL, false);
         }
     }
 

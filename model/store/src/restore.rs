@@ -3,17 +3,22 @@
 //! Clients of the old cluster may have seen revisions that the backup lacks. So a restore first
 //! raises the revision beyond them, and compacts up to there: a watcher is told that it has missed
 //! events, and a fencing token never goes back.
+//!
+//! From feature level 3 on, the store serves no client between the first part and the last. Nobody
+//! can renew a lease then, so none ends, and all begin their TTLs with the last part.
 
 use super::draft::{deletion, written};
 use super::error::Error;
 use super::limits::{JUMP_MAX, LEASE_BATCH_MAX, LEASES_MAX, RESTORE_BATCH_MAX, TTL_MAX, USERS_MAX};
 use super::permission::{Permission, Required};
 use super::record::{KeyRange, LeaseId, Record, Revision};
-use super::request::Response;
+use super::request::{Request, Response};
 use super::txn::check_key;
 use super::users::Account;
-use super::{Bytes, Mvcc};
+use super::{Bytes, Mvcc, NEWEST_LEVEL};
 use paxos_consensus::kv::{Entry, VERSION_MAX};
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::executor::Executor;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -134,10 +139,34 @@ impl Mvcc {
         }
     }
 
+    /// Turns `recovered`, the result of `Replica::recover`, into the first state of a cluster with
+    /// its own ID and revisions. See `Settings::begin_again` for the members that are `added`.
+    #[doc(hidden)]
+    pub fn begin_again(recovered: &mut Durable<Mvcc>, cluster_id: u64, added: &[[Arc<str>; 2]], clock: i64) {
+        let Executor { settings, machine, .. } = &mut recovered.snapshot;
+        settings.iter_mut().for_each(|settings| Arc::make_mut(settings).begin_again(cluster_id, added));
+        machine.leave_revisions_behind(machine.revision(), clock);
+    }
+
     /// Whether a restore has begun in this store while it had no keys, and has not ended.
     #[doc(hidden)]
     pub fn is_restoring(&self) -> bool {
         self.head.is_restoring
+    }
+
+    /// Fails while the store has only a part of a backup, which no client must take for its data.
+    #[doc(hidden)]
+    pub fn check_restored(&self) -> Result<(), Error> {
+        if self.head.is_restoring && self.head.level >= NEWEST_LEVEL { Err(Error::RestoreUnfinished) } else { Ok(()) }
+    }
+
+    /// The same, unless `request` is one that a restore needs.
+    #[doc(hidden)]
+    pub fn check_restored_for(&self, request: &Request) -> Result<(), Error> {
+        match request {
+            Request::Restore(_) | Request::Users { .. } | Request::SetHistory(_) => Ok(()),
+            _ => self.check_restored(),
+        }
     }
 
     pub(super) fn restore(&mut self, part: &Restore) -> Result<Response, Error> {
@@ -164,6 +193,9 @@ impl Mvcc {
             Restore::Users { accounts, enforced, secret } => {
                 if !accounts.is_empty() {
                     self.set_users(self.users.with(|users| users.restore(accounts, *enforced, secret))?);
+                }
+                if self.check_restored().is_err() {
+                    Vec::from_iter(self.leases.keys().copied()).into_iter().for_each(|id| _ = self.renew(id));
                 }
                 self.head.is_restoring = false;
             }

@@ -64,6 +64,7 @@ impl Mvcc {
         if cursor.next < self.compacted() {
             return Err(Error::Compacted(self.compacted()));
         }
+        self.check_restored()?;
         let (mut events, mut bytes, mut last) = (Vec::new(), 0, None);
         let mut next = cursor.next.max(self.revision() + 1);
         for (position, version) in self.keyspace.history.range(Position::first_of(cursor.next)..) {

@@ -93,6 +93,11 @@ pub(crate) fn meaning(name: &str) -> Option<&'static str> {
         "identity-as-specified" => "Each rule of founding, admission and fencing decides as its listed cases say.",
         "repair-is-allowed" => "A damaged store is replaced only after its demotion, and only one at a time.",
         "commit-survives" => "A restart gives the last commit or the one in flight, unless a needed sector is damaged.",
+        "delete-is-answered" => {
+            "Whichever disks are full, local reads go on, and a delete is answered once faults end."
+        }
+        "revisions-rise" => "After a lost majority, no revision and no fencing token is given out again.",
+        "old-cluster-ends" => "An old node that meets its cluster's successor is fenced, and a drill fences nobody.",
         "storage-as-specified" => "In each listed case, storage takes exactly the actions that the case describes.",
         "settings-as-specified" => "Changes of members and settings do what a simple reference model does.",
         "roles-as-specified" => "In each phase of a change of members, a node acts as its role allows.",

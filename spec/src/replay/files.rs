@@ -6,8 +6,9 @@ use super::machine::Traced;
 use paxos_model::mvcc::Mvcc;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::durable::Durable;
+use paxos_model::replica::room::Allowance;
 use paxos_model::trace::file::FileName;
-use paxos_model::trace::line::{At, Begin, Digest, FORMAT, Line, Taken, format_of};
+use paxos_model::trace::line::{At, Begin, Digest, FORMAT, Line, StepLine, Taken, format_of};
 use rustc_hash::FxHashSet;
 use serde::Deserialize;
 use stateright::actor::Id;
@@ -120,6 +121,13 @@ impl Lines {
         }
         let line = serde_json::from_slice(&self.text);
         line.map(Some).map_err(|error| format!("{}: no line of a trace: {error}", self.place()))
+    }
+
+    /// What the step in the line that was read last was allowed.
+    pub(super) fn allowance(&self) -> Allowance {
+        #[derive(serde::Deserialize)]
+        struct Ignored {}
+        serde_json::from_slice::<StepLine<Ignored>>(&self.text).map(|line| line.step.allowance).unwrap_or_default()
     }
 }
 

@@ -291,7 +291,9 @@ impl<M: Traced> Play<M> {
         let place = player.place.clone();
         let (began, bytes) = (player.began(), player.bytes());
         let follows = !std::mem::take(&mut player.has_gap);
+        let allowance = player.allowance;
         let life = player.life()?;
+        life.replica.allow(allowance);
         self.steps += 1;
         let stored = life.saved.clone();
         let restarts = taken.input == Input::Start;

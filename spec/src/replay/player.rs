@@ -4,6 +4,8 @@ use super::files::{Lines, Part};
 use super::life::Life;
 use super::machine::Traced;
 use super::timeline::Absence;
+use paxos_model::replica::room::Allowance;
+use paxos_model::trace::Input;
 use paxos_model::trace::line::Line;
 use stateright::actor::Id;
 use std::collections::VecDeque;
@@ -15,6 +17,8 @@ pub(super) struct Player<M: Traced> {
     lines: Option<Lines>,
     /// The next line; `None` at the end.
     pub(super) next: Option<Line<M>>,
+    /// What that line's step was allowed.
+    pub(super) allowance: Allowance,
     pub(super) life: Option<Life<M>>,
     /// Whether the present file continues where the one before ends.
     pub(super) follows: bool,
@@ -33,6 +37,7 @@ impl<M: Traced> Player<M> {
             parts: parts.into(),
             lines: None,
             next: None,
+            allowance: Allowance::default(),
             life: None,
             follows: false,
             has_gap: false,
@@ -48,6 +53,8 @@ impl<M: Traced> Player<M> {
             if let Some(lines) = &mut self.lines {
                 if let Some(line) = lines.next()? {
                     self.place = lines.place();
+                    let is_timer = matches!(&line, Line::Step(taken) if matches!(taken.input, Input::Timeout(_)));
+                    self.allowance = if is_timer { lines.allowance() } else { Allowance::default() };
                     self.next = Some(line);
                     return Ok(());
                 }

@@ -103,7 +103,7 @@ pub(crate) const GUARANTEES: &[Guarantee] = &[
         topic: "progress",
         sentence: "Once faults end, a leader emerges and answers every request.",
         property: "progress",
-        supporting: &["timers-set", "timers-as-long"],
+        supporting: &["timers-set", "timers-as-long", "delete-is-answered"],
     },
     Guarantee {
         topic: "snapshots",
@@ -155,7 +155,7 @@ pub(crate) const GUARANTEES: &[Guarantee] = &[
         topic: "recovery",
         sentence: "A cluster that is rebuilt from one node has that node's state.",
         property: "recovery",
-        supporting: &[],
+        supporting: &["revisions-rise", "old-cluster-ends"],
     },
     Guarantee {
         topic: "state machine",

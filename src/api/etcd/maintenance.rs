@@ -93,7 +93,7 @@ pub(super) async fn snapshot(call: &Call, inbox: &mut Inbox, outbox: &Outbox) ->
     // The size is not known ahead. Clients that look at this number stop at 0.
     let send =
         |blob: &[u8], remaining_bytes| outbox.send(SnapshotResponse { remaining_bytes, blob: blob.to_vec().into() });
-    for part in call.service().backups.backup(&call.context(), BackupFormat::Whole).await? {
+    for part in call.service().backups.backup(&call.context(), BackupFormat::Whole, Default::default()).await? {
         let part = part?;
         length += part.len();
         sum.update(&part);

@@ -4,10 +4,11 @@ use super::errors::{ErrorCode, HttpError, StoreCode};
 use super::request::HttpRequest;
 use super::response::{self, Handled, entry_of, json_of};
 use crate::service::backup_format::format2::{Key, Lease, User};
-use crate::service::{BackupFormat, Error, Rejection, Restored, Service};
+use crate::service::{BackupFormat, BackupSource, Error, Rejection, Restored, Service};
 use futures_util::stream;
 use paxos_model::kv::Entry;
 use paxos_model::mvcc::{Record, Revision};
+use paxos_runtime::node::Consistency;
 use paxos_runtime::util::strict_json::Object;
 use serde::Deserialize;
 use serde_json::json;
@@ -54,14 +55,16 @@ struct RestoredEntry {
 
 /// `GET /backup`: streams the whole store as it is at one moment.
 pub(super) async fn backup(service: &Service, request: &HttpRequest, _: &str) -> Handled {
-    request.allow_parameters(&["format"])?;
+    request.allow_parameters(&["format", "consistency", "unfinished"])?;
     let bad = |message| HttpError::new(ErrorCode::BadParameter, message);
     let format = match request.number("format")? {
         None | Some(1) => BackupFormat::Keys,
         Some(2) => BackupFormat::Whole,
         Some(other) => return Err(bad(format!("format is {other}, and must be 1 or 2"))),
     };
-    let backup = service.backups.backup(&request.context(), format).await.map_err(|error| match error {
+    let is_local = request.consistency()? == Consistency::Local;
+    let source = BackupSource { is_local, may_be_unfinished: request.flag("unfinished")? };
+    let backup = service.backups.backup(&request.context(), format, source).await.map_err(|error| match error {
         Error::Rejected(Rejection::InvalidArgument, why) => {
             bad(format!("a backup of format 1 cannot hold this store, since {why}: ask for /backup?format=2"))
         }

@@ -106,12 +106,15 @@ fn status_body(status: NodeStatus) -> Value {
         "removed": removed,
         "fenced": fenced.as_deref(),
         "full": replica.full,
+        "restoring": revisions.is_some_and(|revisions| revisions.is_restoring),
+        "takes_certificates": status.takes_certificates,
         "sizes": {
             "log_slots": replica.log_slots,
             "sessions": replica.sessions,
             "tombstones": replica.tombstones,
             "requests": replica.requests,
             "store_bytes": store_bytes,
+            "store_limit_bytes": status.store_limit_bytes,
         },
     });
     if let Some(vitals) = status.vitals {

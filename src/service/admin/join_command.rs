@@ -59,6 +59,17 @@ pub fn is_loopback(address: &str) -> bool {
     is_one(address) || split(address).is_some_and(|(host, _)| is_one(host))
 }
 
+/// The address for clients of a node with the address `rpc`: its port is as far from the other one
+/// as in the two addresses of the `example`.
+#[doc(hidden)]
+pub fn usual_http(rpc: &str, example: Option<[&str; 2]>) -> String {
+    let port_of = |address: &str| split(address).map(|(_, port)| i32::from(port));
+    let distance = example.and_then(|[rpc, http]| Some(port_of(http)? - port_of(rpc)?)).unwrap_or(0);
+    let (host, port) = split(rpc).unwrap_or((rpc, 0));
+    let usual = u16::try_from(i32::from(port) + distance).ok().filter(|usual| ![0, port].contains(usual));
+    format!("{host}:{}", usual.unwrap_or(4000))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -4,7 +4,7 @@
 //! it is always safe to repeat a request, at any node.
 
 use super::cluster::Cluster;
-use super::join_command::{is_loopback, join_command, word};
+use super::join_command::{is_loopback, join_command, usual_http, word};
 use crate::service::auth::Audited;
 use crate::service::level::require_settings;
 use crate::service::node::of_replica;
@@ -178,9 +178,9 @@ impl Cluster {
     /// Adds a node, unless there is one at its addresses.
     pub(crate) async fn add_member(&self, context: &Context<'_>, new: NewMember, how: How) -> Result<Changed, Error> {
         self.gate.authorize(context, &Required::Admin, Consistency::Linearizable).await?;
-        let port = port_of("rpc", &new.rpc)?;
+        port_of("rpc", &new.rpc)?;
         let is_told = new.http.is_some();
-        let http = new.http.unwrap_or_else(|| self.usual_http(&new.rpc, port));
+        let http = new.http.unwrap_or_else(|| self.usual_http(&new.rpc));
         port_of("http", &http)?;
         if http == new.rpc {
             return Err(Error::invalid("http: clients need another address than the other nodes"));
@@ -199,14 +199,9 @@ impl Cluster {
     /// Derives the default client address of a node from its peer address `rpc`, whose port is
     /// `port`. The client port is `port` plus the difference between this node's own client and
     /// peer ports, or 4000 if that gives no usable port.
-    fn usual_http(&self, rpc: &str, port: u16) -> String {
+    fn usual_http(&self, rpc: &str) -> String {
         let own = self.node.members.all().remove(&self.node.about.node);
-        let port_of = |address: &str| split(address).map(|(_, port)| port);
-        let ports = own.and_then(|own| Some((port_of(&own.rpc)?, port_of(&own.store)?)));
-        let distance = ports.map_or(0, |(rpc, http)| i32::from(http) - i32::from(rpc));
-        let usual = u16::try_from(i32::from(port) + distance).ok().filter(|usual| ![0, port].contains(usual));
-        let host = split(rpc).map_or(rpc, |(host, _)| host);
-        format!("{host}:{}", usual.unwrap_or(4000))
+        usual_http(rpc, own.as_ref().map(|own| [&*own.rpc, &*own.store]))
     }
 
     /// Makes a member a learner, or a voter once it has caught up.

@@ -6,11 +6,16 @@ use crate::service::level::{Gate, fits_format_1, require_revisions_in};
 use crate::service::node::Node;
 use crate::service::request::{Context, Error, Unavailable};
 use crate::service::store::{HISTORY_MIB, Store};
+use paxos_model::identity::History;
 use paxos_model::mvcc::{self, KeyRange, Mvcc, Required};
+use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::executor::Executor;
+use paxos_model::replica::{Options, Replica};
 use paxos_runtime::node::{Consistency, cluster_settings};
+use paxos_runtime::storage::disk::peek_of;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
+use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::spawn_blocking;
@@ -28,6 +33,15 @@ pub(crate) enum BackupFormat {
     Keys,
     /// Format 2: also revisions, leases, settings and users.
     Whole,
+}
+
+/// Which state a backup may be taken from, if not from a whole and current one.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct BackupSource {
+    /// What this node has applied, without asking a quorum.
+    pub(crate) is_local: bool,
+    /// Also the part that an unfinished restore has written.
+    pub(crate) may_be_unfinished: bool,
 }
 
 /// The parts of a backup file that are still to be read.
@@ -70,23 +84,35 @@ impl Backups {
         Backups { node, auth, gate, audit, store, permits: Arc::new(Semaphore::new(BACKUPS_MAX)) }
     }
 
-    /// A backup with every write that was decided before the call. The deadline applies only to
-    /// this call; the caller may take any time to read the backup.
+    /// A backup with every write that was decided before the call, unless its `source` is local.
+    /// The deadline applies only to this call; the caller may take any time to read the backup.
     ///
     /// If format 1 cannot hold a key, that is an invalid argument.
-    pub(crate) async fn backup(&self, context: &Context<'_>, format: BackupFormat) -> Result<Backup, Error> {
+    pub(crate) async fn backup(
+        &self,
+        context: &Context<'_>,
+        format: BackupFormat,
+        source: BackupSource,
+    ) -> Result<Backup, Error> {
         let required = Required::Read(KeyRange::all());
-        self.gate.authorize(context, &required, Consistency::Linearizable).await?;
+        let consistency = if source.is_local { Consistency::Local } else { Consistency::Linearizable };
+        self.gate.authorize(context, &required, consistency).await?;
         let busy =
             |_| Unavailable::Busy.because(format!("{BACKUPS_MAX} backups are being read, as many as there may be"));
         let permit = self.permits.clone().try_acquire_owned().map_err(busy)?;
-        let state = self.auth.authorized_state(context, &required, Consistency::Linearizable).await?;
+        // Even a local barrier needs a quorum after a start.
+        let slot = if source.is_local { 0 } else { self.node.barrier(context.deadline, consistency).await? };
+        let state = self.node.applied_state(context.deadline, slot).await?;
+        self.auth.authorize_against(context, &required, &state.machine.permissions())?;
+        if !source.may_be_unfinished {
+            state.machine.check_restored()?;
+        }
         let (cluster, caller, stop) =
             (self.node.about.cluster.clone(), context.caller.for_store(), self.node.stop.clone());
         let slot = state.applied;
         // Before its first byte, format 1 looks at every key, and format 2 at every lease.
         let begun = spawn_blocking(move || {
-            Ok(Backup { parts: parts(format, &cluster, &state, &caller)?, stop, _permit: permit })
+            Ok(Backup { parts: parts(format, &cluster, &state, Some(&caller))?, stop, _permit: permit })
         });
         match timeout_at(context.deadline, begun).await {
             Ok(Ok(backup)) => {
@@ -99,7 +125,27 @@ impl Backups {
     }
 }
 
-fn parts(format: BackupFormat, cluster: &str, state: &Executor<Mvcc>, caller: &mvcc::Caller) -> Result<Parts, Error> {
+/// A backup of the data directory `data`, in the newest format that its store has. Also returns the
+/// number of entries in it that the node has voted for, and does not know to be decided.
+#[doc(hidden)]
+pub fn of_directory(data: &Path) -> Result<(Parts, usize), String> {
+    let (identity, stored) = peek_of::<Mvcc>(data).map_err(|error| error.to_string())?;
+    let stored = stored.filter(|stored| History::of_stored(stored) != History::Blank);
+    let stored = stored.ok_or_else(|| format!("{} has no data", data.display()))?;
+    let (votes, replica) = (stored.accepted.len(), Replica::new(Configuration::of_voters(0), Options::default()));
+    let state = replica.with_votes((identity.node as usize).into(), stored);
+    state.machine.check_restored().map_err(|error| error.to_string())?;
+    let format = if fits_format_1(&state.machine) { BackupFormat::Keys } else { BackupFormat::Whole };
+    Ok((parts(format, &identity.cluster, &state, None).map_err(|error| error.to_string())?, votes))
+}
+
+/// Without a `caller`, the backup is for somebody who can read the node's files.
+fn parts(
+    format: BackupFormat,
+    cluster: &str,
+    state: &Executor<Mvcc>,
+    caller: Option<&mvcc::Caller>,
+) -> Result<Parts, Error> {
     let store = state.machine.clone();
     match format {
         BackupFormat::Keys => {

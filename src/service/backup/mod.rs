@@ -4,5 +4,6 @@ mod backups;
 pub mod format;
 mod restore;
 
-pub(crate) use backups::{BackupFormat, Backups};
+pub use backups::of_directory;
+pub(crate) use backups::{BackupFormat, BackupSource, Backups};
 pub(crate) use restore::{Restored, required_to_restore};

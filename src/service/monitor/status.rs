@@ -11,7 +11,7 @@ use crate::service::store::Store;
 use crate::service::watch::Watches;
 use futures_util::future::OptionFuture;
 use metrics_exporter_prometheus::PrometheusHandle;
-use paxos_model::mvcc::{Required, Revision};
+use paxos_model::mvcc::{self, Required, Revision};
 use paxos_model::replica::configuration::Configuration;
 use paxos_runtime::cluster::Member;
 use paxos_runtime::node::{Consistency, Status, gauges};
@@ -36,6 +36,8 @@ pub(crate) struct Revisions {
     pub(crate) present: Revision,
     /// The revisions below this one cannot be read; 0 if all can.
     pub(crate) compacted: Revision,
+    /// Whether a restore has begun, and has not ended.
+    pub(crate) is_restoring: bool,
     history_bytes: u64,
     leases: usize,
 }
@@ -59,6 +61,10 @@ pub(crate) struct NodeStatus {
     pub(crate) fenced: Option<Arc<str>>,
     /// The size of its data directory; `None` if the disk does not tell in time.
     pub(crate) store_bytes: Option<u64>,
+    /// `store_max_mib` in bytes, or less if the file system is smaller.
+    pub(crate) store_limit_bytes: u64,
+    /// Whether a client's certificate can stand for a user.
+    pub(crate) takes_certificates: bool,
     /// `None` if the store has no revisions, or if the node loop is late.
     pub(crate) revisions: Option<Revisions>,
     /// Whether the node loop has not published its state in time.
@@ -126,6 +132,9 @@ impl Monitor {
             )
         });
         let (kind, why) = match (confirmed, refused) {
+            (Ok(_), _) if self.node.vitals().awaits_restore() => {
+                (Unavailable::NotReady, mvcc::Error::RestoreUnfinished.to_string())
+            }
             (Ok(_), None) if self.store.has_learned_lease_ages(context.deadline).await => return Ok(()),
             (Ok(_), None) => (Unavailable::NotReady, "the node is asking its peers how old the leases are".into()),
             (Ok(_), Some(refused)) => (Unavailable::StoreRefused, refused),
@@ -168,6 +177,8 @@ impl Monitor {
                 removed: self.node.is_removed(),
                 fenced: self.node.fenced(),
                 store_bytes,
+                store_limit_bytes: self.node.vitals().space().0.limit,
+                takes_certificates: self.node.deployment.takes_certificates,
                 revisions,
                 is_loop_late,
             }
@@ -180,6 +191,7 @@ impl Monitor {
         Ok(state.as_ref().map(|state| &state.machine).map(|store| Revisions {
             present: store.revision(),
             compacted: store.compacted().max(0),
+            is_restoring: store.is_restoring(),
             history_bytes: store.history_bytes(),
             leases: store.leases().len(),
         }))

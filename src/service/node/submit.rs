@@ -34,7 +34,7 @@ fn remaining_ms(deadline: Instant) -> u32 {
 
 fn store_full() -> Error {
     Unavailable::StoreFull
-        .because("the store of this node has no space for values, only for deletes; the request was not carried out")
+        .because("this node, or a majority of the nodes, has no space for this value, only for deletes; the request was not carried out")
 }
 
 impl Node {

@@ -53,6 +53,7 @@ impl Store {
     /// Those of `ids` that the caller may renew.
     pub(crate) async fn renewable(&self, context: &Context<'_>, ids: &[LeaseId]) -> Result<Vec<LeaseId>, Error> {
         let state = self.node.confirmed_state(context.deadline, Consistency::Linearizable).await?;
+        state.machine.check_restored()?;
         Ok(state.machine.renewable(&context.caller.for_store(), ids))
     }
 

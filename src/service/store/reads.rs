@@ -68,6 +68,7 @@ impl Store {
         let (state, _permit) = self.state_to_scan(context, consistency).await?;
         let machine = &state.machine;
         self.auth.authorize_against(context, &required, &machine.permissions())?;
+        machine.check_restored()?;
         rest.key = rest.key.max(start.into());
         loop {
             let mut next = None;

@@ -245,8 +245,10 @@ fn a_small_store_on_disk_among_larger_ones_reads_on_at_its_very_end_and_catches_
 fn requests_that_bring_no_values_are_never_refused_for_want_of_room() {
     let store = GateStore::new(0);
     let node = Network::default().start(0, 1, quick(), store);
-    node.control.set_usage(Usage { used: 100, limit: 100 });
     node.put("k", "a");
+    node.control.set_usage(Usage { used: 100, limit: 100 });
+    node.put("k", "");
+    until("the store to be full", || is_full(&node).then_some(()));
     let act = paxos_model::replica::message::Act::OpenSession;
     let answer = node.answer(Request::Write { session: None, act }, 5000);
     assert!(matches!(answer, ClientAnswer::Outcome(Outcome::Done(_))), "{answer:?}");

@@ -1,23 +1,27 @@
 //! Frees what the store of feature level 2 keeps of the past.
 //!
 //! - The leader sweeps what is compacted, and forgets idempotency keys after the session timeout.
-//! - Any node whose store is nearly full compacts, since a delete alone frees no space. So does
-//!   one whose store is so small that the history would fill it before reaching its own limit.
+//! - Any node that is short of space compacts, since a delete alone frees none. So does one whose
+//!   store is so small that the history would fill it before reaching its own limit.
 
-use super::maintenance::{Limits, Samples, fill, submit};
+use super::maintenance::{Limits, Samples, submit};
 use crate::node::NodeHandle;
 use paxos_model::mvcc::{Maintenance, Mvcc};
 use paxos_model::replica::message::Act;
+use std::time::Duration;
 use tokio::time::{Instant, sleep};
+
+/// The time between two compactions while values wait for the space of the history.
+const SHORT_PAUSE: Duration = Duration::from_millis(200);
 
 /// Runs until the task is aborted.
 pub(super) async fn run(node: &NodeHandle<Mvcc>, limits: Limits, store_bytes_max: u64) {
     let mut serials = Samples::default();
     let mut earlier_revision = None;
-    let (mut has_swept, mut has_trimmed) = (false, false);
+    let mut has_swept = false;
     loop {
         if !has_swept {
-            sleep(Samples::pause(&limits)).await;
+            pause(node, Samples::pause(&limits)).await;
         }
         let is_after_sweep = std::mem::take(&mut has_swept);
         let Ok(state) = node.applied_states().next().await else { continue };
@@ -27,20 +31,18 @@ pub(super) async fn run(node: &NodeHandle<Mvcc>, limits: Limits, store_bytes_max
             let status = status.borrow();
             (status.role == "leader", status.full)
         };
+        let (usage, room) = node.vitals().space();
+        let is_tight = full || room.is_some_and(|room| room.is_tight);
         let forget = serials
             .timed_out(Instant::now(), store.last_serial(), &limits)
             .filter(|serial| leads && store.oldest_remembered().is_some_and(|oldest| oldest <= *serial));
         // Watchers that keep up have had a pause to read what is trimmed.
         let trim = if is_after_sweep { None } else { earlier_revision.replace(store.revision()) }.filter(|revision| {
-            store.history_bytes() > if full { 0 } else { store_bytes_max / 3 }
+            store.history_bytes() > if is_tight { 0 } else { store_bytes_max.min(usage.limit) / 3 }
                 && (*revision >= store.compacted() || store.needs_sweep())
         });
         let needs_sweep = store.needs_sweep();
         drop(state);
-        // Only a snapshot frees the disk. A leader that is full brings one about by itself.
-        if !needs_sweep && std::mem::take(&mut has_trimmed) && full && !leads {
-            has_trimmed = fill(node, limits.snapshot_every).await.is_none();
-        }
         if let Some(serial) = forget {
             maintain(node, Maintenance::Forget(serial)).await;
         }
@@ -48,9 +50,19 @@ pub(super) async fn run(node: &NodeHandle<Mvcc>, limits: Limits, store_bytes_max
             && maintain(node, Maintenance::Trim(revision)).await
         {
             tracing::info!(revision, "the store is nearly full: compacted the history");
-            has_trimmed = true;
         }
         has_swept = leads && needs_sweep && maintain(node, Maintenance::Sweep).await;
+    }
+}
+
+/// Waits for `time`, or less if values wait for space.
+async fn pause(node: &NodeHandle<Mvcc>, time: Duration) {
+    let end = Instant::now() + time;
+    while Instant::now() < end {
+        sleep(SHORT_PAUSE.min(time)).await;
+        if node.vitals().space().1.is_some_and(|room| room.is_tight && room.free > 0) {
+            return;
+        }
     }
 }
 

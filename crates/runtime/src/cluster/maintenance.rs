@@ -2,8 +2,8 @@
 //!
 //! - It ends client sessions that have been unused for longer than the session timeout.
 //! - It makes the cluster forget deleted keys, the lowest versions first, when there are too many.
-//! - If its store is nearly full, it proposes empty operations until the next snapshot is due,
-//!   since the snapshot replaces the log.
+//! - If its store is nearly full and cannot compact its log, it proposes empty operations until the
+//!   next snapshot is due, since the snapshot replaces the log.
 //!
 //! Each job is a command in the log, which the leader submits to its own node as a client would. So
 //! all nodes apply it at the same slot. Only the decision that a session is too old needs a clock;
@@ -113,7 +113,9 @@ pub async fn run<M: Hosted>(node: NodeHandle<M>, limits: Limits) {
         // If the store is nearly full, `fill` forces a snapshot to free log space. If nothing was
         // applied since the last `fill`, wait `FILL_AGAIN` before repeating it. Until then the node
         // may be keeping its log for a peer, so another snapshot might free nothing.
-        if full && filled.is_none_or(|(at, slot)| slot != applied || now.duration_since(at) >= FILL_AGAIN) {
+        let compacts = node.vitals().space().1.is_some();
+        if full && !compacts && filled.is_none_or(|(at, slot)| slot != applied || now.duration_since(at) >= FILL_AGAIN)
+        {
             filled = fill(&node, limits.snapshot_every).await.map(|slot| (now, slot));
         }
     }
@@ -162,7 +164,7 @@ async fn collect<M: Hosted>(node: &NodeHandle<M>, most: usize) {
 /// the store long before the log reaches the next snapshot slot.
 ///
 /// Returns the first unapplied slot, or `None` if a command failed.
-pub(super) async fn fill<M: Hosted>(node: &NodeHandle<M>, every: Slot) -> Option<Slot> {
+async fn fill<M: Hosted>(node: &NodeHandle<M>, every: Slot) -> Option<Slot> {
     let settings = node.applied().await.ok()?.settings;
     let every = settings.map_or(every, |settings| settings.snapshot_every).max(1);
     let applied = || node.status().borrow().applied;

@@ -14,11 +14,12 @@ use crate::telemetry::log_throttle;
 use crate::tls;
 use crate::transport::pins::Pins;
 use crate::{Stored, StoredOf};
-use paxos_model::identity::{self, Step};
+use paxos_model::identity::{self, Step, succession};
 use paxos_model::kv::Kv;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::message::{Act, Done};
+use paxos_model::replica::operation::entry_level;
 use paxos_model::replica::{Replica, State};
 use serde_json::Value;
 use stateright::actor::{Actor, Id, Out};
@@ -49,7 +50,7 @@ pub(crate) async fn run<M: Hosted>(pins: Arc<Pins>, node: NodeHandle<M>) {
             } else {
                 let why = format_args!(
                     "node {peer} was replaced and is back, and must wait until this node reaches a majority of the others. If these are \
-                     lost for good, stop this node and run `node replace CONFIG INDEX {peer} --accept-lost-writes`"
+                     lost for good, stop this node and run `node recover`"
                 );
                 log_throttle::warn("not admitted yet", "newcomer", why);
             }
@@ -152,6 +153,13 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
     /// Whether this node has every answered write, since it and `peer` are the only voters.
     pub fn is_pair(&self, peer: usize) -> bool {
         identity::is_pair(&self.replica, &self.state, self.number.into(), peer.into())
+    }
+
+    /// Whether `--accept-lost-writes` may be obeyed. A vote may be for a raise of the level.
+    pub fn may_accept_lost_writes(&self) -> bool {
+        let voted = self.state.durable.log.range(self.decided..).map(|(_, entry)| entry_level::<M>(entry));
+        let level = voted.fold(self.state.executor.level(), u32::max);
+        succession::may_accept_lost_writes(level)
     }
 
     /// The addresses of `node` for peers and for clients: those in the file, then those in the log.

@@ -39,10 +39,7 @@ impl Hosted for Kv {
 
     /// An empty value is a delete, and needs little room.
     fn brings_values(command: &Command) -> bool {
-        match command {
-            Command::Write { puts, .. } => puts.iter().any(|put| !put.val.is_empty()),
-            Command::Collect { .. } | Command::RaiseFloor { .. } => false,
-        }
+        Kv::adds_data(command)
     }
 
     fn is_allowed(command: &Command) -> bool {

@@ -107,6 +107,12 @@ pub trait Hosted: StateMachine {
         true
     }
 
+    /// Whether the state is only a part of a backup, and serves no client.
+    #[doc(hidden)]
+    fn awaits_restore(&self) -> bool {
+        false
+    }
+
     /// Whether a client may submit `command`. Commands forwarded by peers are checked too.
     fn is_allowed(command: &Self::Command) -> bool {
         Self::size(command) <= COMMAND_MAX

@@ -32,10 +32,11 @@ impl Hosted for Mvcc {
     }
 
     fn brings_values(command: &Command) -> bool {
-        match command {
-            Command::Call(call) => call.request.adds_data(),
-            _ => command.released().is_some_and(|command| Kv::brings_values(&command)),
-        }
+        Mvcc::adds_data(command)
+    }
+
+    fn awaits_restore(&self) -> bool {
+        self.check_restored().is_err()
     }
 
     /// Peers refuse a request that is not valid, so a node must not submit one.

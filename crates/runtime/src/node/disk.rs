@@ -24,7 +24,7 @@ const IDLE: Duration = Duration::from_millis(500);
 pub enum Order<M: Hosted = Kv> {
     /// Commit the save of this batch, and then release the messages after it.
     Commit(Batch<M>),
-    /// Find out whether a store that was full has room again.
+    /// Find out whether a store that was short of space has some again.
     Probe,
 }
 
@@ -65,7 +65,11 @@ impl<M: Hosted> Order<M> {
     pub fn carry_out<S: Store<M> + ?Sized>(self, store: &mut S, router: &OutputRouter<M>) -> Report<M> {
         let batch = match self {
             Order::Commit(batch) => batch,
-            Order::Probe => return Report::Room(store.has_room(), store.usage()),
+            Order::Probe => {
+                let has_room = store.has_room();
+                router.granted().renew(store, None);
+                return Report::Room(has_room, store.usage());
+            }
         };
         let value = batch.save.expect("a batch that saves nothing does not go to the disk");
         if let Some(applied) = batch.applied {
@@ -80,10 +84,14 @@ impl<M: Hosted> Order<M> {
                 if let Some(trace) = router.trace() {
                     trace.committed();
                 }
+                router.granted().renew(store, Some(&*value));
                 Report::Committed(router.release(batch.after_save), value, store.usage())
             }
             Err(CommitError::Full(why)) => match store.load() {
-                Ok(stored) => Report::Full { why, failed: value, stored },
+                Ok(stored) => {
+                    router.granted().renew(store, stored.as_deref());
+                    Report::Full { why, failed: value, stored }
+                }
                 Err(error) => Report::Failed(error.to_string()),
             },
             Err(error @ CommitError::Failed(_)) => Report::Failed(error.to_string()),

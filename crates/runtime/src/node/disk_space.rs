@@ -3,8 +3,9 @@
 //! The store can be in three conditions:
 //!
 //! 1. *There is room.* Everything is accepted.
-//! 2. *Nearly full:* nine tenths of the store's limit are in use. Clients' writes that store values
-//!    are refused with [`ClientAnswer::Full`](super::ClientAnswer::Full), which is status 503 over
+//! 2. *Tight:* nine tenths of the store's limit are in use, or its reserve is spent. The node frees
+//!    its history and its log. If that cannot be enough, clients' writes that store values are
+//!    refused with [`ClientAnswer::Full`](super::ClientAnswer::Full), which is status 503 over
 //!    HTTP. Reads and deletes go on.
 //! 3. *Full:* a commit failed because there was no room. The driver drops every step that was not
 //!    committed, and restarts the replica from the stored value, as after a crash. Clients whose
@@ -12,33 +13,32 @@
 //!    drops each input whose save would need as much room as the one that failed, as if the network
 //!    had lost the message. Saves that need less, such as those of deletes, are still tried.
 //!
-//! While the store is full, the disk thread looks for room at growing intervals
-//! ([`Order::Probe`](super::Order::Probe)). Once it finds some, everything is accepted again, up to
-//! the limit for "nearly full".
+//! While the store is tight or full, the disk thread looks for room
+//! ([`Order::Probe`](super::Order::Probe)), since other programs may free some at any time.
 
+use super::granted::Granted;
+use crate::StoredOf;
 use crate::machine::Hosted;
-use crate::storage::{self, SpaceClass, Usage, space_class};
-use crate::{RequestOf, StoredOf};
+use crate::storage::{SpaceClass, space_class};
 use std::time::{Duration, Instant};
 
-/// The first and the longest time between two probes of a full store.
-const PROBE_PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+/// The first and the longest time between two probes.
+const PROBE_PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 
 pub(super) struct DiskSpace<M: Hosted> {
-    usage: Usage,
+    /// What the disk thread has last said.
+    pub(super) granted: Granted,
     /// Set from a commit that found no room until a probe finds some.
     full: Option<Full<M>>,
-    /// The backoff between probes for free space. It doubles whenever a probe or a commit finds the
-    /// store full, up to the maximum in `PROBE_PAUSE`. It is reset to the minimum only if the store
-    /// had room for longer than that maximum before it filled up again.
+    /// When to probe, if the store is tight or full.
+    probe_at: Instant,
+    /// The backoff between probes for free space. It doubles with each probe or commit that finds
+    /// the store short of space, up to the maximum in `PROBE_PAUSE`. It is reset to the minimum only
+    /// if the store had room for longer than that maximum.
     pause: Duration,
-    /// When a probe last found room, if no commit has failed since.
-    room_since: Option<Instant>,
 }
 
 struct Full<M: Hosted> {
-    /// When to probe for room.
-    until: Instant,
     /// The value that the store holds.
     stored: StoredOf<M>,
     /// Saves are classed by how much room they need. This is the least demanding class of which a
@@ -48,8 +48,8 @@ struct Full<M: Hosted> {
 }
 
 impl<M: Hosted> DiskSpace<M> {
-    pub(super) fn new(usage: Usage) -> Self {
-        DiskSpace { usage, full: None, pause: PROBE_PAUSE.0, room_since: None }
+    pub(super) fn new(granted: Granted, now: Instant) -> Self {
+        DiskSpace { granted, full: None, probe_at: now + PROBE_PAUSE.0, pause: PROBE_PAUSE.0 }
     }
 
     /// Whether the store is full, so that an input must be dropped if its save does not fit.
@@ -57,72 +57,49 @@ impl<M: Hosted> DiskSpace<M> {
         self.full.is_some()
     }
 
-    /// Whether clients' writes that bring values are refused.
-    pub(super) fn refuses_values(&self) -> bool {
-        self.is_full() || self.usage.is_nearly_full()
-    }
-
-    /// Whether `request` is refused because it brings values.
-    pub(super) fn refuses(&self, request: &RequestOf<M>) -> bool {
-        let brings_values = match request {
-            RequestOf::<M>::Write { act, .. } => storage::brings_values::<M>(act),
-            RequestOf::<M>::Read(_) | RequestOf::<M>::LocalRead(_) => false,
-        };
-        brings_values && self.refuses_values()
+    /// The size of the largest value that this node takes from a client.
+    pub(super) fn free(&self) -> u64 {
+        if self.is_full() { 0 } else { self.granted.grant.report.free }
     }
 
     /// Whether the store is full, and `value` needs as much room as a save that did not fit.
     pub(super) fn lacks_room_for(&self, value: &StoredOf<M>) -> bool {
-        self.full.as_ref().is_some_and(|full| space_class(&full.stored, value) >= full.lacks)
+        self.full.as_ref().is_some_and(|full| space_class(&full.stored, value, self.granted.grant.owed) >= full.lacks)
     }
 
     /// Records that a commit of `failed` found no room in the store, which holds `stored`.
     pub(super) fn found_full(&mut self, stored: Option<&StoredOf<M>>, failed: &StoredOf<M>, now: Instant) {
         let stored = stored.cloned().unwrap_or_default();
-        let needs = space_class(&stored, failed);
+        let needs = space_class(&stored, failed, self.granted.grant.owed);
         let lacks = self.full.as_ref().map_or(needs, |full| needs.min(full.lacks));
-        if self.room_since.take().is_some_and(|since| now.duration_since(since) > PROBE_PAUSE.1) {
-            self.pause = PROBE_PAUSE.0;
-        }
-        self.full = Some(Full { until: now + self.pause, stored, lacks });
-        self.pause = (self.pause * 2).min(PROBE_PAUSE.1);
+        self.full = Some(Full { stored, lacks });
+        self.back_off(now);
     }
 
     /// Records that `stored` was committed.
-    pub(super) fn committed(&mut self, stored: StoredOf<M>, usage: Usage) {
+    pub(super) fn committed(&mut self, stored: StoredOf<M>) {
         if let Some(full) = &mut self.full {
             full.stored = stored;
         }
-        self.note(usage);
     }
 
-    fn note(&mut self, usage: Usage) {
-        if usage.is_nearly_full() && !self.usage.is_nearly_full() {
-            tracing::warn!(
-                used = usage.used,
-                limit = usage.limit,
-                "the store is nearly full: writes are refused, except deletes"
-            );
-        }
-        self.usage = usage;
-    }
-
-    /// When to probe the store for room. None if it is not full.
+    /// When to probe the store for room. None if it has enough.
     pub(super) fn next_probe(&self) -> Option<Instant> {
-        self.full.as_ref().map(|full| full.until)
+        (self.is_full() || self.granted.is_tight()).then_some(self.probe_at)
     }
 
     /// Records what a probe found.
-    pub(super) fn probed(&mut self, has_room: bool, usage: Usage, now: Instant) {
-        self.note(usage);
-        if has_room {
-            tracing::info!("the store has free space again");
-            self.full = None;
-            self.room_since = Some(now);
-        } else if let Some(full) = &mut self.full {
-            full.until = now + self.pause;
-            self.pause = (self.pause * 2).min(PROBE_PAUSE.1);
+    pub(super) fn probed(&mut self, has_room: bool, now: Instant) {
+        self.full.take_if(|_| has_room);
+        self.back_off(now);
+    }
+
+    fn back_off(&mut self, now: Instant) {
+        if now > self.probe_at + PROBE_PAUSE.1 {
+            self.pause = PROBE_PAUSE.0;
         }
+        self.probe_at = now + self.pause;
+        self.pause = (self.pause * 2).min(PROBE_PAUSE.1);
     }
 }
 
@@ -131,6 +108,7 @@ impl<M: Hosted> DiskSpace<M> {
 mod tests {
     use super::*;
     use crate::Stored;
+    use crate::storage::Usage;
     use paxos_model::kv::Kv;
     use paxos_model::replica::durable::Durable;
     use paxos_model::replica::message::Entry;
@@ -139,7 +117,7 @@ mod tests {
     #[test]
     fn a_full_store_still_tries_saves_that_need_less_room() {
         let now = Instant::now();
-        let mut space = DiskSpace::new(Usage { used: 10, limit: 100 });
+        let mut space = DiskSpace::new(Granted::default(), now);
         let stored: Stored = Arc::default();
         let changed = |change: fn(&mut Durable<Kv>)| {
             let mut value = Durable::clone(&stored);
@@ -149,24 +127,26 @@ mod tests {
         let marks = changed(|value| value.incarnation += 1);
         let entry = changed(|value| drop(value.log.insert(1, Entry::Noop)));
         let snapshot = changed(|value| value.snapshot.applied = 1);
-        assert!(!space.refuses_values() && !space.lacks_room_for(&snapshot));
+        assert!(space.free() > 0 && !space.lacks_room_for(&snapshot));
         space.found_full(Some(&stored), &snapshot, now);
-        assert!(space.lacks_room_for(&snapshot) && space.refuses_values());
+        assert!(space.lacks_room_for(&snapshot) && space.free() == 0);
         assert!(!space.lacks_room_for(&entry) && !space.lacks_room_for(&marks));
         space.found_full(Some(&stored), &entry, now);
         assert!(space.lacks_room_for(&snapshot) && space.lacks_room_for(&entry) && !space.lacks_room_for(&marks));
         space.found_full(Some(&stored), &marks, now);
         assert!(space.lacks_room_for(&marks), "there is no room even for marks");
         let first = space.next_probe().unwrap();
-        space.probed(false, Usage { used: 95, limit: 100 }, first);
+        space.probed(false, first);
         assert!(space.next_probe().unwrap() - first > first - now, "it probes less and less often");
-        space.probed(true, Usage { used: 95, limit: 100 }, first);
-        assert!(!space.is_full() && space.refuses_values(), "nearly full");
-        let later = first + 2 * PROBE_PAUSE.1;
+        space.granted.follow(Usage { used: 95, limit: 100 });
+        space.probed(true, first);
+        assert!(!space.is_full() && space.free() == 0, "nearly full");
+        assert!(space.next_probe().is_some(), "another program may free space");
+        let later = first + 3 * PROBE_PAUSE.1;
         space.found_full(Some(&stored), &marks, later);
         assert_eq!(space.next_probe().unwrap() - later, PROBE_PAUSE.0, "after a time with room, it soon probes again");
-        space.probed(true, Usage { used: 95, limit: 100 }, later);
-        space.committed(stored, Usage { used: 89, limit: 100 });
-        assert!(!space.refuses_values());
+        space.granted.follow(Usage { used: 89, limit: 100 });
+        space.probed(true, later);
+        assert!(space.free() > 0 && space.next_probe().is_none());
     }
 }

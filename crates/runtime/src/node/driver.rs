@@ -10,18 +10,20 @@ use super::disk::{Order, Report};
 use super::disk_space::DiskSpace;
 use super::handle::{NumberedRequest, Status};
 use super::leadership::View;
-use super::output_router::OutputRouter;
+use super::output_router::{Envelope, OutputRouter};
 use super::pending_requests::ClientAnswer;
 use super::timers::Timers;
 use crate::machine::Hosted;
 use crate::storage::{self, Usage};
 use crate::telemetry::log_throttle::dropped;
-use crate::{MessageOf, StoredOf};
+use crate::{MessageOf, RequestOf, StoredOf};
 use paxos_model::identity::{self, Participation};
 use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::{Message, Outcome, Refusal, Request};
+use paxos_model::replica::message::{Act, Message, Outcome, Refusal, Request};
+use paxos_model::replica::retained::Retained;
+use paxos_model::replica::room::{self, Allowance, Reports};
 use paxos_model::replica::{Options, Replica, Role, State, Timer};
 use paxos_model::trace::Input;
 use stateright::actor::{Actor, Command as Output, Id, Out};
@@ -83,6 +85,9 @@ pub struct ReplicaDriver<M: Hosted = Kv> {
     to_self: VecDeque<MessageOf<M>>,
     disk: Disk,
     space: DiskSpace<M>,
+    /// What the nodes have said about their space.
+    reports: Reports,
+    retained: Retained<M>,
     router: Arc<OutputRouter<M>>,
     /// What the store holds.
     stored: StoredOf<M>,
@@ -117,6 +122,8 @@ impl<M: Hosted> ReplicaDriver<M> {
         seed: u64,
         now: Instant,
     ) -> ReplicaDriver<M> {
+        router.granted().follow(usage);
+        let granted = *router.granted();
         let mut driver = ReplicaDriver {
             replica: Replica::new(settings.configuration.clone(), settings.options.clone()),
             id: settings.id,
@@ -125,13 +132,16 @@ impl<M: Hosted> ReplicaDriver<M> {
             batch: Batch::default(),
             to_self: VecDeque::new(),
             disk: Disk::Idle,
-            space: DiskSpace::new(usage),
+            space: DiskSpace::new(granted, now),
+            reports: Reports::default(),
+            retained: Retained::default(),
             router,
             stored: StoredOf::<M>::default(),
             participation: Participation::default(),
             has_progressed: true,
         };
         driver.start_replica(&stored, now);
+        driver.follow_space(usage);
         driver
     }
 
@@ -145,7 +155,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         let state = self.replica.on_start(self.id, stored, &mut out);
         if let Some(trace) = self.router.trace() {
             trace.begin(self.id, &self.replica, stored);
-            trace.step(Input::Start, &out, &state);
+            trace.step(Input::Start, Allowance::default(), &out, &state);
         }
         self.state = Some(state);
         self.carry_out(out, now);
@@ -161,6 +171,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         );
         self.batch = Batch::default();
         self.to_self.clear();
+        self.retained.keep(self.state.as_ref().expect("the state is back after every step"));
         self.start_replica(stored, now);
         self.router.clients().interrupt_admitted();
         // A restarted replica must save a new incarnation number before it answers any request,
@@ -177,6 +188,8 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// no room for what the step would save, undoes the step, drops the input and returns false.
     fn step(&mut self, step: Step<M>, now: Instant) -> bool {
         let state = self.state.take().expect("the state is back after every step");
+        let allowance = self.allowance(&step, &state);
+        self.replica.allow(allowance);
         let (followed, applied) = (state.following, state.executor.applied);
         let was_leaving = self.is_leaving_leader(&state);
         let before = self.space.is_full().then(|| state.clone());
@@ -197,7 +210,11 @@ impl<M: Hosted> ReplicaDriver<M> {
         }
         let state = cow.into_owned();
         if let Some((trace, input)) = traced {
-            trace.step(input, &out, &state);
+            trace.step(input, allowance, &out, &state);
+        }
+        self.retained.release(&state);
+        if allowance.credit.is_some() {
+            self.reports.note_proposals(&state);
         }
         // Until a slot is applied, the view also tells whether the replica has voted.
         self.has_progressed |= applied == 0 || state.executor.applied != applied;
@@ -217,6 +234,40 @@ impl<M: Hosted> ReplicaDriver<M> {
             self.timers.set(Timer::Resend, Duration::ZERO..Duration::ZERO, now);
         }
         true
+    }
+
+    /// What the space on the disks allows the replica in `step`.
+    fn allowance(&mut self, step: &Step<M>, state: &State<M>) -> Allowance {
+        let mut allowance = Allowance::default();
+        match step {
+            Step::Timer(Timer::Flush) => allowance.credit = self.reports.credit(&self.replica, state),
+            Step::Timer(Timer::Resend) => {
+                // A tick whose save does not fit is dropped, and its heartbeats with it.
+                allowance.saves_decisions =
+                    !self.space.is_full() && self.space.granted.room.is_some_and(|it| it.is_tight);
+                self.router.granted().grant.report.free_at_quorum = self.reports.free(&self.replica, state);
+            }
+            Step::Timer(Timer::Election) => {
+                self.reports.age();
+                self.reports.note(self.id, self.space.granted.grant.report);
+            }
+            Step::Timer(Timer::Deadline(_)) | Step::Message(..) => {}
+        }
+        allowance
+    }
+
+    /// Takes over what the disk thread has found out about the space of the store.
+    fn follow_space(&mut self, usage: Usage) {
+        self.space.granted = *self.router.granted();
+        self.reports.note(self.id, self.space.granted.grant.report);
+        self.router.vitals.set_space(usage, self.space.granted.room);
+    }
+
+    /// Whether `request` brings a value for which this node or a quorum has no space.
+    fn lacks_space_for(&self, request: &RequestOf<M>) -> bool {
+        let Request::Write { act: Act::Apply(command), .. } = request else { return false };
+        M::brings_values(command)
+            && M::size(command) as u64 >= self.space.free().min(self.reports.free(&self.replica, self.state()))
     }
 
     fn is_leaving_leader(&self, state: &State<M>) -> bool {
@@ -308,15 +359,31 @@ impl<M: Hosted> ReplicaDriver<M> {
 
     /// Handles a message from node `src`.
     pub fn take_message(&mut self, src: Id, message: MessageOf<M>, now: Instant) {
+        self.take_with_report(src, (message, None), now);
+    }
+
+    /// The same for a message that may have come with its sender's `report`.
+    #[doc(hidden)]
+    pub fn take_with_report(&mut self, src: Id, (message, report): Envelope<M>, now: Instant) {
+        if room::Report::goes_with::<M>(&message) {
+            self.reports.note(src, report.unwrap_or(room::Report::UNLIMITED));
+        }
         self.router.round_trips().received::<M>(src, &message, now);
         self.deliver(src, message, now);
     }
 
     /// Hands a client's request to the replica. Refuses the request if its deadline has passed, or
-    /// if it writes values while the store is full or nearly full.
+    /// if it writes a value for which this node or a quorum has no space.
     pub fn take_request(&mut self, (number, request): NumberedRequest<M>, now: Instant) {
         let Some(left) = self.router.clients().admit(number, now) else { return };
-        if self.space.refuses(&request) {
+        if let Request::LocalRead(query) = &request
+            && self.participation != Participation::Excluded
+            && let Some(outcome) = self.retained.answer(self.state(), query)
+        {
+            self.router.clients().answer(number, ClientAnswer::Outcome(outcome));
+            return;
+        }
+        if self.lacks_space_for(&request) {
             self.router.clients().answer(number, ClientAnswer::Full);
             return;
         }
@@ -361,7 +428,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         if !self.timers.cancel(timer) {
             return false;
         }
-        if !self.participation.takes_timer(timer, self.applied().applied) {
+        if !self.participation.takes_timer(timer, self.state().executor.applied) {
             self.timers.set(timer.clone(), HELD_PAUSE, now);
         } else if !self.step(Step::Timer(timer.clone()), now) {
             self.timers.set(timer.clone(), FULL_PAUSE..FULL_PAUSE, now);
@@ -390,7 +457,7 @@ impl<M: Hosted> ReplicaDriver<M> {
                 trace.hands_over();
             }
             if self.router.store_wants_applied.load(Relaxed) {
-                self.batch.applied = Some(Box::new(self.applied().clone()));
+                self.batch.applied = Some(Box::new(self.state().executor.clone()));
             }
             Order::Commit(std::mem::take(&mut self.batch))
         } else {
@@ -410,19 +477,32 @@ impl<M: Hosted> ReplicaDriver<M> {
         assert_eq!(self.disk, Disk::Busy, "there is one report for each order");
         self.disk = Disk::Idle;
         self.router.keepalive().set_writes_snapshot(false);
+        let (was_refusing, was_full) = (self.space.free() == 0, self.space.is_full());
         match report {
             Report::Committed(to_self, stored, usage) => {
                 self.to_self.extend(to_self);
                 self.stored = stored.clone();
                 self.has_progressed = true;
-                self.space.committed(stored, usage);
+                self.follow_space(usage);
+                self.space.committed(stored);
             }
             Report::Full { why, failed, stored } => {
+                self.follow_space(self.router.vitals.space().0);
                 self.space.found_full(stored.as_ref(), &failed, now);
                 self.restart_from_store(&stored, &why, now);
+                return Ok(());
             }
-            Report::Room(has_room, usage) => self.space.probed(has_room, usage, now),
+            Report::Room(has_room, usage) => {
+                self.follow_space(usage);
+                self.space.probed(has_room, now);
+            }
             Report::Failed(why) => return Err(why),
+        }
+        let Usage { used, limit } = self.router.vitals.space().0;
+        if self.space.free() > 0 && was_refusing {
+            tracing::info!("the store has free space again");
+        } else if self.space.free() == 0 && (!was_refusing || was_full && !self.space.is_full()) {
+            tracing::warn!(used, limit, "the store is nearly full: writes are refused, except deletes");
         }
         Ok(())
     }
@@ -439,9 +519,9 @@ impl<M: Hosted> ReplicaDriver<M> {
     }
 
     /// The applied state. It holds decided entries only, and a decision is never undone, so it may
-    /// be shown even before this node has saved it.
+    /// be shown even before this node has saved it, or after the save has found no space.
     pub fn applied(&self) -> &Executor<M> {
-        &self.state().executor
+        self.retained.latest_state(self.state())
     }
 
     /// What the replica says about its leader.
@@ -473,7 +553,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             requests: state.gateway.writes.len() + state.gateway.reads.len(),
             differs: state.differs,
             removed: state.has_left(self.id),
-            full: self.space.refuses_values(),
+            full: self.space.free() == 0,
         }
     }
 }

@@ -90,7 +90,7 @@ pub(crate) struct Admission {
 }
 
 /// A message from a peer, and an estimate of its size in bytes.
-pub(super) type Delivered<M = Kv> = (Id, MessageOf<M>, usize);
+pub(super) type Delivered<M = Kv> = (Id, super::Envelope<M>, usize);
 /// A client's request, and the number under which the client waits for the answer.
 pub type NumberedRequest<M = Kv> = (u64, RequestOf<M>);
 
@@ -124,10 +124,15 @@ impl<M: Hosted> NodeHandle<M> {
     /// Queues a message from node `src`. Returns true if it was queued, and false if it was
     /// dropped, as happens when the queue is full. `message` must be of a kind that nodes exchange.
     pub fn deliver(&self, src: Id, message: MessageOf<M>) -> bool {
-        let bytes = sizes::of_message::<M>(&message);
+        self.deliver_envelope(src, (message, None))
+    }
+
+    /// The same for a message that may have come with its sender's report.
+    pub(crate) fn deliver_envelope(&self, src: Id, envelope: super::Envelope<M>) -> bool {
+        let bytes = sizes::of_message::<M>(&envelope.0);
         let before = self.inbox_bytes.fetch_add(bytes, Ordering::Relaxed);
         let fits = before == 0 || before + bytes <= INBOX_BYTES;
-        let taken = fits && self.peers.try_send((src, message, bytes)).is_ok();
+        let taken = fits && self.peers.try_send((src, envelope, bytes)).is_ok();
         if !taken {
             self.inbox_bytes.fetch_sub(bytes, Ordering::Relaxed);
         }

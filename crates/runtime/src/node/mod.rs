@@ -45,6 +45,7 @@ mod driver;
 pub mod fake;
 #[doc(hidden)]
 pub mod gauges;
+mod granted;
 mod handle;
 mod keepalive;
 mod leadership;
@@ -67,6 +68,8 @@ pub use disk::{Order, Report};
 pub use driver::{ReplicaDriver, Settings};
 pub(crate) use handle::Admission;
 pub use handle::{Common, NodeHandle, NumberedRequest, Status};
+#[doc(hidden)]
+pub use output_router::Envelope;
 pub use output_router::{OutputRouter, Peers};
 pub use pending_requests::{ClientAnswer, Overloaded, PendingRequests};
 pub use run::{Ended, start};

@@ -3,18 +3,25 @@
 //! A message may be sent only after all state saved before it is synced to disk. This file does not
 //! check that: `batch.rs` and `disk.rs` hold each message back until then.
 
+use super::granted::Granted;
 use super::keepalive::Keepalive;
 use super::pending_requests::{ClientAnswer, PendingRequests};
 use super::round_trips::RoundTrips;
 use super::vitals::Vitals;
-use crate::MessageOf;
 use crate::machine::Hosted;
+use crate::storage::Store;
 use crate::telemetry::trace::Trace;
+use crate::{MessageOf, StoredOf};
 use paxos_model::kv::Kv;
 use paxos_model::replica::message::Message;
+use paxos_model::replica::room::Report;
 use stateright::actor::Id;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// A message as it travels between nodes, with its sender's report if it has one.
+#[doc(hidden)]
+pub type Envelope<M> = (MessageOf<M>, Option<Report>);
 
 /// Sends messages to other nodes. Sending never blocks: a message that cannot be sent is dropped
 /// and counted.
@@ -27,6 +34,12 @@ pub trait Peers<M: Hosted = Kv>: Send + Sync + 'static {
         for (to, message) in messages {
             to.iter().for_each(|dst| self.send(*dst, message.clone()));
         }
+    }
+
+    /// The same, with the sender's `report` for the messages that carry one.
+    #[doc(hidden)]
+    fn send_with_report(&self, messages: Vec<(Vec<Id>, MessageOf<M>)>, _report: Report) {
+        self.send_all(messages);
     }
 }
 
@@ -41,6 +54,7 @@ pub struct OutputRouter<M: Hosted = Kv> {
     pub(super) vitals: Arc<Vitals>,
     /// What the store said after its last commit. A `Report` is released, and can't carry it.
     pub(super) store_wants_applied: AtomicBool,
+    granted: Mutex<Granted>,
 }
 
 impl<M: Hosted> OutputRouter<M> {
@@ -57,7 +71,24 @@ impl<M: Hosted> OutputRouter<M> {
             vitals,
             keepalive: Keepalive::default(),
             store_wants_applied: AtomicBool::new(false),
+            granted: Mutex::default(),
         }
+    }
+
+    /// The space of the store as of its last commit, which the messages that leave tell the peers.
+    pub(super) fn granted(&self) -> MutexGuard<'_, Granted> {
+        self.granted.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Grants the first credit of `store`, which holds `stored`. Call this before a driver starts.
+    #[doc(hidden)]
+    pub fn start_granting<S: Store<M> + ?Sized>(&self, store: &mut S, stored: Option<&StoredOf<M>>) {
+        self.granted().start(store, &stored.cloned().unwrap_or_default());
+    }
+
+    fn send_to_peers(&self, messages: Vec<(Vec<Id>, MessageOf<M>)>) {
+        let report = self.granted().grant.report;
+        self.peers.send_with_report(messages, report);
     }
 
     /// How long peers take to answer.
@@ -71,7 +102,7 @@ impl<M: Hosted> OutputRouter<M> {
 
     /// Sends messages that were released before.
     pub(super) fn repeat(&self, messages: Vec<(Vec<Id>, MessageOf<M>)>) {
-        self.peers.send_all(messages);
+        self.send_to_peers(messages);
     }
 
     /// The trace, if the node writes one.
@@ -106,7 +137,7 @@ impl<M: Hosted> OutputRouter<M> {
                 }
             }
         }
-        self.peers.send_all(others);
+        self.send_to_peers(others);
         // Answer the clients after sending to the peers. Waking many clients takes time, and the
         // messages to the peers can travel meanwhile.
         self.clients.answer_all(answers);

@@ -29,6 +29,7 @@ use paxos_model::identity::{Participation, View};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::Configurations;
 use paxos_model::replica::executor::Executor;
+use paxos_model::replica::room::{Credit, Room};
 use paxos_model::replica::settings::Settings as CommonSettings;
 use stateright::actor::Id;
 use std::sync::Arc;
@@ -87,6 +88,7 @@ pub(crate) fn start_boxed<M: Hosted>(
     store.allow_compaction(Configurations::new(settings.configuration.clone()));
     let usage = store.usage();
     let router = Arc::new(OutputRouter::new(settings.id, peers, trace));
+    router.start_granting(&mut store, stored.as_ref());
     let store_router = router.clone();
     store.0.on_long_commit(Box::new(move || store_router.keepalive().set_writes_snapshot(true)));
     let clients = router.clients().clone();
@@ -199,6 +201,14 @@ impl<M: Hosted> Store<M> for Begun<M> {
 
     fn has_room(&mut self) -> bool {
         self.0.has_room()
+    }
+
+    fn room(&self) -> Option<Room> {
+        self.0.room()
+    }
+
+    fn owe(&mut self, credit: Credit) {
+        self.0.owe(credit);
     }
 
     fn allow_compaction(&mut self, configurations: Configurations) {
@@ -339,11 +349,11 @@ impl<M: Hosted> ActorThread<M> {
         }
     }
 
-    fn take_delivered(&mut self, (src, message, bytes): Delivered<M>) {
+    fn take_delivered(&mut self, (src, envelope, bytes): Delivered<M>) {
         self.inbox_bytes.fetch_sub(bytes, Ordering::Relaxed);
         let now = now();
         self.contact.heard(src, now);
-        self.driver.take_message(src, message, now);
+        self.driver.take_with_report(src, envelope, now);
     }
 
     fn take_report(&mut self, report: Report<M>) -> Result<(), String> {
@@ -372,6 +382,7 @@ impl<M: Hosted> ActorThread<M> {
         if self.publish_permissions.borrow().as_ref().is_none_or(|(version, _)| *version != permissions.0) {
             self.publish_permissions.send_replace(Some(permissions));
         }
+        self.router.vitals.set_awaits_restore(self.driver.applied().machine.awaits_restore());
         // The rules of identity must know of votes and new ballots before a peer does.
         let view = self.driver.view();
         self.publish_view.send_if_modified(|known| {

@@ -2,7 +2,9 @@
 //! events. No guarantee depends on it. It can be read while the loop or the disk hangs.
 
 use super::timers::now;
+use crate::storage::Usage;
 use paxos_model::replica::ballot::{Ballot, Slot};
+use paxos_model::replica::room::Room;
 use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
 use std::collections::{BTreeMap, VecDeque};
@@ -40,6 +42,8 @@ struct Measured {
     failed_probe: Option<(Instant, String)>,
     /// What the last scrub has found.
     damage: Option<String>,
+    awaits_restore: bool,
+    space: Option<(Usage, Option<Room>)>,
     round_trips: BTreeMap<(Id, Trip), Samples>,
     of_loop: OfLoop,
     /// The first undecided slot, from [`LAG_TIME`] ago up to now.
@@ -176,6 +180,24 @@ impl Vitals {
         });
         let mut measured = self.lock();
         (measured.probing, measured.failed_probe) = (None, probed.err().map(|error| (now(), error.to_string())));
+    }
+
+    pub(super) fn set_awaits_restore(&self, awaits: bool) {
+        self.lock().awaits_restore = awaits;
+    }
+
+    /// See [`crate::machine::Hosted::awaits_restore`]. It is as new as the answers that have left.
+    pub fn awaits_restore(&self) -> bool {
+        self.lock().awaits_restore
+    }
+
+    pub(super) fn set_space(&self, usage: Usage, room: Option<Room>) {
+        self.lock().space = Some((usage, room));
+    }
+
+    /// How full the store is, and the space that it holds back, if it does.
+    pub fn space(&self) -> (Usage, Option<Room>) {
+        self.lock().space.unwrap_or((Usage { used: 0, limit: u64::MAX }, None))
     }
 
     /// Returns what the scrub before had found.

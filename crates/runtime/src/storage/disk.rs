@@ -19,6 +19,7 @@ use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::Configurations;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::executor::Executor;
+use paxos_model::replica::room::{Credit, Room};
 use paxos_model::storage::{Event, Limits, Storage};
 use std::path::Path;
 use std::sync::Arc;
@@ -108,8 +109,10 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
     }
 
     fn commit(&mut self, value: &StoredOf<M>) -> Result<(), CommitError> {
-        // A learner saves on each resend tick, also if it has learned nothing.
-        if self.last_given.as_ref().is_some_and(|last| Arc::ptr_eq(last, value)) {
+        // A learner saves on each resend tick, also if it has learned nothing. So does a node that
+        // is short of space, and each of its commits compacts a part of the log.
+        if self.last_given.as_ref().is_some_and(|last| Arc::ptr_eq(last, value)) && !self.storage.may_free(&self.files)
+        {
             return Ok(());
         }
         let committed = self.storage.commit(&mut self.files, value);
@@ -123,6 +126,14 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
 
     fn has_room(&mut self) -> bool {
         self.files.lmdb.has_room()
+    }
+
+    fn room(&self) -> Option<Room> {
+        Some(self.files.room(self.storage.held()))
+    }
+
+    fn owe(&mut self, credit: Credit) {
+        self.files.owed = credit;
     }
 
     fn allow_compaction(&mut self, configurations: Configurations) {
@@ -182,6 +193,10 @@ impl<M: Hosted> DiskStore<M> {
     /// Treats the disk as tight from now on, or not.
     pub(super) fn set_tight(&mut self, is_tight: bool) {
         self.files.lmdb.budget.set_tight(is_tight);
+    }
+
+    pub(super) fn enforce_limit(&mut self) {
+        self.files.lmdb.budget.enforce_limit();
     }
 
     /// Writes every later snapshot in parts, or none.

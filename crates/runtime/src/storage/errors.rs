@@ -71,7 +71,7 @@ impl OpenError {
 
     /// The meaning of an `error` of the operating system.
     pub(super) fn from_io(path: &Path, error: &io::Error) -> OpenError {
-        if is_disk_full(path, error) {
+        if is_disk_full(path, error, 0) {
             let advice = match error.kind() {
                 io::ErrorKind::FileTooLarge => "let this process write larger files (`ulimit -f`)",
                 _ => "free some space",
@@ -185,13 +185,14 @@ impl CommitError {
         CommitError::Failed(OpenError::Damaged(path.into(), why).to_string())
     }
 
-    /// The meaning of an `error` that LMDB returned for a commit to the store in `path`.
-    pub(super) fn from_lmdb(path: &Path, error: heed::Error) -> CommitError {
+    /// The meaning of an `error` that LMDB returned for a commit of `bytes` bytes to the store in
+    /// `path`.
+    pub(super) fn from_lmdb(path: &Path, error: heed::Error, bytes: u64) -> CommitError {
         match &error {
             heed::Error::Mdb(MdbError::MapFull) => {
                 CommitError::Full("LMDB's map has no space for the changed pages".into())
             }
-            heed::Error::Io(io) if is_disk_full(path, io) => CommitError::Full("the disk is full".into()),
+            heed::Error::Io(io) if is_disk_full(path, io, bytes) => CommitError::Full("the disk is full".into()),
             heed::Error::Mdb(
                 MdbError::Corrupted | MdbError::PageNotFound | MdbError::CursorFull | MdbError::PageFull,
             ) => CommitError::damaged(path, format!("{}: {error}", super::lmdb_files::FILE)),

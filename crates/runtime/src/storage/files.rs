@@ -12,6 +12,7 @@ use crate::StoredOf;
 use crate::machine::Hosted;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::durable::Durable;
+use paxos_model::replica::room::{Credit, Room};
 use paxos_model::storage::delta::Delta;
 use paxos_model::storage::{Disk, Event, Fault, Format, Space, Start};
 use std::fs::File;
@@ -27,6 +28,8 @@ pub(super) struct Files<M: Hosted> {
     pub(super) lmdb: LmdbStore<M>,
     pub(super) journal: File,
     pub(super) gradual_bytes_min: u64,
+    /// See [`super::Store::owe`].
+    pub(super) owed: Credit,
     /// See [`super::Store::on_long_commit`].
     pub(super) announce_long_commit: Box<dyn Fn() + Send + Sync>,
     /// The events so far, if a simulation asks for them.
@@ -43,6 +46,7 @@ impl<M: Hosted> Files<M> {
             lmdb,
             journal: journal::open(path)?,
             gradual_bytes_min: gradual::GRADUAL_BYTES_MIN,
+            owed: Credit::default(),
             announce_long_commit: Box::new(|| ()),
             events: None,
             #[cfg(test)]
@@ -55,6 +59,10 @@ impl<M: Hosted> Files<M> {
     pub(super) fn usage(&self, (records, bytes): (u64, usize)) -> Usage {
         let Usage { used, limit } = self.lmdb.budget.usage();
         Usage { used: used + 2 * bytes as u64 + 4096 * records, limit }
+    }
+
+    pub(super) fn room(&self, held: (u64, usize)) -> Room {
+        self.lmdb.budget.room(self.usage(held))
     }
 
     fn of_journal(&self, verb: &str, result: io::Result<()>) -> Result<(), Fault> {
@@ -162,7 +170,7 @@ impl<M: Hosted> Disk<M> for Files<M> {
 
     fn space(&self, held: (u64, usize)) -> Space {
         let usage = self.usage(held);
-        if usage.is_nearly_full() {
+        if self.lmdb.budget.room(usage).is_tight {
             Space::NearlyFull
         } else if usage.used < usage.limit / 4 * 3 && !self.lmdb.budget.is_tight() && !self.lmdb.has_failed() {
             Space::Ample
@@ -172,7 +180,7 @@ impl<M: Hosted> Disk<M> for Files<M> {
     }
 
     fn class(&self, before: &Durable<M>, value: &Durable<M>) -> SpaceClass {
-        space_class(before, value)
+        space_class(before, value, self.owed)
     }
 
     fn journal_max(&self) -> usize {

@@ -8,24 +8,30 @@
 use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 
+/// More bytes than a file system holds back during a write.
+const SLACK: u64 = 8 << 20;
+
 /// Whether `error` means that the disk is full, a quota is exceeded, or a file has reached its
 /// maximum size.
 pub(super) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::FileTooLarge)
 }
 
-/// Whether LMDB returned `error` because the disk of `path` is full.
+/// Whether LMDB returned `error` for a transaction of `bytes` bytes because the disk of `path` is
+/// full.
 ///
 /// LMDB reports an input/output error when only some of a transaction's pages could be written.
-/// That error does not name the cause, so this function then writes a probe file to find out
-/// whether the disk is full.
+/// That error does not name the cause. The disk may have space for a few more blocks even so: ext4
+/// and XFS hold some back during a write, and release them after it. So the disk counts as full
+/// unless it has space for the transaction and for [`SLACK`].
 ///
 /// The store can continue after such an error: LMDB aborts a transaction whose pages were not all
 /// written and synced, and no committed data uses those pages. The exception is a failed write of a
 /// meta page, after which LMDB refuses every later transaction.
-pub(super) fn is_disk_full(path: &Path, error: &io::Error) -> bool {
+pub(super) fn is_disk_full(path: &Path, error: &io::Error, bytes: u64) -> bool {
     const INPUT_OUTPUT: i32 = 5;
-    is_full(error) || error.raw_os_error() == Some(INPUT_OUTPUT) && probe(path, 1).is_err_and(|error| is_full(&error))
+    let lacks_space = || free_bytes(path) < 2 * bytes + SLACK || probe(path, 1).is_err_and(|error| is_full(&error));
+    is_full(error) || error.raw_os_error() == Some(INPUT_OUTPUT) && lacks_space()
 }
 
 /// Fails if the disk of `path` has no room for `bytes` bytes.

@@ -16,8 +16,8 @@ use super::lmdb_files::FILE;
 use super::lmdb_map::{allocate_reader_table, environment};
 use super::lmdb_transaction::{Committed, Failure, JournalAfter, Transaction, Writer};
 use super::open_check::{complete, find_unnumbered, sync_before_use, verify};
-use super::reserve::{self, with_reserve};
-use super::schema::{Tables, level_of_change};
+use super::reserve::{SMALL_COMMIT_BYTES, with_reserve};
+use super::schema::{Tables, Used, level_of_change};
 use super::space_budget::{Shortage, SpaceBudget};
 use super::upgrade::upgrade;
 use super::{CommitError, OpenError, SpaceClass};
@@ -177,11 +177,12 @@ impl<M: Hosted> LmdbStore<M> {
     pub(super) fn load(&mut self) -> Result<Option<StoredOf<M>>, OpenError> {
         let Environment { env, tables } = self.environment()?;
         let txn = env.read_txn().map_err(|error| OpenError::from_lmdb(&self.path, error))?;
-        let loaded = tables.read(&txn).map_err(|why| OpenError::Damaged(self.path.clone(), why))?;
+        let loaded = tables.read::<M>(&txn).map_err(|why| OpenError::Damaged(self.path.clone(), why))?;
         let (committed, in_second) = loaded.unzip();
         let journal_start = tables.journal_start(&txn).map_err(|why| OpenError::Damaged(self.path.clone(), why))?;
         drop(txn);
         self.journal_start = journal_start;
+        self.budget.set_history(committed.as_ref().map_or(0, |it| it.snapshot.machine.history_bytes()));
         self.committed = committed.map(Arc::new);
         self.snapshot_in_second = in_second.unwrap_or_default();
         Ok(self.committed.clone())
@@ -189,6 +190,7 @@ impl<M: Hosted> LmdbStore<M> {
 
     /// Whether a commit like the last one that found no room may succeed now.
     pub(super) fn has_room(&mut self) -> bool {
+        self.budget.retake_reserve();
         self.measure_disk();
         let free_in_file = self.free_in_file();
         self.budget.has_room(free_in_file)
@@ -262,10 +264,12 @@ impl<M: Hosted> LmdbStore<M> {
     }
 
     fn note_commit(&mut self, Committed { value, in_second, format, journal, used }: Committed<M>) {
+        self.budget.set_history(value.snapshot.machine.history_bytes());
         (self.committed, self.snapshot_in_second, self.has_failed) = (Some(value), in_second, false);
         (self.identity.format, self.journal_start) = (format, journal);
         self.budget.set_used(used);
         self.budget.count_commit();
+        self.measure_disk();
     }
 
     /// Returns the error, and whether the reserve was deleted because of it.
@@ -290,7 +294,9 @@ impl<M: Hosted> LmdbStore<M> {
         if is_full && matches!(shortage, Shortage::Disk { .. }) {
             self.renew_descriptors();
         }
-        (error, is_full && self.budget.ran_out(shortage))
+        let has_freed = is_full && self.budget.ran_out(shortage);
+        self.measure_disk();
+        (error, has_freed)
     }
 
     /// Notes that the disk had no room for a commit of `bytes` bytes to the journal.
@@ -300,7 +306,7 @@ impl<M: Hosted> LmdbStore<M> {
     }
 
     fn disk_shortage(&self, bytes: u64) -> Shortage {
-        Shortage::Disk { free_in_file: self.free_in_file(), needed: 2 * bytes + reserve::BYTES as u64 }
+        Shortage::Disk { free_in_file: self.free_in_file(), needed: 2 * bytes + SMALL_COMMIT_BYTES as u64 }
     }
 
     /// Closes and reopens the environment to get new file descriptors. Does nothing if the
@@ -331,7 +337,6 @@ impl<M: Hosted> LmdbStore<M> {
         let before = self.committed.clone().unwrap_or_default();
         let format = self.format_with(value);
         let raised = (format > self.identity.format).then(|| Identity { format, ..self.identity.clone() });
-        self.budget.set_history(value.snapshot.machine.history_bytes());
         Ok(Transaction {
             path: self.path.clone(),
             env: env.clone(),
@@ -343,7 +348,7 @@ impl<M: Hosted> LmdbStore<M> {
             raised,
             journal,
             class,
-            limit: self.budget.limit(class),
+            limit: self.budget.limit(class, value.snapshot.machine.history_bytes()),
             used: self.budget.usage().used,
             writer: self.writer.clone(),
         })
@@ -370,7 +375,7 @@ impl<M: Hosted> LmdbStore<M> {
 impl Environment {
     /// Opens the tables of `env`. Returns the environment, the start of the journal, and
     /// the bytes that its tables use.
-    fn of(path: &Path, env: Env<WithoutTls>, writer: &Writer) -> Result<(Environment, Start, u64), OpenError> {
+    fn of(path: &Path, env: Env<WithoutTls>, writer: &Writer) -> Result<(Environment, Start, Used), OpenError> {
         let unreadable = |error| OpenError::from_lmdb(path, error);
         let txn = env.read_txn().map_err(unreadable)?;
         let tables = Tables::open(&env, &txn, FORMAT).map_err(|why| OpenError::Damaged(path.into(), why))?;

@@ -46,6 +46,9 @@ pub(super) fn map(path: &Path, bytes_max: Option<usize>) -> heed::Result<Env<Wit
     let mut flags = EnvFlags::empty();
     match bytes_max {
         Some(bytes_max) => {
+            // A store that is above a lowered limit must still be able to delete.
+            let file = fs::metadata(path.join(FILE)).map_or(0, |file| file.len() as usize);
+            let bytes_max = bytes_max.max(file / 2);
             options.map_size((MAP_SIZE_FACTOR * bytes_max).max(MAP_BYTES_MIN).next_multiple_of(MAP_BYTES_MIN));
         }
         None => flags |= EnvFlags::READ_ONLY,

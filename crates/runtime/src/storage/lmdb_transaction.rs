@@ -3,7 +3,7 @@
 use super::identity::Identity;
 use super::journal;
 use super::lmdb_files::FILE;
-use super::schema::Tables;
+use super::schema::{Tables, Used};
 use super::{CommitError, SpaceClass};
 use crate::StoredOf;
 use crate::machine::Hosted;
@@ -60,7 +60,7 @@ pub(super) struct Committed<M: Hosted> {
     pub(super) in_second: bool,
     pub(super) format: u32,
     pub(super) journal: Start,
-    pub(super) used: u64,
+    pub(super) used: Used,
 }
 
 /// Why a transaction was not committed.
@@ -76,7 +76,7 @@ impl Failure {
     /// This may probe whether the disk is full, so it must follow the `error` at once.
     pub(super) fn of(path: &Path, error: heed::Error, bytes: u64) -> Failure {
         let is_of_disk = matches!(error, heed::Error::Io(_));
-        let error = CommitError::from_lmdb(path, error);
+        let error = CommitError::from_lmdb(path, error, bytes);
         if is_of_disk { Failure::Disk(error, bytes) } else { Failure::Other(error) }
     }
 }
@@ -94,7 +94,7 @@ impl<M: Hosted> Transaction<M> {
         // LMDB trusts its file. Wrong counts would look like a full store, and a wrong number would
         // lose a commit.
         let number = txn.id() as u64;
-        if tables.used(&txn).map_err(failed)? != self.used || last.is_some_and(|last| last + 1 != number) {
+        if tables.used(&txn).map_err(failed)?.all != self.used || last.is_some_and(|last| last + 1 != number) {
             let why = format!("{FILE}: its last commit has changed since it was written");
             return Err(Failure::Other(CommitError::damaged(&path, why)));
         }
@@ -111,7 +111,8 @@ impl<M: Hosted> Transaction<M> {
         }
         let (in_second, bytes) = tables.write(&mut txn, (&before, in_second), &value).map_err(failed)?;
         let used = tables.used(&txn).map_err(failed)?;
-        if used > limit {
+        if used.all > limit {
+            let used = used.all;
             let why = format!("the store would hold {used} bytes, and a commit of this kind may fill it up to {limit}");
             return Err(Failure::Limit(class, why));
         }

@@ -66,8 +66,9 @@ pub use journal::{decode as decode_record, encode as encode_record};
 use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::Configurations;
 use paxos_model::replica::executor::Executor;
+use paxos_model::replica::room::{Credit, Room};
 pub(crate) use paxos_model::storage::{SpaceClass, delta::changes_snapshots};
-pub(crate) use space_class::{brings_values, space_class};
+pub(crate) use space_class::space_class;
 use std::path::Path;
 
 /// The highest limit that can be configured for a store, in MiB. The memory map of such a store
@@ -93,6 +94,16 @@ pub trait Store<M: Hosted = Kv>: Send + 'static {
 
     /// Whether a commit like the last one that found no room may succeed now.
     fn has_room(&mut self) -> bool;
+
+    /// The space that the store holds back. Without it, a store takes values until it is nearly full.
+    #[doc(hidden)]
+    fn room(&self) -> Option<Room> {
+        None
+    }
+
+    /// Lets later commits use the space that is held back, for the entries that `credit` covers.
+    #[doc(hidden)]
+    fn owe(&mut self, _credit: Credit) {}
 
     /// Allows the store to compact its log by itself, by applying decided entries to the stored
     /// snapshot.

@@ -3,7 +3,8 @@
 //! Deleting it frees enough space for small commits: changes of ballots and counters, log entries
 //! that write no values (such as deletes), and moving an entry from the log into the snapshot
 //! (compaction). The last kind frees space for further commits. So the node still accepts
-//! deletes on a disk that other programs have filled.
+//! deletes on a disk that other programs have filled. Another part is for the values that the
+//! leader has proposed by then, since the deletes wait behind them.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
@@ -31,7 +32,17 @@ const WRITTEN_BYTES: usize = 2 * journal::BYTES + SMALL_COMMIT_BYTES;
 /// its own. Each entry takes 1 MiB in the snapshot, and another 1 MiB for its result, which the
 /// client's session caches.
 const ENTRIES_BYTES: usize = 4 << 20;
-pub(super) const BYTES: usize = WRITTEN_BYTES + ENTRIES_BYTES;
+/// The part that values must leave.
+pub(super) const FOR_DELETES: usize = WRITTEN_BYTES + ENTRIES_BYTES;
+/// The least credit that a reserve backs: enough for the largest entry.
+pub(super) const CREDIT_MIN: usize = 2 << 20;
+pub(super) const BYTES: usize = FOR_DELETES + 2 * CREDIT_MIN;
+
+/// The bytes of entries in flight for which the reserve of a journal of `journal_bytes` has space.
+/// A journal grows under heavy writes, which need more credit, too.
+pub(super) fn credit(journal_bytes: usize) -> usize {
+    (journal_bytes / 2).max(CREDIT_MIN)
+}
 
 /// Creates the reserve file in the directory `path`, or extends it if it is too small. If the disk
 /// lacks the room, fails and restores the file's previous size.
@@ -53,7 +64,7 @@ pub(super) fn take(path: &Path) -> io::Result<()> {
 /// Extends the reserve by what a journal that has grown to `journal_bytes` may take in LMDB.
 /// Returns whether it has that size. On a disk without ample room it stays as it is.
 pub(super) fn extend(path: &Path, journal_bytes: usize) -> io::Result<bool> {
-    let wanted = (BYTES + 2 * journal_bytes.saturating_sub(journal::BYTES)) as u64;
+    let wanted = (FOR_DELETES + 2 * (journal_bytes.saturating_sub(journal::BYTES) + credit(journal_bytes))) as u64;
     let file = fs::File::options().write(true).open(path.join(FILE))?;
     let before = file.metadata()?.len();
     if before >= wanted || free_bytes(path) < 4 * wanted {

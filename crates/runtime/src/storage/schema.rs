@@ -154,6 +154,13 @@ pub(super) struct Tables {
     states: Option<[StateTables; 2]>,
 }
 
+/// The bytes that the pages of the tables take.
+#[derive(Clone, Copy)]
+pub(super) struct Used {
+    pub(super) all: u64,
+    pub(super) log: u64,
+}
+
 impl Tables {
     /// Opens the tables of a store in `format`.
     pub(super) fn open(env: &Env<WithoutTls>, txn: &RoTxn<'_, WithoutTls>, format: u32) -> Result<Tables, String> {
@@ -220,18 +227,17 @@ impl Tables {
     }
 
     /// How many bytes of the data file all tables take.
-    pub(super) fn used(&self, txn: &RoTxn<'_, WithoutTls>) -> heed::Result<u64> {
-        let states = self.states.iter().flatten().flat_map(|state| [state.items, state.sessions]);
-        let tables = [self.log, self.votes].into_iter().chain(states);
-        let parts: Vec<Table> = tables.flat_map(|table| table.parts()).chain([self.meta]).collect();
-        let mut bytes = 0u64;
-        for table in parts {
+    pub(super) fn used(&self, txn: &RoTxn<'_, WithoutTls>) -> heed::Result<Used> {
+        let add = |bytes: u64, table: Table| {
             let stat = table.stat(txn)?;
             // A damaged count may be any number.
             let pages = stat.branch_pages.saturating_add(stat.leaf_pages).saturating_add(stat.overflow_pages);
-            bytes = bytes.saturating_add((pages as u64).saturating_mul(stat.page_size.into()));
-        }
-        Ok(bytes)
+            heed::Result::Ok(bytes.saturating_add((pages as u64).saturating_mul(stat.page_size.into())))
+        };
+        let log = self.log.parts().try_fold(0, add)?;
+        let states = self.states.iter().flatten().flat_map(|state| [state.items, state.sessions]);
+        let others = [self.votes].into_iter().chain(states).flat_map(|table| table.parts()).chain([self.meta]);
+        Ok(Used { all: others.into_iter().try_fold(log, add)?, log })
     }
 
     /// Whether anything was ever committed. Every commit writes the marks.

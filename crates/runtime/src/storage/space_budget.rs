@@ -6,29 +6,31 @@
 //!
 //! | a commit brings | it fails if the store would then hold more than |
 //! |---|---|
-//! | entries with values | 95 % of its limit, or nearly the whole *capacity* of its disk |
-//! | a snapshot, or entries without values | twice its limit |
+//! | values beyond the node's credit | 95 % of its limit, or nearly the whole *capacity* of its disk |
+//! | a snapshot, or other entries | twice its limit, or twice what it held at its start |
 //! | only ballots, slot numbers and counters | the map of LMDB, which is four times the limit |
 //!
-//! The history of old revisions does not count towards the first row. Only a later entry of the log
-//! frees it, and that cannot be decided while an earlier one finds no room.
+//! The history of old revisions and the log are *reclaimable*: the node frees them by itself. They
+//! make values wait, by a lower [credit](paxos_model::replica::room), and never have them refused.
 //!
 //! A disk's *capacity* is the size of the data file plus the free space. It is measured before each
 //! LMDB transaction, which is cheap because most commits go to the journal.
 //!
 //! The *margin* is disk space that is held back from new writes: a tenth of the capacity, at most
-//! 64 MiB. When only the margin is left, the node refuses new client requests that write values.
-//! Writes that are already in flight must still be stored, because a leader cannot withdraw a
-//! proposal and all later slots wait for it. They may use seven eighths of the margin. The last
-//! eighth is kept for commits without values.
+//! 64 MiB. When only the margin is left, the node refuses values, and from half of it on it grants
+//! no credit. Values that a quorum of others has credit for may use seven eighths of the margin.
 //!
 //! Other programs may still fill the disk. When a commit then finds no room, the store deletes its
-//! *reserve*, a file that only occupies space, so that smaller commits still succeed. The node asks
-//! [`SpaceBudget::has_room`] from time to time whether to try larger commits again.
+//! *reserve*, a file that only occupies space, so that smaller commits and the values in flight
+//! still succeed. The node asks [`SpaceBudget::has_room`] from time to time whether to try larger
+//! commits again.
 
 use super::full_disk::{self, probe};
-use super::reserve::{self, SMALL_COMMIT_BYTES};
+use super::reserve::{self, CREDIT_MIN, SMALL_COMMIT_BYTES};
+use super::schema::Used;
 use super::{SpaceClass, Usage};
+use paxos_model::replica::room::Room;
+use paxos_model::storage::Limits;
 use std::path::{Path, PathBuf};
 
 /// Commits without values may exceed the limit of the store by this factor.
@@ -46,6 +48,8 @@ const SMALL_DISK: u64 = 512 << 20;
 /// The smallest compaction step, in bytes of log. When disk space is low, each LMDB transaction
 /// applies one step of log entries to the stored snapshot.
 const STEP_BYTES_MIN: u64 = 1 << 20;
+/// The largest step. No message leaves the node during it.
+const STEP_BYTES_MAX: u64 = 32 << 20;
 
 /// The room of one store.
 pub(super) struct SpaceBudget {
@@ -54,8 +58,15 @@ pub(super) struct SpaceBudget {
     used: u64,
     /// How many of them are the history of old revisions.
     history: u64,
+    /// How many of them are the log.
+    log: u64,
     /// The configured limit for these bytes.
     limit: u64,
+    /// The limit for commits that must not fail.
+    limit_without_values: u64,
+    /// The bytes that the disk has free.
+    free: u64,
+    unused: UnusedPages,
     /// The bytes that the data file takes, and those that the disk has free for it.
     capacity: u64,
     /// A disk with less capacity is always tight.
@@ -66,6 +77,28 @@ pub(super) struct SpaceBudget {
     /// The size of the journal for which the reserve is known to suffice, in bytes.
     reserved_journal: usize,
     commits_without_reserve: u32,
+}
+
+/// The pages of the data file that hold no record. A large value needs adjacent ones, so they may
+/// be of no use.
+#[derive(Default)]
+struct UnusedPages {
+    bytes: u64,
+    /// How many of those bytes LMDB has passed over when it last extended the file.
+    passed_over: u64,
+    /// The size of the file then.
+    file: u64,
+}
+
+impl UnusedPages {
+    fn measure(&mut self, file: u64, used: u64) {
+        if file >= self.file + SMALL_COMMIT_BYTES as u64 {
+            (self.passed_over, self.file) = (self.bytes, file);
+        }
+        self.bytes = file.saturating_sub(used);
+        // A file that is mostly empty has adjacent pages.
+        self.passed_over = self.passed_over.min(self.bytes).min(file / 2);
+    }
 }
 
 /// Why there was no room for a commit.
@@ -87,12 +120,16 @@ pub(super) enum Shortage {
 
 impl SpaceBudget {
     /// The budget of the store in `path`, which holds `used` bytes and is limited to `limit`.
-    pub(super) fn new(path: &Path, used: u64, limit: u64) -> SpaceBudget {
+    pub(super) fn new(path: &Path, used: Used, limit: u64) -> SpaceBudget {
         SpaceBudget {
             path: path.into(),
-            used,
+            used: used.all,
             history: 0,
+            log: used.log,
             limit,
+            limit_without_values: FACTOR_WITHOUT_VALUES * (limit.max(used.all) + CREDIT_MIN as u64),
+            free: u64::MAX,
+            unused: UnusedPages::default(),
             capacity: u64::MAX,
             small_disk: SMALL_DISK,
             shortage: None,
@@ -115,11 +152,44 @@ impl SpaceBudget {
         Usage { used: self.used, limit: self.limit.min((without_margin / 9).saturating_mul(10)) }
     }
 
+    /// What the store can promise to take. `usage` includes the journal.
+    pub(super) fn room(&self, usage: Usage) -> Room {
+        let backed = self.backed();
+        let live = Usage { used: self.used.saturating_sub(self.history + self.log), ..usage };
+        let below_quota = (self.limit + self.limit / 5 * 2).saturating_sub(usage.used);
+        // A value that could never get its credit is refused, and does not wait.
+        let largest = if backed < CREDIT_MIN as u64 { backed } else { below_quota.max(self.limit / 2) };
+        let free = if live.is_nearly_full() { 0 } else { (live.limit_of_values() - live.used).min(largest) };
+        // Credit goes on beyond the refusals, since a little of the log is never freed.
+        let has_disk = usage.used < self.capacity - self.margin() / 2;
+        Room {
+            held: if has_disk { backed.min(free).min(below_quota) } else { 0 },
+            held_max: self.limit.min(reserve::credit(Limits::SHIPPED.ring_max) as u64),
+            free,
+            is_tight: usage.is_nearly_full() || backed < CREDIT_MIN as u64,
+        }
+    }
+
+    /// The bytes of entries that the disk can take without touching the space for deletes.
+    fn backed(&self) -> u64 {
+        if self.has_reserve {
+            return reserve::credit(self.reserved_journal) as u64;
+        }
+        let on_disk = self.free.saturating_sub(reserve::FOR_DELETES as u64);
+        let bytes = on_disk.saturating_add(self.unused.bytes - self.unused.passed_over) / 2;
+        // A thin-provisioned volume reports free space that it does not have.
+        let has_failed = matches!(self.shortage, Some(Shortage::Disk { .. }));
+        if has_failed || bytes < SMALL_COMMIT_BYTES as u64 { 0 } else { bytes.min(CREDIT_MIN as u64) }
+    }
+
     /// Measures the capacity of the disk. The data file takes `file` bytes of it.
     pub(super) fn measure_disk(&mut self, file: u64) {
         let before = self.lacks_disk();
         let reserve = if self.has_reserve { 0 } else { reserve::BYTES as u64 };
-        self.capacity = full_disk::free_bytes(&self.path).saturating_add(file).saturating_sub(reserve);
+        self.free = full_disk::free_bytes(&self.path);
+        // The file's own pages stay usable, whatever has become of the reserve.
+        self.capacity = self.free.saturating_sub(reserve).saturating_add(file);
+        self.unused.measure(file, self.used);
         if self.lacks_disk() && !before {
             let (path, free) = (self.path.display(), self.capacity.saturating_sub(self.used));
             tracing::warn!(%path, free, "the file system is nearly full: free some space, or delete keys");
@@ -136,9 +206,11 @@ impl SpaceBudget {
         self.used >= self.capacity - self.margin()
     }
 
-    /// Whether the disk has so little room that a snapshot might not fit beside the log.
+    /// Whether the store has so little room that a snapshot might not fit beside the log.
     pub(super) fn is_tight(&self) -> bool {
-        self.capacity < self.small_disk || self.room() < TIGHT_MARGINS * self.margin()
+        self.capacity < self.small_disk
+            || self.left() < TIGHT_MARGINS * self.margin()
+            || self.room(self.usage()).is_tight
     }
 
     /// Treats the disk as tight or not, whatever its capacity is.
@@ -147,46 +219,60 @@ impl SpaceBudget {
         self.small_disk = if is_tight { u64::MAX } else { 0 };
     }
 
-    fn room(&self) -> u64 {
+    /// Holds all commits to the configured limit, as if the store had outgrown it while it ran.
+    #[cfg(test)]
+    pub(super) fn enforce_limit(&mut self) {
+        self.limit_without_values = self.limit;
+    }
+
+    fn left(&self) -> u64 {
         self.capacity.saturating_sub(self.used)
     }
 
     /// On a tight disk, how many bytes of the log the next transaction moves into the snapshot.
     pub(super) fn step(&self) -> u64 {
-        (self.room() / 8).max(STEP_BYTES_MIN)
+        (self.left() / 8).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX)
     }
 
-    /// The most bytes that the store may hold after a commit of this class.
-    pub(super) fn limit(&self, class: SpaceClass) -> u64 {
+    /// The most bytes that the store may hold after a commit of this class, `history` included.
+    pub(super) fn limit(&self, class: SpaceClass, history: u64) -> u64 {
         match class {
             SpaceClass::Values => {
                 let configured = Usage { used: self.used, limit: self.limit }.limit_of_values();
-                self.for_values(configured)
+                self.for_values(configured, history)
             }
-            SpaceClass::Snapshot | SpaceClass::Entries => self.limit * FACTOR_WITHOUT_VALUES,
+            SpaceClass::Snapshot | SpaceClass::Entries => self.limit_without_values,
             SpaceClass::Marks => u64::MAX,
         }
     }
 
     /// How far values may fill the store, if they may fill it up to `bytes` beside the history.
-    fn for_values(&self, bytes: u64) -> u64 {
+    fn for_values(&self, bytes: u64, history: u64) -> u64 {
         // Half of what commits without values may add stays theirs.
-        (bytes + self.history.min(self.limit / 2)).min(self.capacity - self.margin() / REQUESTS_PART)
+        let on_disk = if self.backed() == 0 { 0 } else { self.capacity - self.margin() / REQUESTS_PART };
+        (bytes + history.min(self.limit / 2)).min(on_disk)
     }
 
-    /// Notes the size of the history in the snapshot that is being committed.
+    /// Notes the size of the history in the stored snapshot.
     pub(super) fn set_history(&mut self, bytes: u64) {
         self.history = bytes;
     }
 
     /// Notes that the store holds `used` bytes after a commit.
-    pub(super) fn set_used(&mut self, used: u64) {
-        self.used = used;
+    pub(super) fn set_used(&mut self, used: Used) {
+        (self.used, self.log) = (used.all, used.log);
     }
 
     /// Writes the reserve if the disk has room for it.
     pub(super) fn take_reserve(&mut self) {
         self.has_reserve = reserve::take(&self.path).is_ok();
+    }
+
+    /// Writes a missing reserve, unless the next commit would have to delete it again.
+    pub(super) fn retake_reserve(&mut self) {
+        if !self.has_reserve && full_disk::free_bytes(&self.path) >= (reserve::BYTES + 2 * CREDIT_MIN) as u64 {
+            self.take_reserve();
+        }
     }
 
     /// Whether the reserve makes room for a full journal of `bytes`. Extends it if need be.
@@ -203,7 +289,7 @@ impl SpaceBudget {
             self.commits_without_reserve += 1;
             if self.commits_without_reserve >= COMMITS_UNTIL_RESERVE {
                 self.commits_without_reserve = 0;
-                self.take_reserve();
+                self.retake_reserve();
             }
         }
     }
@@ -212,9 +298,13 @@ impl SpaceBudget {
     /// for smaller commits. Returns whether a reserve was deleted.
     pub(super) fn ran_out(&mut self, shortage: Shortage) -> bool {
         let gives_up = matches!(shortage, Shortage::Disk { .. });
-        self.shortage = Some(shortage);
+        // Values fail at their limit while the disk is full, which does not end that shortage.
+        if gives_up || !matches!(self.shortage, Some(Shortage::Disk { .. })) {
+            self.shortage = Some(shortage);
+        }
         if gives_up {
             (self.has_reserve, self.reserved_journal) = (false, 0);
+            self.unused.passed_over = self.unused.bytes;
         }
         gives_up && reserve::give_up(&self.path)
     }
@@ -228,16 +318,15 @@ impl SpaceBudget {
             // again, but waiting for more would also hold back the commits that free space.
             Some(Shortage::Values) => {
                 let little = (SMALL_COMMIT_BYTES as u64).min(self.limit / 40);
-                self.used + little <= self.for_values(self.limit)
+                self.used + little <= self.for_values(self.limit, self.history)
             }
             // There is room if the data file has gained enough free pages for the failed commit, or
-            // if the disk can hold both that commit and a new reserve file.
+            // if the disk can hold that commit.
             Some(Shortage::Disk { free_in_file: before, needed }) => {
-                free_in_file >= before + needed || probe(&self.path, reserve::BYTES as u64 + needed).is_ok()
+                free_in_file >= before + needed || probe(&self.path, *needed).is_ok()
             }
         };
         if has_room {
-            self.take_reserve();
             self.shortage = None;
         }
         has_room

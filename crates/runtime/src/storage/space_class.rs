@@ -7,25 +7,28 @@ use crate::machine::Hosted;
 use imbl::ordmap::DiffItem;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::{Act, Entry, Operation};
+use paxos_model::replica::room::Credit;
 use paxos_model::storage::SpaceClass;
 use paxos_model::storage::delta::changes_arriving;
 
-/// The class of a commit of `value` to a store that holds `before`.
+/// The class of a commit of `value` to a store that holds `before`. Values for which the node has
+/// granted the credit `owed` count as mere entries, since deletes may wait behind them.
 ///
 /// After compaction, `value` may have log entries that the store has
 /// already dropped, and an older snapshot than the stored one. The store writes neither, so
 /// these differences do not affect the class.
-pub(crate) fn space_class<M: Hosted>(before: &Durable<M>, value: &Durable<M>) -> SpaceClass {
+pub(crate) fn space_class<M: Hosted>(before: &Durable<M>, value: &Durable<M>, owed: Credit) -> SpaceClass {
     let first = before.first();
     let entries = || {
         before.log.diff(&value.log).filter_map(move |change| match change {
             DiffItem::Add(slot, entry) | DiffItem::Update { new: (slot, entry), .. } => {
-                (*slot >= first).then_some(Some(entry))
+                (*slot >= first).then_some(Some((*slot, entry)))
             }
             DiffItem::Remove(..) => Some(None),
         })
     };
-    if entries().flatten().any(has_values::<M>) {
+    let last_value = entries().flatten().filter(|(_, entry)| has_values::<M>(entry)).last();
+    if last_value.is_some_and(|(slot, _)| !owed.covers(value, slot)) {
         SpaceClass::Values
     } else if value.snapshot.applied > before.snapshot.applied || changes_arriving(before, value) {
         SpaceClass::Snapshot
@@ -37,7 +40,7 @@ pub(crate) fn space_class<M: Hosted>(before: &Durable<M>, value: &Durable<M>) ->
 }
 
 /// Whether an operation writes values.
-pub(crate) fn brings_values<M: Hosted>(act: &Act<M::Command>) -> bool {
+fn brings_values<M: Hosted>(act: &Act<M::Command>) -> bool {
     match act {
         Act::Apply(command) => M::brings_values(command),
         Act::OpenSession
@@ -72,9 +75,9 @@ mod tests {
         value.log.extend((0..9u64).map(|slot| (slot, Entry::Noop)));
         let mut compacted = Durable { log: value.log.clone().skip(5), ..value.clone() };
         compacted.snapshot.applied = 5;
-        assert_eq!(space_class(&compacted, &value), SpaceClass::Marks);
+        assert_eq!(space_class(&compacted, &value, Credit::default()), SpaceClass::Marks);
         value.log.insert(9, Entry::Noop);
-        assert_eq!(space_class(&compacted, &value), SpaceClass::Entries);
+        assert_eq!(space_class(&compacted, &value, Credit::default()), SpaceClass::Entries);
     }
 
     #[test]
@@ -90,8 +93,8 @@ mod tests {
         let mut value = before.clone();
         let mut expect = |needs, change: &dyn Fn(&mut Durable<Kv>)| {
             change(&mut value);
-            assert_eq!(space_class(&before, &value), needs);
-            assert_eq!(space_class(&value, &value), SpaceClass::Marks);
+            assert_eq!(space_class(&before, &value, Credit::default()), needs);
+            assert_eq!(space_class(&value, &value, Credit::default()), SpaceClass::Marks);
         };
         expect(SpaceClass::Marks, &|value| value.incarnation += 1);
         // Entries that were read again from the disk lie elsewhere in memory, and are equal.
@@ -107,5 +110,7 @@ mod tests {
             value.snapshot.applied = 1;
         });
         expect(SpaceClass::Values, &|value| drop(value.log.insert(2, with_value("v"))));
+        assert_eq!(space_class(&before, &value, Credit { from: 1, bytes: 1000 }), SpaceClass::Snapshot);
+        assert_eq!(space_class(&before, &value, Credit { from: 1, bytes: 100 }), SpaceClass::Values);
     }
 }

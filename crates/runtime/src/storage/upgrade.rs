@@ -25,7 +25,7 @@ pub(super) fn upgrade<M: Hosted>(
     if from < journal::SINCE_FORMAT {
         create_journal(path)?;
     }
-    let failed = |error| match CommitError::from_lmdb(path, error) {
+    let failed = |error| match CommitError::from_lmdb(path, error, 0) {
         CommitError::Full(why) => OpenError::NoRoom(path.into(), format!("{why}: free some space")),
         CommitError::Failed(why) => OpenError::Directory(path.into(), why),
     };

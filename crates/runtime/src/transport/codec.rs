@@ -7,9 +7,11 @@ use super::{client_limits, element_limit};
 use crate::Msg;
 use crate::machine::Hosted;
 use crate::machine::mvcc::COMMAND_BYTES_MAX;
+use crate::node::Envelope;
 use crate::storage::identity::StoreId;
 use paxos_model::kv::Kv;
 use paxos_model::replica::message::MessageOf;
+use paxos_model::replica::room::Report;
 use paxos_model::replica::settings::WINDOW_MAX;
 use serde::{Deserialize, Serialize};
 
@@ -73,9 +75,25 @@ pub fn decode(bytes: &[u8]) -> Option<Msg> {
 /// The same for a machine of one's own.
 #[doc(hidden)]
 pub fn decode_for<M: Hosted>(bytes: &[u8]) -> Option<MessageOf<M>> {
+    decode_envelope::<M>(bytes).filter(|(_, report)| report.is_none()).map(|(message, _)| message)
+}
+
+/// Appends `report` to an `encoded` message.
+#[doc(hidden)]
+pub fn with_report(encoded: &[u8], report: &Report) -> Vec<u8> {
+    postcard::to_extend(report, encoded.to_vec()).expect("a report has a form in bytes")
+}
+
+/// Like [`decode_for`], for a message that its sender's report may follow.
+#[doc(hidden)]
+pub fn decode_envelope<M: Hosted>(bytes: &[u8]) -> Option<Envelope<M>> {
     let mut bytes = postcard::Deserializer::from_bytes(bytes);
     let message = element_limit::deserialize(&mut bytes, ELEMENTS_MAX, M::NESTING_MAX).ok()?;
-    (bytes.finalize().ok()?.is_empty() && client_limits::lets_in::<M>(&message)).then_some(message)
+    let (report, rest) = match bytes.finalize().ok()? {
+        rest if rest.is_empty() || !Report::goes_with::<M>(&message) => (None, rest),
+        rest => postcard::take_from_bytes(rest).ok().map(|(report, rest)| (Some(report), rest))?,
+    };
+    (rest.is_empty() && client_limits::lets_in::<M>(&message)).then_some((message, report))
 }
 
 /// A seed for the checksums of all frames on a connection: the CRC-32 of the sender's `Hello`,

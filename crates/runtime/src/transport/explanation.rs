@@ -41,6 +41,12 @@ pub(super) fn of_fence(fence: Fence) -> String {
             directory away, and run `kv member replace`, or `node replace` at a peer. If most voters are damaged, run `node recover` on a \
             healthy one"
             .into(),
+        Fence::Succeeded { witness } => format!(
+            "`node recover` has replaced its cluster, and the new one answers at the address of node {}. Stop this node for good. To use \
+             its host again, run `kv member add` at the new cluster, with an empty data directory. To keep the old cluster instead, switch \
+             the new one off, stop this node, and run `node init CONFIG INDEX --force`",
+            usize::from(witness)
+        ),
         _ => format!("{fence:?}"),
     }
 }

@@ -9,10 +9,11 @@
 //! | [`Addendum`] | the rules of [`paxos_model::identity`] |
 //! | [`Hosts`] | certificates that name only hosts |
 //! | the draft of the highest feature level, the request for a repair | feature level 3 |
+//! | whether it reads reports of space, its cluster's [`Predecessors`] | the same |
 //!
 //! An answer has `Ok` before its `Hello`, or else is a [`Rejection`]. A caller that sent an
 //! addendum, and is refused for a store, gets a whole handshake after the rejection: it may be
-//! evidence.
+//! evidence. So does one that is refused by a recovered cluster.
 
 use super::codec::Hello;
 use super::pins::id;
@@ -20,6 +21,7 @@ use super::rejection::Rejection;
 use super::roster::{Hosts, Told};
 use super::tcp_frames::HELLO_MAX;
 use super::versions::Versions;
+use paxos_model::identity::succession::Predecessors;
 use paxos_model::identity::{Abandoned, Greeting, Refusal, Testimony};
 use paxos_model::replica::registration::TEXT_MAX;
 use serde::{Deserialize, Serialize};
@@ -49,6 +51,9 @@ pub(super) struct Handshake {
     pub(super) draft: u32,
     /// See [`Greeting::successor`].
     pub(super) successor: Option<u128>,
+    /// Whether the sender reads a report after a message: see [`paxos_model::replica::room`].
+    pub(super) reads_reports: bool,
+    pub(super) predecessors: Predecessors,
 }
 
 fn append(bytes: Vec<u8>, part: &impl Serialize) -> Vec<u8> {
@@ -67,6 +72,8 @@ impl Handshake {
             hosts: Hosts::new(),
             draft: 0,
             successor: None,
+            reads_reports: false,
+            predecessors: Predecessors::default(),
         };
         if rest.is_empty() {
             return Some(read);
@@ -81,8 +88,9 @@ impl Handshake {
                 read.addendum = Some(addendum);
                 let (hosts, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
                 let (draft, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
-                (read.hosts, read.draft, read.successor) =
-                    (hosts, draft, postcard::from_bytes(rest).unwrap_or_default());
+                let (successor, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+                (read.hosts, read.draft, read.successor) = (hosts, draft, successor);
+                (read.reads_reports, read.predecessors) = postcard::from_bytes(rest).unwrap_or_default();
             }
         }
         Some(read)
@@ -96,7 +104,8 @@ impl Handshake {
         // A handshake that is too long is refused. The newest members are the least known.
         let mut hosts = self.hosts.clone();
         loop {
-            let whole = append(bytes.clone(), &(&hosts, self.draft, self.successor));
+            let whole =
+                append(bytes.clone(), &(&hosts, self.draft, self.successor, self.reads_reports, &self.predecessors));
             if whole.len() <= HELLO_MAX || hosts.pop_first().is_none() {
                 return whole;
             }
@@ -147,7 +156,10 @@ mod tests {
         assert_eq!(Handshake::read(&bytes).as_ref(), Some(&own), "a later version may append more");
         let (released, _) = postcard::take_from_bytes::<(Hello, Versions, Told)>(&bytes).unwrap();
         assert_eq!(released, (me.clone(), Versions::OWN, own.told.clone()));
-        assert_eq!(Handshake::read(&append(Vec::new(), &released)), Some(Handshake { addendum: None, ..own.clone() }));
+        assert_eq!(
+            Handshake::read(&append(Vec::new(), &released)),
+            Some(Handshake { addendum: None, reads_reports: false, ..own.clone() })
+        );
         let first = append(Vec::new(), &me);
         assert_eq!(Handshake::read(&first).map(|read| read.versions), Some(Versions::RELEASED));
         assert_eq!(Handshake::read(&[first.as_slice(), &[0x80]].concat()), None);

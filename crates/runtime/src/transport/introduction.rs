@@ -66,6 +66,8 @@ impl AddressBook {
             hosts: pins.tls.as_ref().map(|_| pins.roster.hosts(self)).unwrap_or_default(),
             draft: pins.versions.own_draft(),
             successor: greeting.successor,
+            reads_reports: true,
+            predecessors: pins.predecessors(),
         }
     }
 
@@ -111,6 +113,8 @@ impl AddressBook {
         }
         pins.conclude(&greeting, judged)?;
         pins.versions.note_draft(hello.from, peer.draft);
+        pins.versions.note_reads_reports(hello.from, peer.reads_reports);
+        pins.predecessors.adopt(&peer.predecessors);
         pins.versions.admit(hello.from, *versions).map_err(Refused::Outright)?;
         let mut state = pins.lock();
         let has_room = state.sessions.len() < SESSIONS_MAX || state.identity.record().pins.contains_key(&greeting.node);

@@ -31,6 +31,8 @@ mod network;
 mod peer_queue;
 pub(crate) mod pin_files;
 pub mod pins;
+#[doc(hidden)]
+pub mod predecessors;
 mod probe;
 mod queued_messages;
 mod reach;

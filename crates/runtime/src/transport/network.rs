@@ -12,6 +12,7 @@ use crate::node::Peers;
 use crate::telemetry::log_throttle::dropped;
 use paxos_model::kv::Kv;
 use paxos_model::replica::message::Message;
+use paxos_model::replica::room::Report;
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
@@ -54,6 +55,16 @@ impl<M: Hosted> Peers<M> for Network<M> {
     }
 
     fn send_all(&self, messages: Vec<(Vec<Id>, MessageOf<M>)>) {
+        self.queue(messages, None);
+    }
+
+    fn send_with_report(&self, messages: Vec<(Vec<Id>, MessageOf<M>)>, report: Report) {
+        self.queue(messages, Some(report));
+    }
+}
+
+impl<M: Hosted> Network<M> {
+    fn queue(&self, messages: Vec<(Vec<Id>, MessageOf<M>)>, report: Option<Report>) {
         let mut by_tcp: BTreeMap<Id, Vec<Arc<[u8]>>> = BTreeMap::new();
         for (to, message) in messages {
             let Some(encoded) = codec::encode_for::<M>(&message) else {
@@ -63,13 +74,17 @@ impl<M: Hosted> Peers<M> for Network<M> {
             // A datagram names only the number of its receiver. A late promise could reach the store
             // that has replaced the candidate, and let it lead in the same ballot.
             let is_promise = matches!(message, Message::Promise { .. });
-            let by_udp = self.kind == Kind::Udp && !is_promise && encoded.len() <= udp::BODY_MAX;
-            let encoded: Arc<[u8]> = encoded.into();
+            let reported = report.filter(|_| Report::goes_with::<M>(&message));
+            let reported: Option<Arc<[u8]>> = reported.map(|report| codec::with_report(&encoded, &report).into());
+            let reported = reported.filter(|reported| reported.len() <= MESSAGE_MAX);
+            let bare: Arc<[u8]> = encoded.into();
             for dst in to.into_iter().filter(|dst| self.versions.can_read(*dst, &message)) {
+                let encoded = reported.as_ref().filter(|_| self.versions.reads_reports(dst)).unwrap_or(&bare);
+                let by_udp = self.kind == Kind::Udp && !is_promise && encoded.len() <= udp::BODY_MAX;
                 let reached = by_udp.then(|| self.tcp.reached(dst)).flatten();
                 if by_udp && (reached.is_some() || !self.awaits_handshake) {
                     self.udp.set_reached(dst, reached);
-                    self.udp.push(dst, std::slice::from_ref(&encoded));
+                    self.udp.push(dst, std::slice::from_ref(encoded));
                 } else {
                     by_tcp.entry(dst).or_default().push(encoded.clone());
                 }

@@ -6,6 +6,7 @@
 use super::arrivals::Arrivals;
 use super::explanation;
 use super::pin_files::{Content, Files, version};
+use super::predecessors::PredecessorFile;
 use super::refused_stores::RefusedStores;
 use super::roster::Roster;
 use super::versions::PeerVersions;
@@ -14,6 +15,7 @@ use crate::storage::identity::StoreId;
 use crate::telemetry::log_throttle;
 use crate::tls::Tls;
 use paxos_model::identity::repair::Request;
+use paxos_model::identity::succession::Predecessors;
 use paxos_model::identity::{Contact, Fence, Greeting, History, Holder, Identity, Opened, Pin, Record, Refusal, View};
 use stateright::actor::Id;
 use std::collections::BTreeMap;
@@ -109,6 +111,7 @@ pub struct Pins {
     /// What the peers have said about their versions.
     #[doc(hidden)]
     pub versions: Arc<PeerVersions>,
+    pub(super) predecessors: PredecessorFile,
     /// Which peers have connected.
     pub(super) arrivals: Arrivals,
     /// Who the peers are.
@@ -121,6 +124,12 @@ pub struct Pins {
 /// Why the node with the data in `directory` is fenced, if it is. The node may run.
 pub fn fence_in(directory: &Path) -> Result<Option<String>, String> {
     Ok(Files::new(directory).read_record()?.and_then(|content| content.record.fence).map(explanation::of_fence))
+}
+
+/// The address for peers with which `node` has last started on the data in `directory`.
+#[doc(hidden)]
+pub fn last_address_in(directory: &Path, node: u64) -> Option<String> {
+    Files::new(directory).read_record().ok()??.addresses.remove(&node)
 }
 
 /// Whether the node with the data in `directory` has joined its cluster, and so is in no file.
@@ -169,6 +178,7 @@ impl Pins {
             save_tried: watch::Sender::default(),
             refused: Arc::default(),
             versions: Arc::default(),
+            predecessors: directory.map(PredecessorFile::open).unwrap_or_default(),
             arrivals: Arrivals::default(),
             roster: Roster::default(),
             tls: None,
@@ -177,6 +187,11 @@ impl Pins {
 
     pub(super) fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The clusters that this node may call replaced. A fenced node gives no evidence.
+    pub(super) fn predecessors(&self) -> Predecessors {
+        if self.lock().identity.is_excluded() { Predecessors::default() } else { self.predecessors.get() }
     }
 
     /// Says whose pins these are. A store that has no record gets one.

@@ -140,6 +140,11 @@ async fn introduce(
         // This node itself answers there: it is no peer of its own.
         return Ok((stream, own));
     }
+    if let Some(peer) = peer.as_ref().filter(|_| verdict.is_err() && !is_probe) {
+        pins.apply(|identity, view| identity.heed_successor((id(node), address), &peer.predecessors, view));
+    }
+    // After a refusal for its names, a handshake is only that evidence.
+    let peer = peer.filter(|peer| verdict.is_ok() || peer.addendum.as_ref().is_some_and(|it| it.refusal.is_some()));
     if let Some(from) = peer.as_ref().map(|peer| peer.hello.from).filter(|from| *from != node) {
         return Err(format!("node {from} answers at this address"));
     }

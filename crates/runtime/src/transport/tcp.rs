@@ -377,10 +377,10 @@ async fn receive_frames<M: Hosted>(
             continue;
         }
         metrics::counter!("paxos_peer_received_bytes_total").increment(body.len() as u64);
-        let Some(message) = codec::decode_for::<M>(&body) else {
+        let Some(envelope) = codec::decode_envelope::<M>(&body) else {
             return Some(Ok(("undecodable", format!("{} bytes are no message", body.len()))));
         };
-        if !to.upgrade()?.node.deliver(id(peer), message) {
+        if !to.upgrade()?.node.deliver_envelope(id(peer), envelope) {
             dropped("inputs_full", "too many messages wait for the node");
         }
     }
@@ -436,6 +436,9 @@ async fn welcome(stream: TcpStream, book: &AddressBook, pins: &Pins) -> Result<(
             let mut own = book.handshake(hello.from, contact, pins);
             own.addendum.iter_mut().for_each(|addendum| addendum.refusal = Some(*refusal));
             Some(own)
+        }
+        Err(Refused::Outright(_)) if peer.addendum.is_some() && !pins.predecessors().is_empty() => {
+            Some(book.handshake(hello.from, contact, pins))
         }
         Err(_) => None,
     };

@@ -138,6 +138,11 @@ fn take<M: Hosted>(datagram: &[u8], book: &AddressBook, pins: &Pins, node: &Node
     let src = book.check(&hello, pins).and_then(|src| pins.versions.admit_datagram(hello.from).map(|()| src));
     let src = src.map_err(|rejection| (rejection.name(), book.explain(&Refused::Outright(rejection), &hello, pins)))?;
     metrics::counter!("paxos_peer_received_bytes_total").increment(message.len() as u64);
-    let message = codec::decode_for::<M>(message).ok_or_else(fault("undecodable", "its message cannot be decoded"))?;
-    if node.deliver(src, message) { Ok(()) } else { Err(fault("inputs_full", "too many messages wait for the node")()) }
+    let envelope =
+        codec::decode_envelope::<M>(message).ok_or_else(fault("undecodable", "its message cannot be decoded"))?;
+    if node.deliver_envelope(src, envelope) {
+        Ok(())
+    } else {
+        Err(fault("inputs_full", "too many messages wait for the node")())
+    }
 }

@@ -66,6 +66,8 @@ pub struct PeerVersions {
     supported: OnceLock<(u32, u32)>,
     /// The draft that each peer has announced.
     drafts: Mutex<BTreeMap<u64, u32>>,
+    /// Whether each peer reads a report after a message.
+    reports: Mutex<BTreeMap<u64, bool>>,
     told: Mutex<BTreeMap<u64, Versions>>,
     /// How many connections each peer has to this node.
     connected: Mutex<BTreeMap<u64, usize>>,
@@ -102,6 +104,15 @@ impl PeerVersions {
 
     fn drafts(&self) -> MutexGuard<'_, BTreeMap<u64, u32>> {
         self.drafts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn note_reads_reports(&self, peer: u64, reads: bool) {
+        self.reports.lock().unwrap_or_else(PoisonError::into_inner).insert(peer, reads);
+    }
+
+    /// Whether `peer` reads a report after a message. The releases close the connection instead.
+    pub(super) fn reads_reports(&self, peer: Id) -> bool {
+        self.reports.lock().unwrap_or_else(PoisonError::into_inner).get(&(usize::from(peer) as u64)) == Some(&true)
     }
 
     /// Records the draft that `peer` has announced, for [`Self::admit`].

@@ -46,6 +46,11 @@ pub enum Fence {
         /// The ID of the disk that is to replace it.
         successor: StoreNumber,
     },
+    /// `node recover` has replaced its cluster.
+    Succeeded {
+        /// The member at whose address the new cluster has answered.
+        witness: Id,
+    },
 }
 
 impl Identity {

@@ -38,7 +38,7 @@
 //!    slot from which the lost disk's votes cannot matter (`replacement.rs`).
 //!
 //! A disk that is damaged, and still has its record, is replaced without the operator
-//! (`repair.rs`).
+//! (`repair.rs`). A cluster that `node recover` has replaced is fenced (`succession.rs`).
 //!
 //! A copy of a disk has the same disk ID as the original. So each start also gets a random number,
 //! a *run*, and peers refuse a disk that lacks the last run they saw (`runs.rs`). If a whole cluster
@@ -79,6 +79,8 @@ mod participation;
 pub mod repair;
 mod replacement;
 mod runs;
+#[doc(hidden)]
+pub mod succession;
 mod view;
 
 pub use admission::{Holder, Pin, Refusal};
@@ -178,7 +180,7 @@ impl Record {
     pub fn init(&mut self, force: bool) -> bool {
         let is_overruled = match self.fence {
             None => true,
-            Some(Fence::SecondCluster { .. }) => force,
+            Some(Fence::SecondCluster { .. } | Fence::Succeeded { .. }) => force,
             Some(Fence::OtherStore { .. } | Fence::Removed) => force && self.cluster.is_none(),
             Some(Fence::Copy { .. } | Fence::Damaged { .. }) => false,
         };

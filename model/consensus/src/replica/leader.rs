@@ -107,8 +107,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     }
 
     /// Phase 2a: proposes an entry in the next slot. Nothing is saved here. The leader votes like
-    /// any other acceptor, when its message to itself arrives.
-    pub(super) fn propose(&mut self, entry: Entry<S::Command>) {
+    /// any other acceptor, when its message to itself arrives. Returns the size of the entry.
+    pub(super) fn propose(&mut self, entry: Entry<S::Command>) -> usize {
         let leader = self.leader_mut();
         let (ballot, slot) = (leader.ballot, leader.next);
         leader.next += 1;
@@ -118,6 +118,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         for voter in self.all_configurations().clone().at(slot).voters() {
             self.out.send(voter, Message::Accept { ballot, slot, entry: entry.clone() });
         }
+        bytes
     }
 
     /// Puts an operation into the queue, unless it is already queued, proposed or applied. The
@@ -171,8 +172,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     ///
     /// A batch that is not full waits while [`super::Options::pipeline`] entries are undecided,
     /// because a few large entries cost less than many small ones. J. Nagle proposed the same for
-    /// TCP segments (RFC 896).
+    /// TCP segments (RFC 896). Values also wait for the [credit](super::room) of a quorum.
     pub(super) fn flush_leader(&mut self) {
+        let mut credit = self.replica.allowance.credit;
         while let Role::Leading(leader) = &self.state.role {
             if leader.queue.is_empty() {
                 break;
@@ -198,11 +200,17 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             if count < gathered {
                 CoveragePoint::BatchFullOfBytes.hit();
             }
+            let count = self.within_credit(count, credit);
+            if count == 0 {
+                self.ask_for_credit();
+                break;
+            }
             if count > 1 {
                 CoveragePoint::BatchOfSeveral.hit();
             }
             let batch: Arc<[_]> = self.leader_mut().queue.drain(..count).collect();
-            self.propose(Entry::Batch(batch));
+            let bytes = self.propose(Entry::Batch(batch));
+            credit = credit.map(|credit| credit.saturating_sub(bytes as u64));
         }
         if let Role::Leading(leader) = &self.state.role
             && !leader.reads.is_empty()

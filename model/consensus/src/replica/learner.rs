@@ -89,9 +89,10 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     }
 
     /// Runs on each resend tick. A voter saves its decisions with its next vote. A replica that is
-    /// no voter casts none, and would lose everything since its start in a crash.
-    pub(super) fn save_if_learner(&mut self) {
-        if self.state.durable.decided > 0 && !self.knows_as_voter(self.id) {
+    /// no voter casts none, and would lose everything since its start in a crash. A store that is
+    /// short of space cannot wait for a vote either.
+    pub(super) fn save_decisions(&mut self) {
+        if self.state.durable.decided > 0 && !self.knows_as_voter(self.id) || self.replica.allowance.saves_decisions {
             self.save();
         }
     }

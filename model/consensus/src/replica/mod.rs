@@ -55,6 +55,10 @@ mod pairs;
 pub mod proposer;
 pub mod recovery;
 pub mod registration;
+#[doc(hidden)]
+pub mod retained;
+#[doc(hidden)]
+pub mod room;
 pub mod settings;
 pub mod snapshot;
 pub mod snapshot_items;
@@ -93,7 +97,7 @@ pub const NUMBER_MAX: u64 = 1 << 62;
 /// The delay of a timer that fires as soon as the inputs that have already arrived are handled.
 const IMMEDIATELY: Range<Duration> = Duration::ZERO..Duration::ZERO;
 
-/// The part of a replica that never changes. The part that does is [`State`].
+/// The part of a replica that no step changes. The part that steps change is [`State`].
 #[derive(Clone, Debug)]
 pub struct Replica<S: StateMachine> {
     /// The members and the session limits that apply while the cluster is at feature level 0, the
@@ -104,6 +108,8 @@ pub struct Replica<S: StateMachine> {
     pub options: Options,
     /// The highest feature level that this replica supports; see [`settings`].
     pub level: u32,
+    /// What the space on the disks allows.
+    allowance: room::Allowance,
     machine: PhantomData<S>,
 }
 
@@ -111,7 +117,13 @@ impl<S: StateMachine> Replica<S> {
     /// A replica of a cluster that begins with `configuration`.
     pub fn new(configuration: Configuration, options: Options) -> Self {
         let configurations = Configurations::new(configuration);
-        Replica { configurations, options, level: S::highest_level(), machine: PhantomData }
+        Replica {
+            configurations,
+            options,
+            level: S::highest_level(),
+            allowance: room::Allowance::default(),
+            machine: PhantomData,
+        }
     }
 
     /// Runs one handler, and saves the durable state afterwards if the handler asked for it.
@@ -327,7 +339,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.ask_voters();
         self.compare_states();
         self.resend_requests();
-        self.save_if_learner();
+        self.save_decisions();
     }
 
     /// Returns whether a message passes the following checks. A message that fails one is dropped.

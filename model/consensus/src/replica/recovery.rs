@@ -19,6 +19,8 @@
 use super::configuration::{Configuration, Configurations, Role};
 use super::durable::Durable;
 use super::executor::Executor;
+use super::operation::Entry;
+use super::registration::{Promotion, Registration};
 use super::settings::Settings;
 use super::{Replica, State};
 use crate::machine::StateMachine;
@@ -50,13 +52,42 @@ impl<S: StateMachine> Replica<S> {
             ..Durable::clone(&durable)
         }
     }
+
+    /// The applied state that a cluster reaches if it is recovered from `stored`, before its own
+    /// first write. A node saves its decisions lazily, so its votes may hold answered writes.
+    #[doc(hidden)]
+    pub fn with_votes(&self, id: Id, stored: Arc<Durable<S>>) -> Executor<S> {
+        let State { durable, mut executor, .. } = self.on_start(id, &Some(stored), &mut Out::new());
+        let end = durable.log.get_max().map_or(0, |(slot, _)| slot + 1);
+        for slot in durable.decided..end {
+            executor.apply(slot, durable.log.get(&slot).unwrap_or(&Entry::Noop), self.configurations.at(slot));
+        }
+        executor
+    }
+}
+
+impl Settings {
+    /// Gives a recovered cluster, which has not started yet, its own ID. Adds a learner for each
+    /// pair of addresses, for peers and for clients. They vote once they have caught up.
+    #[doc(hidden)]
+    pub fn begin_again(&mut self, cluster_id: u64, added: &[[Arc<str>; 2]]) {
+        let mut configuration = self.latest().clone();
+        for [rpc, http] in added.iter().cloned() {
+            let node = Id::from(self.next_number);
+            self.next_number += 1;
+            configuration.members.insert(node, Role::Learner);
+            self.registered
+                .push((node, Registration { rpc, http, promotion: Promotion::Votes, store: Arc::default() }));
+        }
+        (self.cluster_id, self.configurations) = (cluster_id, Configurations::new(configuration));
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::kv::{Command, Kv, Put};
-    use crate::replica::message::{Entry, Message, Operation};
+    use crate::replica::message::{Message, Operation};
     use crate::replica::{Options, Role as Part, Timer};
     use stateright::actor::Command as Output;
     use std::borrow::Cow;

@@ -13,6 +13,7 @@ use crate::machine::{StateMachine, Value};
 use crate::replica::configuration::Configuration;
 use crate::replica::durable::Durable;
 use crate::replica::message::{Message, MessageOf};
+use crate::replica::room::Allowance;
 use crate::replica::{Options, Replica, State, Timer};
 use imbl::ordmap::DiffItem;
 use serde::{Deserialize, Serialize};
@@ -156,6 +157,23 @@ pub struct Taken<S: StateMachine> {
     pub input: Input<MessageOf<S>, Timer>,
     /// The outputs.
     pub out: Outputs,
+}
+
+/// A [`Line::Step`] with further fields, which a reader of `Line` ignores. `T` is the [`Taken`].
+#[doc(hidden)]
+#[derive(Serialize, Deserialize)]
+pub struct StepLine<T> {
+    pub step: Allowed<T>,
+}
+
+/// A step, and what the space on the disks has allowed in it.
+#[doc(hidden)]
+#[derive(Serialize, Deserialize)]
+pub struct Allowed<T> {
+    #[serde(flatten)]
+    pub taken: T,
+    #[serde(flatten)]
+    pub allowance: Allowance,
 }
 
 /// A summary of the outputs of a step.

@@ -113,6 +113,10 @@ impl<M: Specified> StateMachine for AuditOf<M> {
         M::size(&command.command)
     }
 
+    fn adds_data(command: &Tagged<M::Command>) -> bool {
+        M::adds_data(&command.command)
+    }
+
     fn query(&self, query: &M::Query) -> M::Answer {
         self.kv.query(query)
     }

@@ -29,8 +29,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Describes the first limit that the replica exceeds, either in its state after the step or in the
 /// messages that it sends. Returns `None` if it keeps all limits.
-pub fn broken<S: Judged>(
+pub fn broken<S: Judged>(limits: (&Options, &Configuration), seen: &Seen<'_, S>, state: &State<S>) -> Option<String> {
+    broken_on_credit(limits, None, seen, state)
+}
+
+/// The same for a leader whose peers have granted it only so much `credit`.
+pub(crate) fn broken_on_credit<S: Judged>(
     (options, configuration): (&Options, &Configuration),
+    credit: Option<u64>,
     seen: &Seen<'_, S>,
     state: &State<S>,
 ) -> Option<String> {
@@ -41,7 +47,7 @@ pub fn broken<S: Judged>(
     held(options, configuration, state)
         .or_else(|| outlived(state))
         .or_else(|| beyond_window_bytes(options, seen, state))
-        .or_else(|| too_eager(options, seen, state))
+        .or_else(|| too_eager(options, seen, state).filter(|_| !lacks_credit(credit, seen)))
         .or_else(|| messages().find_map(|message| sent::<S>(options, delivered, message)))
         .or_else(|| messages().find_map(|message| together::<S>(options, message)))
         .or_else(|| too_much_again(options, seen))
@@ -184,6 +190,12 @@ fn beyond_window_bytes<S: Judged>(options: &Options, seen: &Seen<'_, S>, state: 
     let earlier = leader.proposals.range(..last).map(|(_, proposal)| of(&proposal.entry)).sum::<usize>();
     (earlier > options.window_bytes_max)
         .then(|| format!("proposes a further entry while {earlier} bytes are undecided"))
+}
+
+/// Whether a leader had more operations queued than its credit covers, so that it may cut a batch.
+fn lacks_credit<S: Judged>(credit: Option<u64>, seen: &Seen<'_, S>) -> bool {
+    let Role::Leading(before) = &seen.before.role else { return false };
+    credit.is_some_and(|credit| credit < before.queue.iter().map(operation_bytes::<S>).sum::<usize>() as u64)
 }
 
 /// Reports a leader that proposes a batch too early, before it is full.

@@ -50,7 +50,7 @@ pub fn broken_anyway<S: Judged>(
         ),
         (Rule::ExactlyOnce, answers::numbers_fall(seen, before, after)),
         (Rule::TimersAsLong, timers::otherwise_long(replica, seen)),
-        (Rule::Bounded, bounds::broken((options, limits), seen, after)),
+        (Rule::Bounded, bounds::broken_on_credit((options, limits), replica.allowance().credit, seen, after)),
         (Rule::SentOnce, sent_once::sent_twice(replica, seen)),
         (Rule::LevelIsSupported, settings::beyond_level(replica.level, seen)),
         (Rule::Members, settings::unready_voter(seen)),

@@ -1,6 +1,7 @@
 //! A scope whose steps are whole exchanges between hosts, and its breadth-first search.
 
 use super::identity::Findings;
+use super::standalone::Found;
 use crate::engine::{NO_PANIC, resident_bytes};
 use crate::scopes::run::RunOptions;
 use crate::verdict::{
@@ -169,6 +170,22 @@ impl<W: Coarse> CoarseScope<W> {
         };
         let counterexamples = search.violated.iter().map(|(property, found)| self.story(property, found)).collect();
         ScopeRun { report: self.report(&search, why_incomplete, start.elapsed().as_secs_f64()), counterexamples }
+    }
+
+    /// Visits every state, for a scope that the Explorer does not show. It has one property, and a
+    /// missing witness counts against that.
+    pub(crate) fn found(&self) -> Found {
+        let ScopeRun { report, counterexamples } = self.search(&RunOptions::default(), None);
+        let violation =
+            counterexamples.into_iter().next().map(|Counterexample { beginning, steps, explanation, .. }| {
+                (beginning.into_iter().chain(steps.into_iter().map(|step| step.what)).collect(), explanation)
+            });
+        let missing = report.properties.iter().find(|property| property.verdict == Verdict::NotWitnessed);
+        let broken =
+            violation.or(missing.map(|witness| (vec!["every run".into()], format!("not so: {}", witness.name))));
+        let [unique, generated, depth] =
+            [report.unique_states, report.generated_states, report.depth].map(|it| it as usize);
+        Found { unique, generated, depth, broken }
     }
 
     /// Returns `visit` if it can lead to anything new.

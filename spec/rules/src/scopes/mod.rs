@@ -19,6 +19,7 @@ pub mod display;
 pub mod explanation;
 #[doc(hidden)]
 pub mod fields;
+mod full_disks;
 pub mod identity;
 mod identity_cases;
 pub mod laws;

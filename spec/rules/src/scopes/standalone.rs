@@ -5,7 +5,7 @@ pub mod scope;
 
 pub use scope::{Alone, Found};
 
-use super::{anywhere, comparisons, identity_cases, machine, membership, replica_cases, widths};
+use super::{anywhere, comparisons, full_disks, identity_cases, machine, membership, replica_cases, widths};
 
 /// The scopes of this kind that release 0.2.0 has. [`all`] lists every one.
 pub const ALL: [Alone; 7] = [
@@ -23,9 +23,11 @@ pub fn all() -> Vec<Alone> {
     let cases = [replica_cases::SCOPE, identity_cases::SCOPE, widths::SCOPE];
     ALL.into_iter()
         .chain(membership::SCOPES)
+        .chain(full_disks::SCOPES)
         .chain(cases)
         .chain(crate::storage::SCOPES.iter().copied())
         .chain(crate::store::standalone::SCOPES.iter().copied())
+        .chain(crate::store::LOST_MAJORITY)
         .collect()
 }
 

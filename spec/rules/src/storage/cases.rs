@@ -222,6 +222,7 @@ fn explore() -> Found {
     let others = [
         ("files are altered", altered_files()),
         ("storage is loaded again", later_loads().unwrap_or_else(|fault| Err(format!("{fault:?}")))),
+        ("space is needed", needed_space().unwrap_or_else(|fault| Err(format!("{fault:?}")))),
         ("values are impossible", impossible_values()),
         ("values are compared", compared_values()),
     ];
@@ -317,6 +318,39 @@ fn altered_files() -> Check {
 }
 
 /// Calls in an order that no step has. An outer error is a fault that the disk has not caused.
+fn needed_space() -> Result<Check, Fault> {
+    let mut codec = Codec::default();
+    let files = Scope { sectors: (24, 24), ..PLAIN }.begin(&mut codec).map_err(Fault::Failed)?.files;
+    let mut run = Run::new(files, Choices::default(), &mut codec);
+    let mut storage = Storage::open(&mut run, STORE, PLAIN.limits())?;
+    let mut value = Durable::default();
+    let mut told = Vec::new();
+    for (decided, compacts, room) in [
+        (0, false, Room::NearlyFull),
+        (1, false, Room::NearlyFull),
+        (1, true, Room::Scarce),
+        (1, true, Room::NearlyFull),
+        (0, true, Room::NearlyFull),
+    ] {
+        value = Durable {
+            decided,
+            log: (0..decided).map(|slot| (slot, paxos_model::replica::message::Entry::Noop)).collect(),
+            ..value
+        };
+        run.files.room = room;
+        if decided == 0 {
+            storage = Storage::open(&mut run, STORE, PLAIN.limits())?;
+        }
+        storage.commit(&mut run, &value.clone().into())?;
+        if compacts {
+            storage.allow_compaction(Configurations::new(Configuration::of_voters(3)));
+        }
+        told.push(storage.may_free(&run));
+    }
+    let is_right = told == [false, false, false, true, false];
+    Ok(if is_right { Ok(()) } else { Err(format!("whether another commit frees space: {told:?}")) })
+}
+
 fn later_loads() -> Result<Check, Fault> {
     let scope = Scope { format: Format::Linear, script: &[Commit(Votes(1))], sectors: (24, 24), faults: 2, ..PLAIN };
     let mut codec = Codec::default();

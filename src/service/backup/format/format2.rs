@@ -188,10 +188,11 @@ impl Parts {
         slot: Slot,
         store: Mvcc,
         settings: BTreeMap<String, u64>,
-        caller: &Caller,
+        caller: Option<&Caller>,
     ) -> Parts {
         let table = store.users().clone();
-        let administers = table.identify(caller).is_ok_and(|(_, rights)| Required::Admin.is_granted_by(rights));
+        let is_admin = |caller| table.identify(caller).is_ok_and(|(_, rights)| Required::Admin.is_granted_by(rights));
+        let administers = caller.map_or(!table.all().is_empty(), is_admin);
         let users = match (administers, table.are_enforced()) {
             (false, _) if table.all().is_empty() => Users::None,
             (false, _) => Users::LeftOut,

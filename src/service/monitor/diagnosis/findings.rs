@@ -74,6 +74,12 @@ const DAMAGED: Kind = (
     "Run `kv backup` while the node still has its data in memory, and check its disk. If most other voters are \
      healthy, restart it: its peers repair it, or it says what to do.",
 );
+const RESTORING: Kind = (
+    Critical,
+    "restore_unfinished",
+    "Unless it still runs, go on with `kv restore --resume FILE` or `kv import --resume`. To give it up, start all \
+     nodes on empty data directories.",
+);
 const FULL: Kind = (Critical, "store_full", "Delete keys, free space on its file system, or raise `store_max_mib`.");
 const REFUSED: Kind = (Warning, "store_refused", "Mount the right disk, or run `kv member replace`.");
 const SILENT: Kind = (
@@ -253,6 +259,9 @@ impl Rules<'_> {
         let node = status.node;
         if let Some(why) = status.fenced.as_ref().filter(|_| !status.removed) {
             self.add(FENCED, &[node], format!("node {node} is fenced"), why);
+        }
+        if status.restoring && self.overview.statuses().find(|it| it.restoring).is_some_and(|it| it.node == node) {
+            self.add(RESTORING, &[], "a restore or an import is unfinished", "the cluster has only a part of its data");
         }
         if status.full {
             self.add(

@@ -24,6 +24,7 @@ pub(super) struct Status {
     pub(super) removed: bool,
     pub(super) fenced: Option<String>,
     pub(super) full: bool,
+    pub(super) restoring: bool,
     pub(super) vitals: Option<Vitals>,
 }
 

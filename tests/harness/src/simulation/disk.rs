@@ -16,6 +16,7 @@ use paxos_model::mvcc::Mvcc;
 use paxos_model::replica::configuration::{Configuration, Configurations};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::executor::Executor;
+use paxos_model::replica::room::{Credit, Room};
 use paxos_model::storage::equivalence::starts_alike;
 use paxos_model::storage::{Event, Limits};
 use std::path::{Path, PathBuf};
@@ -239,6 +240,17 @@ impl Store<Mvcc> for Disk {
 
     fn has_room(&mut self) -> bool {
         self.full.is_none() && self.under_mut().has_room()
+    }
+
+    /// A store in memory grants the credit of a small reserve.
+    fn room(&self) -> Option<Room> {
+        let held = if self.nearly_full { 0 } else { 2 << 20 };
+        let simulated = Room { held, held_max: 2 << 20, free: held, is_tight: self.nearly_full };
+        Some(self.under().room().filter(|_| !self.nearly_full).unwrap_or(simulated))
+    }
+
+    fn owe(&mut self, credit: Credit) {
+        self.under_mut().owe(credit);
     }
 
     fn allow_compaction(&mut self, configurations: Configurations) {

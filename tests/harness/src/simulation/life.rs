@@ -246,6 +246,7 @@ impl Life {
             options: self.plan.options.clone(),
             inputs_max: self.plan.inputs_max,
         };
+        router.start_granting(&mut node.disk, stored.as_ref());
         let driver = ReplicaDriver::new(&settings, stored, node.disk.usage(), router.clone(), seed, now);
         let (messages, requests, local_reads) = Default::default();
         node.processes += 1;
@@ -295,13 +296,13 @@ impl Life {
         if self.gate(dst).and_then(|gate| gate.receives_by(src)) != connection {
             return self.record.count("messages without a connection");
         }
-        let Some(message) = network::open(&frame) else { return self.record.count("altered messages") };
+        let Some((message, report)) = network::open(&frame) else { return self.record.count("altered messages") };
         self.record.event(self.now, ("arrive", src, dst, frame), || format!("{src} → {dst}: {message:?}"));
         if let Some(up) = &mut self.nodes[dst].up {
             if up.messages.len() >= self.plan.inputs_max {
                 return self.record.count("messages too many");
             }
-            up.messages.push_back((Id::from(src), message));
+            up.messages.push_back((Id::from(src), message, report));
             self.wake(dst);
         }
     }
@@ -438,7 +439,7 @@ impl Life {
     pub(super) fn settle(&mut self, id: usize) -> Result<(), String> {
         self.follow(id)?;
         let Some(up) = &mut self.nodes[id].up else { return Ok(()) };
-        let sent = up.outbox.take();
+        let (sent, report) = (up.outbox.take(), up.outbox.report());
         let status = up.driver.status();
         if status.role == "leader" && self.led < Some(status.ballot) {
             self.led = Some(status.ballot);
@@ -472,7 +473,8 @@ impl Life {
             let dst = usize::from(dst);
             let connection = self.gate(id).map(|gate| gate.sends_by(dst));
             if dst < self.nodes.len() && connection != Some(None) {
-                for (at, frame) in self.network.carry((id, dst), &message, self.now, &mut self.random, &mut self.record)
+                for (at, frame) in
+                    self.network.carry((id, dst), (&message, report), self.now, &mut self.random, &mut self.record)
                 {
                     self.push(at, Event::Arrive(id, dst, connection.flatten(), frame));
                 }

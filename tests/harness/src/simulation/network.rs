@@ -13,6 +13,7 @@ use crate::random::Random;
 use paxos::tls::simulated::{Link, Nodes};
 use paxos::transport::codec::{self, HEADER, Seal};
 use paxos_model::mvcc::Mvcc;
+use paxos_model::replica::room::Report;
 use std::borrow::Cow;
 use std::sync::LazyLock;
 
@@ -86,12 +87,13 @@ impl Network {
     pub(crate) fn carry(
         &mut self,
         (src, dst): (usize, usize),
-        message: &Msg,
+        (message, report): (&Msg, Report),
         now: Time,
         random: &mut Random,
         record: &mut Record,
     ) -> Vec<(Time, Vec<u8>)> {
         let Some(body) = codec::encode_for::<Mvcc>(message) else { return Vec::new() };
+        let body = if Report::goes_with::<Mvcc>(message) { codec::with_report(&body, &report) } else { body };
         if self.is_cut(src, dst) {
             record.count("messages cut off");
             return Vec::new();
@@ -139,8 +141,8 @@ impl Network {
 }
 
 /// The message of a frame that arrived, or `None` if the frame was altered.
-pub(crate) fn open(frame: &[u8]) -> Option<Msg> {
+pub(crate) fn open(frame: &[u8]) -> Option<(Msg, Option<Report>)> {
     let (header, body) = frame.split_first_chunk::<HEADER>()?;
     let (length, checksum) = codec::header(Seal::NONE, *header)?;
-    (length == body.len() && Seal::NONE.checksum(body) == checksum).then(|| codec::decode_for::<Mvcc>(body))?
+    (length == body.len() && Seal::NONE.checksum(body) == checksum).then(|| codec::decode_envelope::<Mvcc>(body))?
 }

@@ -22,7 +22,7 @@ pub(super) struct Up {
     pub(super) router: Arc<OutputRouter<Mvcc>>,
     pub(super) outbox: Arc<Outbox<Mvcc>>,
     /// Inputs that wait for the loop: messages of peers, requests, and local reads.
-    pub(super) messages: VecDeque<(Id, Msg)>,
+    pub(super) messages: VecDeque<(Id, Msg, Option<paxos_model::replica::room::Report>)>,
     pub(super) requests: VecDeque<NumberedRequest<Mvcc>>,
     pub(super) local_reads: VecDeque<NumberedRequest<Mvcc>>,
     /// The work that the disk is doing.
@@ -49,10 +49,10 @@ impl Up {
             if message.is_none() && local_read.is_none() && request.is_none() {
                 break;
             }
-            if let Some((src, message)) = message {
+            if let Some((src, message, report)) = message {
                 let part = matches!(message, Message::Part { .. });
                 let had = self.driver.status().snapshot;
-                self.driver.take_message(src, message, now);
+                self.driver.take_with_report(src, (message, report), now);
                 installed |= part && self.driver.status().snapshot != had;
             }
             for request in local_read.into_iter().chain(request) {

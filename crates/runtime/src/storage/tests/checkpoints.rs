@@ -151,7 +151,7 @@ fn the_journal_grows_with_its_reserve_and_a_checkpoint_stores_a_short_tail() {
     let mut files = subject.files();
     assert_eq!((files[1].len(), subject.has(&files, 12)), (8 << 20, 10));
     assert_eq!(started_from(&files).unwrap().first(), 7);
-    assert_eq!(fs::metadata(directory.path().join(reserve::FILE)).unwrap().len(), reserve::BYTES as u64 + (14 << 20));
+    assert_eq!(fs::metadata(directory.path().join(reserve::FILE)).unwrap().len(), reserve::BYTES as u64 + (18 << 20));
     files[1].truncate(journal::BYTES);
     assert!(matches!(started_from(&files).err(), Some(OpenError::Damaged(..))));
 }

@@ -166,9 +166,10 @@ fn entries_without_values_go_to_the_journal_while_lmdb_is_full() {
     subject.commit(value.clone());
     assert!(read(subject.path(), LMDB).len() > 1 << 20, "it is larger than the journal");
     subject.store = None;
-    // The store holds more than twice the size limit given here (400 KiB), so LMDB accepts no log
+    // The store holds more than the size limit given here (400 KiB), so LMDB accepts no log
     // entries. It still accepts metadata, such as a promise.
     let mut store = DiskStore::open(subject.path(), "c", 1, 400 << 10).unwrap();
+    store.enforce_limit();
     store.load().unwrap();
     let files = || [LMDB, journal::FILE].map(|file| read(subject.path(), file));
     let mut with_entry = |entry: Entry<Command>| {

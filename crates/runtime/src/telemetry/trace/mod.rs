@@ -17,8 +17,9 @@ use crate::{MessageOf, StoredOf};
 use files::Files;
 use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::Configuration;
+use paxos_model::replica::room::Allowance;
 use paxos_model::replica::{Replica, State, Timer};
-use paxos_model::trace::line::{At, Begin, Line, Outputs, Taken, format_of};
+use paxos_model::trace::line::{Allowed, At, Begin, Line, Outputs, StepLine, Taken, format_of};
 use paxos_model::trace::{Input, OutputOf};
 use serde::Serialize;
 use stateright::actor::{Command as Output, Id};
@@ -116,8 +117,14 @@ impl<M: Hosted> Trace<M> {
     }
 
     /// Writes a step of the replica, which left it in `state`.
-    pub(crate) fn step(&self, input: Input<MessageOf<M>, Timer>, outputs: &[OutputOf<Replica<M>>], state: &State<M>) {
-        self.writer().step(input, outputs, state);
+    pub(crate) fn step(
+        &self,
+        input: Input<MessageOf<M>, Timer>,
+        allowance: Allowance,
+        outputs: &[OutputOf<Replica<M>>],
+        state: &State<M>,
+    ) {
+        self.writer().step(input, allowance, outputs, state);
     }
 
     /// Notes that all saves so far now go to the disk.
@@ -195,7 +202,13 @@ impl<M: Hosted> Writer<M> {
         self.files.set_first_line(length);
     }
 
-    fn step(&mut self, input: Input<MessageOf<M>, Timer>, outputs: &[OutputOf<Replica<M>>], state: &State<M>) {
+    fn step(
+        &mut self,
+        input: Input<MessageOf<M>, Timer>,
+        allowance: Allowance,
+        outputs: &[OutputOf<Replica<M>>],
+        state: &State<M>,
+    ) {
         if self.begin.is_none() {
             return;
         }
@@ -204,9 +217,9 @@ impl<M: Hosted> Writer<M> {
         if let Some(value) = outputs.iter().rev().find_map(saved) {
             self.saved = Some(value.clone());
         }
-        let taken = Taken { n: self.step, us: self.elapsed_us(), input, out };
+        let taken = Taken::<M> { n: self.step, us: self.elapsed_us(), input, out };
         self.step += 1;
-        self.line(&Line::Step(taken));
+        self.write(&StepLine { step: Allowed { taken, allowance } });
         if self.buffer.len() >= BUFFER_BYTES || self.files.is_full() {
             self.flush();
         }

@@ -11,6 +11,7 @@ mod fencing;
 mod repair;
 mod replacement;
 mod starting;
+mod succession;
 
 use super::fields;
 use super::probe::{Broken, Tally, applied, configuration, naming};
@@ -227,6 +228,7 @@ fn explore(tally: &Tally) -> Result<(), Broken> {
     fencing::cases(&tables);
     replacement::cases(&tables);
     repair::cases(&tables);
+    succession::cases(&tables);
     facts::cases(&tables);
     starting::cases(&tables);
     tables.broken.into_inner().map_or(Ok(()), Err)

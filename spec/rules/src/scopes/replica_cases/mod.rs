@@ -11,6 +11,7 @@ mod limits;
 mod members;
 mod request_fields;
 mod requests;
+mod room;
 mod sizes;
 mod stores;
 mod threes;
@@ -129,5 +130,6 @@ fn explore(tally: &Tally) -> Result<(), Broken> {
     leading::cases(&cluster)?;
     requests::cases(&cluster)?;
     transfers::cases(&cluster)?;
+    room::cases(tally)?;
     sizes::cases(&cluster)
 }

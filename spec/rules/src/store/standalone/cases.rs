@@ -181,24 +181,42 @@ fn restores() -> Check {
     ] {
         commands.push(part(records(last)));
     }
+    // After the end of a restore, nobody can bring the first users.
+    commands.extend([accounts(vec![], ""), accounts(vec![account("root", vec![text(1)])], "")]);
     // The floor reaches its limit, and the tombstone beyond it stays.
     for (key, ver) in [("c", FLOOR_MAX), ("d", FLOOR_MAX + 1)] {
         commands.push(call(Request::Write(Write { ver: Some(ver), ..write(key, "") })));
     }
     commands.push(Command::Collect { keep: 0 });
-    // After the end of a restore, nobody can bring the first users.
-    commands.extend([accounts(vec![], ""), accounts(vec![account("root", vec![text(1)])], "")]);
     script(&commands, &Questions::default()).map(drop)
 }
 
+/// Level 2 serves clients during a restore, so the raise to level 3 must not shut them out.
+fn restore_before_the_raise() -> Check {
+    let mut store = Mvcc::default();
+    let served = [2, 3, 3].map(|level| {
+        store.raise_level(level);
+        let before = store.check_restored().is_ok();
+        store.apply(&part(Restore::Begin { revision: 1, clock: 0 }));
+        [before, store.check_restored().is_ok()]
+    });
+    let is_right = served == [[true, true], [true, false], [false, false]];
+    if is_right { Ok(()) } else { Err(format!("clients are served before and after a restore begins: {served:?}")) }
+}
+
 fn disagreements() -> Check {
+    restore_before_the_raise()?;
     let records = |record| part(Restore::Records(vec![record]));
     let healthy = Account { permissions: vec![Permission::Health], ..account("u", vec![text(1)]) };
     let commands = [
         part(Restore::Begin { revision: 1, clock: 0 }),
         part(Restore::Leases(vec![(1, 5)])),
+        // No client is served, and no lease ends. The operator goes on.
         call(Request::Write(write("a", "other"))),
-        call(Request::Write(write("b", ""))),
+        Maintenance::Expire(vec![Expiry { lease: 1, serial: (1 << 30) + 2 }]).into(),
+        call(Request::SetHistory(1 << 20)),
+        part(Restore::Entries(vec![Entry { key: "a".into(), val: "other".into(), ver: 1 }])),
+        part(Restore::Entries(vec![Entry { key: "b".into(), val: "".into(), ver: 1 }])),
         records(record("a", 1)),
         records(Record { value: "".into(), ..record("b", 0) }),
         accounts(vec![healthy], ""),
@@ -322,6 +340,7 @@ fn long_values() -> Check {
     let mut commands = vec![
         part(Restore::Begin { revision: 0, clock: i64::MAX }),
         part(Restore::Leases((0..30).map(|n| (lease + n, TTL_MAX)).collect())),
+        super::requests::end_of_restore(),
         keyed(1, Request::Renew(vec![lease; 60])),
         keyed(2, Request::Write(Write { lease: WithLease::Existing(lease), ..write(&long, &long) })),
         keyed(3, Request::Write(Write { one_of: listed(30), none_of: listed(50), ..write(&long, "") })),

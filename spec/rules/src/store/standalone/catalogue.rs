@@ -570,7 +570,7 @@ fn restore() -> Found {
         call(users(Permission::Write("p".repeat(512).into()), true)),
         call_by("r", users(Permission::Admin, true)),
     ];
-    let lease_ended = vec![begin.clone(), lease, records, call(Request::Revoke(1))];
+    let lease_ended = vec![begin.clone(), lease, records, super::requests::end_of_restore(), call(Request::Revoke(1))];
     let starts = [vec![], [base(), vec![begin]].concat(), lease_ended];
     explore(&starts, &Commands { steps, depth: 3, last }, &Questions::default())
 }

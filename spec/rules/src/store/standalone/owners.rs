@@ -114,7 +114,11 @@ pub(super) fn as_specified(level: u32) -> Found {
     let last = [&implicit[..], &[call_by("r", Request::Revoke(LEASE)), call_by("bob", Request::Renew(vec![LEASE]))]];
     // The serial numbers of the users pass 2^32.
     let record = r#"{"users":{},"secret":"","first_tokens":{"18446744073709551615":"{\"last\":4294967294}"}}"#;
-    let before = [super::requests::released_write(&[("", record, None)], false), call(Request::Restore(jump))];
+    let before = [
+        super::requests::released_write(&[("", record, None)], false),
+        call(Request::Restore(jump)),
+        super::requests::end_of_restore(),
+    ];
     let then = |more: &[Command]| [&before[..], &users(), more].concat();
     let starts = [then(&uses()[..1]), then(&implicit[..1]), then(&implicit[..2]), then(&implicit[..3])];
     let questions = Questions { ranges: vec![], ..Questions::default() };
@@ -157,6 +161,7 @@ fn rewrites(between: Option<Command>) -> Check {
 fn leases_in_use() -> Check {
     let mut store = raised();
     store.apply(&call(Request::Restore(Restore::Begin { revision: 1, clock: 0 })));
+    store.apply(&super::requests::end_of_restore());
     store.apply(&call(Request::Grant { id: 1, ttl: 5 }));
     store.apply(&txn([put_leased("k", "", 1)]));
     let [renewed, attached, restored, unused] = [(); 4].map(|()| rewrite(&mut store, "k"));

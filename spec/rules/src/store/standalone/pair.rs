@@ -234,6 +234,7 @@ impl Pair {
         let first = if start > 0 { start } else { revision + 1 };
         let allowed = self.reference.authorize(caller, &[Required::Read(keys.clone())]);
         let refusal = allowed.err().or((first < compacted).then_some(Error::Compacted(compacted)));
+        let refusal = refusal.or(self.reference.refuse_while_restoring().err());
         let batch = self.machine.poll(caller, cursor, budget);
         same!(batch.as_ref().err(), refusal.as_ref(), "the refusal of {}", watch());
         let Ok(batch) = batch else { return Ok(()) };

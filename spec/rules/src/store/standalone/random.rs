@@ -315,7 +315,9 @@ fn run(seed: u64, is_wide: bool, commands: &mut Vec<Command>, seen: &mut BTreeSe
             pair.machine = snapshot::reloaded(&pair.machine);
         }
         random.machine = pair.machine.clone();
-        if !random.one_in(12) {
+        if pair.machine.is_restoring() && random.one_in(4) {
+            command = super::requests::end_of_restore();
+        } else if !random.one_in(12) {
             command = random.command();
         }
         commands.push(command.clone());

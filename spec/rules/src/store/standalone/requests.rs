@@ -84,3 +84,12 @@ pub fn released_write(puts: &[(&str, &str, Option<u64>)], atomic: bool) -> Comma
     let puts = puts.iter().map(|(key, val, ver)| kv::Put { key: (*key).into(), val: (*val).into(), ver: *ver });
     Command::Write { puts: puts.collect(), atomic }
 }
+
+/// The last part of a restore. Until then, a store that was empty at the first serves no client.
+pub(super) fn end_of_restore() -> Command {
+    call(Request::Restore(paxos_model::mvcc::Restore::Users {
+        accounts: Vec::new(),
+        enforced: false,
+        secret: "".into(),
+    }))
+}

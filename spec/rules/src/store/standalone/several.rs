@@ -78,7 +78,7 @@ pub(super) fn leases() -> Found {
     let renewals = lists(&LEASES, 3).into_iter().map(|ids| call(Request::Renew(ids)));
     let last = renewals.chain(lists(&expiries, 3).into_iter().map(|all| Maintenance::Expire(all).into())).collect();
     let reads = LEASES.map(|id| Read::Lease { id, keys: true }).into();
-    let start = [vec![jump_to(SERIAL as i64)], leased(KEYS)].concat();
+    let start = [vec![jump_to(SERIAL as i64), super::requests::end_of_restore()], leased(KEYS)].concat();
     explore(&[start], &Commands { steps, depth: 3, last }, &Questions { reads, ..Questions::default() })
 }
 

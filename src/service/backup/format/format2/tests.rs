@@ -46,7 +46,7 @@ fn store() -> Mvcc {
 }
 
 fn backup(store: &Mvcc, caller: &Caller) -> Vec<u8> {
-    Parts::of_format_2("c", 9, store.clone(), [("window".into(), 8)].into(), caller).flatten().collect()
+    Parts::of_format_2("c", 9, store.clone(), [("window".into(), 8)].into(), Some(caller)).flatten().collect()
 }
 
 fn read(bytes: &[u8]) -> Result<(Option<State>, Vec<Line>), String> {

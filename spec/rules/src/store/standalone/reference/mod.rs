@@ -198,7 +198,9 @@ impl Reference {
     }
 
     pub(crate) fn read(&self, caller: &Caller, read: &Read) -> Returned {
-        self.returned(self.authorize(caller, &users::required_to_read(read)).and_then(|()| match read {
+        let allowed =
+            self.authorize(caller, &users::required_to_read(read)).and_then(|()| self.refuse_while_restoring());
+        self.returned(allowed.and_then(|()| match read {
             Read::Get(key) => keys::validate_key(key).map(|()| Response::Record(self.get(key))),
             Read::Range(range) => {
                 keys::validate_key(&range.keys.key)?;
@@ -226,7 +228,10 @@ impl Reference {
             Command::Collect { keep } => return Reply::Collected(self.collect(*keep)),
             Command::Call(call) => {
                 let required = users::required(&call.request);
-                let allowed = self.authorize(&call.caller, &required);
+                let allowed = self.authorize(&call.caller, &required).and_then(|()| match call.request {
+                    Request::Restore(_) | Request::Users { .. } | Request::SetHistory(_) => Ok(()),
+                    _ => self.refuse_while_restoring(),
+                });
                 let result = allowed.and_then(|()| validate(&call.request)).and_then(|()| self.call(call));
                 let returned = result.unwrap_or_else(|error| before.returned(Err(error)));
                 Returned {
@@ -382,7 +387,10 @@ impl Reference {
             Maintenance::Expire(expiries) => {
                 for expiry in expiries {
                     if self.leases.get(&expiry.lease).is_some_and(|lease| lease.serial == expiry.serial) {
-                        self.revoke(expiry.lease);
+                        match self.refuse_while_restoring() {
+                            Ok(()) => self.revoke(expiry.lease),
+                            Err(_) => self.begin_lease_again(expiry.lease),
+                        }
                     }
                 }
             }

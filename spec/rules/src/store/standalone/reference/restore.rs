@@ -42,6 +42,15 @@ pub(super) fn validate(part: &Restore) -> Result<(), Error> {
 }
 
 impl Reference {
+    pub(crate) fn refuse_while_restoring(&self) -> Result<(), Error> {
+        refuse_if(self.is_restoring && self.level >= 3, Error::RestoreUnfinished)
+    }
+
+    pub(super) fn begin_lease_again(&mut self, id: i64) {
+        self.last_serial += 1;
+        self.leases.entry(id).and_modify(|lease| lease.serial = self.last_serial);
+    }
+
     /// Whether the store has what a backup has of a key, whose `ver` is not above the store's.
     fn agrees(&self, key: &Bytes, value: Option<&Bytes>, ver: u64) -> bool {
         self.keys.get(key).map(|record| (&record.value, record.ver)) == value.map(|value| (value, ver))
@@ -92,6 +101,9 @@ impl Reference {
                         self.demand_administrator(caller)?;
                     }
                     self.users.restore(accounts, *enforced, secret)?;
+                }
+                if self.refuse_while_restoring().is_err() {
+                    Vec::from_iter(self.leases.keys().copied()).into_iter().for_each(|id| self.begin_lease_again(id));
                 }
                 self.is_restoring = false;
             }

@@ -1,0 +1,55 @@
+//! The space that a node has, and the credit that it has granted for it. The rules are in
+//! [`paxos_model::replica::room`].
+
+use crate::machine::Hosted;
+use crate::storage::{Store, Usage};
+use paxos_model::replica::durable::Durable;
+use paxos_model::replica::room::{Grant, Report, Room};
+
+/// What the disk thread tells the actor thread and the peers.
+#[derive(Clone, Copy)]
+pub(super) struct Granted {
+    /// `None` for a store that holds no space back.
+    pub(super) room: Option<Room>,
+    pub(super) grant: Grant,
+}
+
+impl Default for Granted {
+    fn default() -> Self {
+        Granted { room: None, grant: Grant { report: Report::UNLIMITED, ..Grant::default() } }
+    }
+}
+
+impl Granted {
+    pub(super) fn start<M: Hosted, S: Store<M> + ?Sized>(&mut self, store: &mut S, stored: &Durable<M>) {
+        if let Some(room) = store.room() {
+            self.grant = Grant::at_start(stored, room);
+        }
+        self.renew(store, None);
+    }
+
+    /// Asks `store` for its space, and tells it what it owes. `stored` is what it holds, if that
+    /// has changed.
+    pub(super) fn renew<M: Hosted, S: Store<M> + ?Sized>(&mut self, store: &mut S, stored: Option<&Durable<M>>) {
+        self.room = store.room();
+        match (self.room, stored) {
+            (Some(room), Some(stored)) => self.grant.renew(stored, room),
+            (Some(room), None) => self.grant.offer(room),
+            (None, _) => self.follow(store.usage()),
+        }
+        store.owe(self.grant.owed);
+    }
+
+    /// A store that holds no space back takes values until it is nearly full.
+    pub(super) fn follow(&mut self, usage: Usage) {
+        if self.room.is_none() {
+            let report = if usage.is_nearly_full() { Report::default() } else { Report::UNLIMITED };
+            self.grant.report = Report { free_at_quorum: self.grant.report.free_at_quorum, ..report };
+        }
+    }
+
+    /// Whether the store needs the space of its history and its log.
+    pub(super) fn is_tight(&self) -> bool {
+        self.room.map_or(self.grant.report.free == 0, |room| room.is_tight)
+    }
+}

@@ -1,0 +1,56 @@
+//! When the successor of a cluster fences a node of it.
+
+use super::{Case, OTHER, PEER, Tables};
+use paxos_model::identity::Fence;
+use paxos_model::identity::succession::{Predecessor, Predecessors, may_accept_lost_writes};
+
+/// The fence of the node after it has dialed node 1 at `address`, and heard of `old`.
+fn fence(case: &Case, address: &str, old: Predecessor) -> Option<Fence> {
+    let other = Predecessor { cluster: Some(u64::MAX), survivor: 1.into(), store: OTHER };
+    let mut identity = case.identity();
+    identity.heed_successor((1.into(), address), &Predecessors::default().after(old).after(other), &case.view);
+    identity.record().fence
+}
+
+fn own(case: &Case) -> Predecessor {
+    Predecessor { cluster: case.record.cluster, survivor: 1.into(), store: PEER }
+}
+
+fn registers_at(case: &mut Case, rpc: &str) {
+    case.registers(1, PEER).settings().registered.iter_mut().for_each(|(_, known)| known.rpc = rpc.into());
+}
+
+pub(super) fn cases(tables: &Tables<'_>) {
+    let fenced = Some(Fence::Succeeded { witness: 1.into() });
+    let t = tables.ask("the fence after its cluster's successor has answered", |c| fence(c, "a", own(c)));
+    t.is("the log has no address of the member", fenced);
+    t.case("the log has an empty address", |c| registers_at(c, ""), fenced);
+    t.case("the log has that address", |c| registers_at(c, "a"), fenced);
+    t.case("the member has moved", |c| registers_at(c, "b"), None);
+    t.case("the member has never run", |c| c.record.pins.clear(), None);
+    t.case("the member was removed", |c| _ = c.members(&[0, 2], &[]), None);
+    for witness in [1, 2].map(|node| Some(Fence::Succeeded { witness: node.into() })) {
+        t.case("a successor has fenced it already", |c| c.record.fence = witness, witness);
+    }
+    t.case("it is fenced already", |c| c.record.fence = Some(Fence::Removed), Some(Fence::Removed));
+    t.case("clusters have no ID", |c| _ = c.at_level_0(), fenced);
+    let t = tables.ask("the fence after the successor of another disk has answered", |c| {
+        fence(c, "a", Predecessor { store: OTHER, ..own(c) })
+    });
+    t.is("the ID is that of its cluster", fenced);
+    t.case("clusters have no ID", |c| _ = c.at_level_0(), None);
+    let t = tables.ask("the fence after the successor of another cluster has answered", |c| {
+        fence(c, "a", Predecessor { cluster: Some(u64::MAX - 1), ..own(c) })
+    });
+    t.is("the disk is that of its peer", None);
+    let t = tables.ask("which predecessors a node takes over", |c| {
+        let one = Predecessors::default().after(own(c));
+        let [seven, eight, nine] = [6, 7, 8].map(|more| (0..more).fold(one.clone(), |all, _| all.after(own(c))));
+        let (mut known, none) = (Predecessors::default(), Predecessors::default());
+        [known.adopt(&none), known.adopt(&one), known.adopt(&eight), known == one, seven == eight, eight == nine]
+    });
+    t.is("it knows none at first, and keeps eight at most", [false, true, false, true, false, true]);
+    tables
+        .ask("at which levels writes may be given up", |_| [1, 2].map(may_accept_lost_writes))
+        .is("1 and 2", [true, false]);
+}

@@ -1,0 +1,276 @@
+//! Credits, reports and what a leader proposes on them, on both sides of each bound.
+
+use crate::scopes::probe::{Broken, Tally};
+use paxos_model::kv::{Command, Kv, Put, Query};
+use paxos_model::replica::ballot::{Ballot, Slot};
+use paxos_model::replica::configuration::{Configuration, Role as Member};
+use paxos_model::replica::durable::Durable;
+use paxos_model::replica::message::{Act, Entry, Message, Operation, OperationId, Outcome, SessionId, entry_bytes};
+use paxos_model::replica::registration::Promotion;
+use paxos_model::replica::retained::Retained;
+use paxos_model::replica::room::{Allowance, Credit, Grant, Report, Reports, Room};
+use paxos_model::replica::settings::Settings;
+use paxos_model::replica::{Options, Replica, Role, State, Timer};
+use stateright::actor::{Actor, Command as Output, Id, Out};
+use std::borrow::Cow;
+use std::fmt::Debug;
+use std::sync::Arc;
+
+struct Cases<'a>(&'a Tally);
+
+impl Cases<'_> {
+    fn expect<T: PartialEq + Debug>(&self, what: &str, is: T, should: T) -> Result<(), Broken> {
+        self.0.situation();
+        if is == should { Ok(()) } else { Err((vec![what.into()], format!("{what}: {is:?}, and not {should:?}"))) }
+    }
+}
+
+fn write(sequence: u64, val: &str) -> Operation<Command> {
+    let act =
+        Act::Apply(Command::Write { puts: vec![Put { key: "k".into(), val: val.into(), ver: None }], atomic: false });
+    let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence };
+    Operation::InSession { id, by_node: false, acknowledged_below: 0, act }
+}
+
+fn value() -> Entry<Command> {
+    Entry::Batch([write(1, "v")].into())
+}
+
+/// The size of a value.
+fn one() -> u64 {
+    entry_bytes::<Kv>(&value()) as u64
+}
+
+/// A store with a value in each slot from `first` to `decided`.
+fn stored(first: Slot, decided: Slot) -> Durable<Kv> {
+    let mut stored =
+        Durable { log: (first..decided).map(|slot| (slot, value())).collect(), decided, ..Durable::default() };
+    stored.snapshot.applied = first;
+    stored
+}
+
+fn report(from: Slot, bytes: u64) -> Report {
+    Report { credit: Credit { from, bytes }, free: bytes, free_at_quorum: bytes + 1 }
+}
+
+/// Node 0 of three.
+struct Node {
+    replica: Replica<Kv>,
+    state: State<Kv>,
+}
+
+impl Node {
+    fn of(stored: Durable<Kv>) -> Node {
+        let bytes_max = 3 * one() as usize;
+        let options = Options {
+            pre_vote: false,
+            window: 2,
+            horizon: 4,
+            pipeline: 2,
+            batch_max: 3,
+            bytes_max,
+            ..Options::default()
+        };
+        let replica = Replica::new(Configuration::of_voters(3), options);
+        Node { state: replica.on_start(0.into(), &Some(stored.into()), &mut Out::new()), replica }
+    }
+
+    fn leading(stored: Durable<Kv>) -> Node {
+        let mut node = Node::of(stored);
+        node.fire(&Timer::Election, Allowance::default());
+        let (ballot, first) = (node.state.durable.promised, node.state.durable.decided);
+        for src in 0..2 {
+            node.deliver(src, Message::Promise { ballot, first, votes: Vec::new() });
+        }
+        node
+    }
+
+    fn deliver(&mut self, src: usize, message: paxos_model::replica::message::MessageOf<Kv>) {
+        let mut state = Cow::Borrowed(&self.state);
+        self.replica.on_msg(0.into(), &mut state, src.into(), message, &mut Out::new());
+        self.state = state.into_owned();
+    }
+
+    /// Returns whether the step saves.
+    fn fire(&mut self, timer: &Timer, allowance: Allowance) -> bool {
+        self.replica.allow(allowance);
+        let (mut state, mut out) = (Cow::Borrowed(&self.state), Out::new());
+        self.replica.on_timeout(0.into(), &mut state, timer, &mut out);
+        self.state = state.into_owned();
+        out.iter().any(|output| matches!(output, Output::Save(_)))
+    }
+
+    /// Queues a write for each of `vals`, and flushes with `credit`. Returns the number of
+    /// operations in each proposal, in the queue, and in both together as the leader knows them.
+    fn flush(&mut self, vals: &[&str], credit: u64) -> (Vec<usize>, usize, usize) {
+        let Role::Leading(leader) = &self.state.role else { return Default::default() };
+        let operations = (10 + leader.known.len() as u64..).zip(vals).map(|(number, val)| write(number, val)).collect();
+        self.deliver(1, Message::Forward { operations, relayed: false });
+        self.fire(&Timer::Flush, Allowance { credit: Some(credit), saves_decisions: false });
+        let Role::Leading(leader) = &self.state.role else { return Default::default() };
+        (
+            leader.proposals.values().map(|it| it.entry.operations().len()).collect(),
+            leader.queue.len(),
+            leader.known.len(),
+        )
+    }
+}
+
+pub(super) fn cases(tally: &Tally) -> Result<(), Broken> {
+    let cases = Cases(tally);
+    [grants, reports, proposals, retained, recoveries].into_iter().try_for_each(|each| each(&cases))
+}
+
+fn grants(c: &Cases<'_>) -> Result<(), Broken> {
+    let covers = |bytes, slot| Credit { from: 2, bytes }.covers(&stored(0, 5), slot);
+    c.expect(
+        "a credit covers entries up to its size",
+        [covers(2 * one(), 3), covers(2 * one() - 1, 3)],
+        [true, false],
+    )?;
+    c.expect(
+        "a credit covers its first slot, and none before",
+        [covers(one(), 2), covers(9 * one(), 1)],
+        [true, false],
+    )?;
+    let room = |held| Room { held, held_max: 5 * one(), free: held + 7, is_tight: false };
+    let started = Grant::at_start(&stored(0, 2), room(one()));
+    let granted = Report { credit: Credit { from: 2, bytes: one() }, free: one() + 7, free_at_quorum: 0 };
+    c.expect("the grant at a start", (started.report, started.owed), (granted, Credit { from: 2, bytes: 5 * one() }))?;
+    let owed = |stored: Durable<Kv>, held| {
+        let mut grant = started;
+        grant.renew(&stored, room(held));
+        (grant.owed.bytes, grant.owed.from, grant.report.credit)
+    };
+    for (what, stored, held, left) in [
+        ("two entries use up a part", stored(2, 4), 0, 3 * one()),
+        ("a higher credit counts instead", stored(2, 4), 4 * one(), 4 * one()),
+        ("more entries use it all up", stored(2, 8), 1, 1),
+        ("a snapshot has replaced its first slot", stored(3, 4), 1, 1),
+    ] {
+        let from = stored.decided;
+        c.expect(&format!("what is owed: {what}"), owed(stored, held), (left, from, Credit { from, bytes: held }))?;
+    }
+    let ballot = Ballot::default();
+    let messages = [Message::Accepted { ballot, slot: 0 }, Message::Prepare { ballot }];
+    c.expect("the messages with a report", messages.map(|it| Report::goes_with::<Kv>(&it)), [true, false])
+}
+
+fn reports(c: &Cases<'_>) -> Result<(), Broken> {
+    let of = |all: &[Report]| {
+        let mut reports = Reports::default();
+        (0..).zip(all).for_each(|(node, report)| reports.note(Id::from(node), *report));
+        reports
+    };
+    let mut leader = Node::leading(stored(0, 9));
+    let horizon = leader.state.executor.horizon(&leader.replica.options);
+    let credit = |node: &Node, all: &[Report]| of(all).credit(&node.replica, &node.state);
+    let (ample, most) = (report(9, 99 * one()), 50 * one());
+    c.expect("the credit of a majority", credit(&leader, &[report(9, 1), ample, report(9, 5)]), Some(5))?;
+    c.expect("the credit of a minority", credit(&leader, &[ample]), Some(0))?;
+    c.expect("a late credit", credit(&leader, &[ample, report(7, most)]), Some(most - 2 * one()))?;
+    let [near, far] = [0, 1].map(|further| credit(&leader, &[ample, report(9 - horizon - further, most)]));
+    c.expect("the credit of a node that lags", [near, far], [Some(most - horizon * one()), Some(0)])?;
+    c.expect(
+        "a credit from truncated slots",
+        credit(&Node::leading(stored(8, 9)), &[ample, report(7, most)]),
+        Some(0),
+    )?;
+    c.expect("the credit at a follower", credit(&Node::of(stored(0, 9)), &[ample, ample]), None)?;
+    leader.flush(&["v"], one());
+    c.expect("a credit less a proposal", credit(&leader, &[ample, report(8, most)]), Some(most - 2 * one()))?;
+    let mut reports = of(&[ample, report(9, most)]);
+    reports.credit(&leader.replica, &leader.state);
+    reports.note_proposals(&leader.state);
+    let mut later = Node::leading(stored(10, 10));
+    let truncated = [0, 1].map(|rounds| {
+        if let Role::Leading(leader) = &mut later.state.role {
+            leader.ballot.round += rounds;
+        }
+        reports.credit(&later.replica, &later.state)
+    });
+    c.expect(
+        "a credit less a truncated proposal, in its ballot and the next",
+        truncated,
+        [Some(most - one()), Some(0)],
+    )?;
+    let mut reports = of(&[report(9, 8), report(9, 0), report(9, 5)]);
+    let free = [[0, 1].as_slice(), &[0], &[]].map(|heard| {
+        reports.age();
+        let free = reports.free(&leader.replica, &leader.state);
+        heard.iter().for_each(|node| reports.note(Id::from(*node), report(9, 8 - 8 * *node as u64)));
+        free
+    });
+    c.expect("the space of a quorum, as nodes fall silent", free, [5, 0, u64::MAX])?;
+    let mut follower = Node::of(stored(0, 9));
+    let alone = of(&[ample, report(9, 4)]).free(&follower.replica, &follower.state);
+    follower.deliver(1, Message::Heartbeat { ballot: Ballot { round: 1, node: 1.into() }, decided: 9, round: 0 });
+    let led = of(&[ample, report(9, 4)]).free(&follower.replica, &follower.state);
+    c.expect("the space that a follower knows of", [alone, led], [u64::MAX, 5])
+}
+
+fn proposals(c: &Cases<'_>) -> Result<(), Broken> {
+    let flush = |vals: &[&str], credit| Node::leading(stored(0, 2)).flush(vals, credit);
+    c.expect("values within the credit", flush(&["v"; 3], 3 * one()), (vec![3], 0, 3))?;
+    c.expect("values beyond the credit", flush(&["v"; 3], 3 * one() - 1), (vec![2], 1, 3))?;
+    c.expect("a second batch uses the rest", flush(&["v"; 6], 4 * one()), (vec![3, 1], 2, 6))?;
+    c.expect("one value above the size of a batch", flush(&[&"v".repeat(999)], 3 * one()), (vec![0], 1, 1))?;
+    c.expect("a delete needs no credit", flush(&["", "v"], 0), (vec![1], 1, 2))?;
+    c.expect("a delete behind a value counts", flush(&["v", ""], one()), (vec![1, 1], 0, 2))?;
+    c.expect("a value without credit asks for some", flush(&["v", ""], one() - 1), (vec![0], 2, 2))?;
+    let asked = Durable { log: stored(0, 2).log.update(1, Entry::Noop), ..stored(0, 2) };
+    c.expect("then it is dropped", Node::leading(asked).flush(&["v", "", "v"], 0), (vec![0], 1, 1))?;
+    c.expect("also if the log ends in a snapshot", Node::leading(stored(2, 2)).flush(&["v", ""], 0), (vec![0], 1, 1))?;
+    let mut replica = Node::of(stored(0, 2)).replica;
+    replica.allow(Allowance { credit: Some(1), saves_decisions: true });
+    c.expect("the allowance that a judge sees", replica.allowance().credit, Some(1))?;
+    let saves =
+        |saves_decisions| Node::of(stored(0, 2)).fire(&Timer::Resend, Allowance { credit: None, saves_decisions });
+    c.expect("a voter saves on a tick only if it is told to", [saves(false), saves(true)], [false, true])
+}
+
+fn retained(c: &Cases<'_>) -> Result<(), Broken> {
+    let state = |decided, current| {
+        let mut state = Node::of(stored(0, decided)).state;
+        state.gateway.current = current;
+        state
+    };
+    let shows = |retained: &Retained<Kv>, state: &State<Kv>| match retained.answer(state, &Query::Get("k".into())) {
+        Some(Outcome::Answer { applied, .. }) => Some(applied),
+        _ => None,
+    };
+    let mut retained = Retained::default();
+    retained.keep(&state(5, false));
+    c.expect(
+        "a node that has served no local read",
+        (shows(&retained, &state(2, false)), retained.latest_state(&state(2, false)).applied),
+        (None, 2),
+    )?;
+    retained.keep(&state(5, true));
+    retained.keep(&state(3, false));
+    retained.release(&state(4, false));
+    let shown =
+        [(2, false), (6, false), (6, true)].map(|(decided, current)| shows(&retained, &state(decided, current)));
+    c.expect("local reads after two restarts", shown, [Some(5), Some(6), None])?;
+    retained.release(&state(5, false));
+    c.expect("the retained state is freed", retained.latest_state(&state(2, false)).applied, 2)
+}
+
+fn recoveries(c: &Cases<'_>) -> Result<(), Broken> {
+    let (node, mut voted) = (Node::of(Durable::default()), stored(0, 2));
+    let decided = node.replica.with_votes(0.into(), voted.clone().into()).applied;
+    voted.log.insert(3, Entry::Batch([Operation::Open { node: 1.into(), incarnation: 1 }].into()));
+    voted.accepted.insert(3, Ballot { round: 1, node: 1.into() });
+    let state = node.replica.with_votes(0.into(), voted.into());
+    c.expect("a state with its votes", (decided, state.applied, state.sessions.len()), (2, 4, 1))?;
+    let mut settings = Settings::of_file(&Configuration::of_voters(1), &node.replica.options);
+    settings.begin_again(7, &[["a", "b"].map(Arc::from), ["c", "d"].map(Arc::from)]);
+    let members = Vec::from_iter(settings.latest().members.values().copied());
+    let added = settings.registration(2.into()).map(|known| (&*known.rpc, &*known.http, known.promotion));
+    let should = (7, 3, vec![Member::Voter, Member::Learner, Member::Learner], Some(("c", "d", Promotion::Votes)));
+    c.expect(
+        "a recovered cluster with new members",
+        (settings.cluster_id, settings.next_number, members, added),
+        should,
+    )
+}
