@@ -103,7 +103,7 @@ fn new_nodes_do_not_raise_a_cluster_that_has_an_older_store() {
 
 #[test]
 fn a_majority_that_lost_its_disks_founds_nothing_beside_a_node_that_refuses_it() {
-    let mut cluster = Cluster::started(3, &[]);
+    let mut cluster = Cluster::started(3, &[("initial_feature_level", json!(1))]);
     until("a write", || cluster.put(0, "k", "yes", None).filter(|answer| answer.status == 200));
     until("all nodes to register", || {
         let told = cluster.ask(0, "GET", "/members", None)?;
@@ -152,7 +152,7 @@ fn a_file_is_refused_whose_added_nodes_would_found_a_second_cluster() {
 
 #[test]
 fn a_survivor_keeps_its_data_apart_from_a_cluster_that_lost_disks_have_founded() {
-    for initial in [0, 2] {
+    for initial in [0, 1] {
         let mut cluster = Cluster::started(3, &[("initial_feature_level", json!(initial))]);
         // With later votes, every node saves that the first write is decided.
         for node in [0, 1, 2, 0] {

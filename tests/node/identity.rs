@@ -216,7 +216,7 @@ fn two_empty_disks(fields: &[(&str, Value)]) {
 
 #[test]
 fn two_empty_disks_beside_a_survivor_serve_nobody_until_it_admits_them() {
-    two_empty_disks(&[]);
+    two_empty_disks(&[("initial_feature_level", json!(1))]);
 }
 
 #[test]
@@ -225,8 +225,8 @@ fn two_empty_disks_are_fenced_over_udp_and_at_level_0() {
 }
 
 /// Returns a cluster whose nodes 1 and 2 have lost their disks, and in which no node runs.
-fn with_a_survivor_that_is_down() -> Cluster {
-    let mut cluster = three(&[]);
+fn with_a_survivor_that_is_down(level: u64) -> Cluster {
+    let mut cluster = three(&[("initial_feature_level", json!(level))]);
     [0, 1, 2, 0].into_iter().for_each(|node| write(&cluster, node, "held"));
     cluster.kill(0);
     (1..3).for_each(|node| wipe(&mut cluster, node));
@@ -235,7 +235,7 @@ fn with_a_survivor_that_is_down() -> Cluster {
 
 #[test]
 fn a_cluster_that_empty_disks_have_founded_is_fenced_when_the_survivor_returns() {
-    let mut cluster = with_a_survivor_that_is_down();
+    let mut cluster = with_a_survivor_that_is_down(3);
     (1..3).for_each(|node| cluster.start(node));
     // Nobody can tell this from a first start.
     write(&cluster, 1, "of a second cluster");
@@ -255,7 +255,7 @@ fn a_cluster_that_empty_disks_have_founded_is_fenced_when_the_survivor_returns()
 
 #[test]
 fn empty_disks_that_require_init_found_nothing_while_the_survivor_is_down() {
-    let mut cluster = with_a_survivor_that_is_down();
+    let mut cluster = with_a_survivor_that_is_down(1);
     (1..3).for_each(|node| cluster.start_with(node, &["--require-init"]));
     serves_nobody(&cluster, 1, 800);
     ["1", "2"].into_iter().for_each(|peer| succeed(&cluster, "replace", &["0", peer, "--accept-lost-writes"]));

@@ -14,8 +14,9 @@ fn replace(cluster: &Cluster, arguments: &[&str]) -> (Option<i32>, String) {
 /// Returns a cluster of three in which only node 0 runs, and only node 0 has an acknowledged write
 /// of "yes". Nodes 0 and 2 voted for the write while node 1 was down, and node 2 then lost its
 /// disk.
-fn with_a_write_that_one_node_has() -> Cluster {
-    let mut cluster = Cluster::started(3, &[("request_timeout_ms", json!(1000))]);
+fn with_a_write_that_one_node_has(level: u64) -> Cluster {
+    let mut cluster =
+        Cluster::started(3, &[("request_timeout_ms", json!(1000)), ("initial_feature_level", json!(level))]);
     (0..2).for_each(|node| until_known(&cluster, node, 2));
     cluster.kill(1);
     until("a write", || cluster.put(0, "k", "yes", Some(1)).filter(|answer| matches!(answer.status, 200 | 409)));
@@ -33,7 +34,7 @@ fn read_everywhere(cluster: &Cluster) {
 
 #[test]
 fn a_new_store_gets_no_vote_before_a_node_that_admits_it_has_everything() {
-    let mut cluster = with_a_write_that_one_node_has();
+    let mut cluster = with_a_write_that_one_node_has(3);
     let (status, said) = replace(&cluster, &["1", "2"]);
     assert_eq!((status, said.as_str()), (Some(0), "node 1 will take the next store that node 2 comes with\n"));
     cluster.kill(0);
@@ -53,7 +54,7 @@ fn a_new_store_gets_no_vote_before_a_node_that_admits_it_has_everything() {
 
 #[test]
 fn a_node_is_not_replaced_while_another_one_is_missing_unless_the_loss_is_accepted() {
-    let mut cluster = with_a_write_that_one_node_has();
+    let mut cluster = with_a_write_that_one_node_has(1);
     cluster.kill(0);
     let (status, said) = replace(&cluster, &["1", "2"]);
     assert!(

@@ -5,7 +5,8 @@
 //! is left of one, `certs.rs` makes certificates, `token.rs` makes the first token, and
 //! `signals.rs` handles signals. `log.rs` selects the messages to log, `output.rs` writes them, and
 //! `service_manager.rs` reports the node's status to systemd. `started_with.rs` records where a
-//! node's options are, and `allocator.rs` returns free memory.
+//! node's options are, `retired.rs` keeps a recovered node's old disk from starting, and
+//! `allocator.rs` returns free memory.
 
 mod allocator;
 #[path = "../shared/arguments.rs"]
@@ -15,7 +16,9 @@ mod init;
 mod log;
 mod output;
 mod recover;
+mod recovered_members;
 mod replace;
+mod retired;
 mod serve;
 mod service_manager;
 mod signals;
@@ -172,7 +175,8 @@ enum Task {
         index: usize,
         /// The peer that has a new store, counted from 0.
         peer: usize,
-        /// Replaces the peer even if writes that were answered may be lost for good.
+        /// Replaces the peer even if writes that were answered may be lost for good. Only below
+        /// feature level 2: later, `node recover` is the way back from a lost majority.
         #[arg(long)]
         accept_lost_writes: bool,
         /// With a data directory: the file with the node's options, if it is not where it was at
@@ -225,7 +229,8 @@ enum Task {
     },
     /// Makes a new cluster from the data of one node, after a majority was lost for good.
     ///
-    /// The old data stays as it is. Stop all nodes of the old cluster first.
+    /// The old data stays as it is. Stop all nodes of the old cluster first. Without
+    /// --accept-lost-writes, it only shows what the node has, and prints the next command.
     Recover {
         /// The configuration file; or the data directory of a node that joined without one.
         from: PathBuf,
@@ -242,6 +247,10 @@ enum Task {
         /// writes that were answered with a conflict or refused may take effect.
         #[arg(long)]
         accept_lost_writes: bool,
+        /// Adds a voter at this address for peers, and prints the command that starts it. An
+        /// address for clients may follow after a comma. Repeat the option for each new node.
+        #[arg(long, value_name = "HOST:PORT")]
+        add: Vec<String>,
     },
 }
 
@@ -295,8 +304,8 @@ fn run(cli: Cli) -> Result<(), String> {
         Some(Task::Replace { from, index, peer, accept_lost_writes, config }) => {
             replace::replace((&from, config.as_deref()), index, peer, accept_lost_writes)
         }
-        Some(Task::Recover { from, index, into, config, accept_lost_writes }) => {
-            recover::Recovery { from, index, into, config, accept_lost_writes }.run()
+        Some(Task::Recover { from, index, into, config, accept_lost_writes, add }) => {
+            recover::Recovery { from, index, into, config, accept_lost_writes, add }.run()
         }
         Some(Task::Join {
             cluster,

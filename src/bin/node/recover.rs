@@ -1,20 +1,25 @@
 //! `node recover`: a new cluster from the data of one node, after a majority was lost for good.
 //!
 //! The old data stays as it is. The new cluster has a name of its own, so that no node of the old
-//! one can take part in it.
+//! one can take part in it, and it fences those that call it.
 
 use super::output::print_line;
+use super::recovered_members::{self, Addresses, host};
+use super::retired::Origin;
 use super::started_with::{StartedWith, absolute};
 use paxos::config::{Config, Listen, split};
-use paxos::join_command::{is_loopback, join_command, option};
+use paxos::join_command::{is_loopback, join_command, option, word};
 use paxos::storage::disk::DiskStore;
 use paxos::storage::{Store, identity_in};
 use paxos::tls::names;
-use paxos::transport::pins::{Pins, has_joined_in};
+use paxos::transport::pins::{Pins, has_joined_in, last_address_in};
+use paxos_model::identity::succession::Predecessor;
 use paxos_model::mvcc::Mvcc;
 use paxos_model::replica::Replica;
 use paxos_model::replica::configuration::Configuration;
+use paxos_runtime::transport::predecessors::PredecessorFile;
 use stateright::actor::{Actor, Id, Out};
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -30,6 +35,8 @@ pub(crate) struct Recovery {
     pub(crate) config: Option<PathBuf>,
     /// Whether what may be lost is accepted.
     pub(crate) accept_lost_writes: bool,
+    /// The addresses of further voters.
+    pub(crate) add: Vec<String>,
 }
 
 impl Recovery {
@@ -86,12 +93,25 @@ impl Recovery {
         ));
         let configuration = Configuration::of_voters(config.nodes.len());
         let (id, replica) = (Id::from(node as usize), Replica::<Mvcc>::new(configuration, config.options()));
-        if replica.on_start(id, &Some(stored.clone()), &mut Out::new()).has_left(id)
-            || paxos::transport::pins::fence_in(&data)?.is_some()
-        {
+        let state = replica.on_start(id, &Some(stored.clone()), &mut Out::new());
+        if state.has_left(id) || paxos::transport::pins::fence_in(&data)?.is_some() {
             print_line(format_args!("This node was removed from the cluster or is fenced, so the others had more"));
         }
+        let in_log = |node: Id| {
+            let known = state.executor.settings.as_ref()?.registration(node).filter(|known| !known.rpc.is_empty())?;
+            Some([known.rpc.clone(), known.http.clone()])
+        };
+        let in_file = |node: Id| config.nodes.get(usize::from(node)).map(|it| [(*it.rpc).into(), (*it.store).into()]);
+        // The file says where the node is to run, which may be another host. Only the log has a port
+        // that the system chose.
+        let is_fixed = |addresses: &Addresses| addresses.iter().all(|at| split(at).is_some_and(|(_, port)| port != 0));
+        let own = in_file(id).filter(is_fixed).or(in_log(id)).or(in_file(id));
+        let own = own.unwrap_or_else(|| ["HOST:PORT"; 2].map(Arc::from));
+        let voters = state.executor.configurations(&replica.configurations).latest().1.voters();
+        let lost: Vec<Addresses> = voters.filter(|it| *it != id).filter_map(|it| in_log(it).or(in_file(it))).collect();
+        let added = recovered_members::addresses(&self.add, &own, &lost)?;
         if !self.accept_lost_writes {
+            self.print_next(if added.is_empty() { &lost } else { &added });
             return Err("nothing was done; --accept-lost-writes makes a new cluster at this price".into());
         }
         // An interrupted command may have begun there.
@@ -100,42 +120,57 @@ impl Recovery {
         let name = begun.map_or_else(|| new_name(cluster), |begun| begun.cluster);
         let mut new = open(&self.into, &name)?;
         let made = new.load().map_err(|error| error.to_string())?;
-        let recovered = match &made {
-            Some(made) => (**made).clone(),
-            None => {
-                let mut recovered = replica.recover(id, (*stored).clone());
-                if let Some(settings) = &mut recovered.snapshot.settings {
-                    Arc::make_mut(settings).cluster_id = rand::random::<u64>().max(1);
-                }
-                let store = &mut recovered.snapshot.machine;
-                store.leave_revisions_behind(store.revision(), clock_us());
-                recovered
-            }
-        };
-        let cluster_id = recovered.snapshot.settings.as_ref().map_or(0, |settings| settings.cluster_id);
-        let registered = recovered.snapshot.settings.as_ref().and_then(|settings| {
-            let own = settings.registration(id)?;
-            Some([own.rpc.to_string(), own.http.to_string()])
+        let recovered = made.clone().unwrap_or_else(|| {
+            let mut recovered = replica.recover(id, (*stored).clone());
+            Mvcc::begin_again(&mut recovered, rand::random::<u64>().max(1), &added, clock_us());
+            Arc::new(recovered)
         });
-        let in_file = || config.nodes.get(node as usize).map(|of_file| [of_file.rpc.clone(), of_file.store.clone()]);
-        // The file says where the node is to run, which may be another host. Only the log has a port
-        // that the system chose.
-        let is_fixed =
-            |addresses: &[String; 2]| addresses.iter().all(|at| split(at).is_some_and(|(_, port)| port != 0));
-        let [rpc, http] = in_file()
-            .filter(is_fixed)
-            .or(registered)
-            .or_else(in_file)
-            .unwrap_or_else(|| ["HOST:PORT"; 2].map(str::to_owned));
-        if made.is_none() {
-            Pins::open(Some(&self.into), 0, false)?;
-            new.commit(&Arc::new(recovered)).map_err(|error| format!("{}: {error:?}", self.into.display()))?;
+        let settings = recovered.snapshot.settings.as_ref().ok_or("the new cluster has no settings")?;
+        let others = settings.registered.iter().filter(|(other, _)| *other != id);
+        let others: Vec<(u64, Addresses)> =
+            others.map(|(other, it)| (usize::from(*other) as u64, [it.rpc.clone(), it.http.clone()])).collect();
+        if !added.iter().all(|new| others.iter().any(|(_, known)| known == new)) {
+            let into = self.into.display();
+            return Err(format!(
+                "{into} has a recovered cluster without these nodes. Start it, and run `kv member add`"
+            ));
         }
-        let command = join_command((&name, cluster_id), node, &rpc, &http, &absolute(&self.into).display().to_string())
-            + &options_to_keep(&config, &started, [&rpc, &http]);
+        let into = absolute(&self.into).display().to_string();
+        let start = |number: u64, addresses: &Addresses, data: &str, started: &StartedWith| {
+            let mut command = join_command((&name, settings.cluster_id), number, &addresses[0], &addresses[1], data);
+            // The certificates of the old cluster count by their hosts, which only the log has.
+            let peers = others.iter().map(|(peer, at)| (*peer, at)).chain([(node, &own)]);
+            for (peer, [rpc, _]) in peers.filter(|(peer, _)| config.tls.is_some() && ![*peer, node].contains(&number)) {
+                command += &option("peer-host", &format!("{peer}={}", host(rpc)));
+            }
+            command + &options_to_keep(&config, started, addresses)
+        };
+        let command = start(node, &own, &into, &started);
+        if made.is_none() {
+            let unwritten = |error: &dyn Display| format!("{into}: {error}");
+            Pins::open(Some(&self.into), 0, false)?;
+            let cluster = state.executor.settings.as_ref().map(|settings| settings.cluster_id);
+            let latest = Predecessor { cluster, survivor: id, store: identity.store.0 };
+            let predecessors = PredecessorFile::open(&data).get().after(latest);
+            PredecessorFile::write(&self.into, &predecessors).map_err(|error| unwritten(&error))?;
+            let mut addresses = Vec::from_iter(last_address_in(&data, node));
+            addresses.extend(in_log(id).map(|[rpc, _]| rpc.to_string()));
+            if addresses.is_empty() {
+                addresses.push(own[0].to_string());
+            }
+            let origin = Origin {
+                data: absolute(&data),
+                store: identity.store.to_string(),
+                addresses,
+                command: command.clone(),
+            };
+            origin.record(&self.into).map_err(|error| unwritten(&error))?;
+            new.commit(&recovered).map_err(|error| unwritten(&error))?;
+        }
         if config.tls.is_some() {
             print_line(format_args!(
-                "The node keeps TLS. Its certificate counts if it names the host in {rpc}, as those of `node certs` do, or else {}",
+                "The node keeps TLS. Its certificate counts if it names the host in {}, as those of `node certs` do, or else {}",
+                own[0],
                 names::of_node(&name, node)
             ));
         } else if started.config.is_none() {
@@ -144,11 +179,39 @@ impl Recovery {
                  options, repeat this command with --config FILE"
             ));
         }
+        if added.is_empty() {
+            print_line(format_args!(
+                "The new cluster is called {name:?} and has this node alone. Start it, and add others with `kv member add`:"
+            ));
+            print_line(format_args!("{command}"));
+            return Ok(());
+        }
+        recovered_members::certify(&others, &name, &config, &options_file(&started).unwrap_or_default())?;
         print_line(format_args!(
-            "The new cluster is called {name:?} and has this node alone. Start it, and add others with `kv member add`:"
+            "The new cluster is called {name:?}. Start each node on its host, and put the command into its unit. The first \
+             serves at once, and the others vote as soon as they have caught up:"
         ));
         print_line(format_args!("{command}"));
+        let of_others = StartedWith::new(started.config.as_deref(), Listen::default());
+        for (number, addresses) in &others {
+            print_line(format_args!("{}", start(*number, addresses, &format!("{into}-{number}"), &of_others)));
+        }
         Ok(())
+    }
+
+    /// Prints this command with the options that make a cluster with the `added` nodes.
+    fn print_next(&self, added: &[Addresses]) {
+        let path = |path: &Path| path.display().to_string();
+        let mut next = format!("{} {}", recovered_members::command("recover"), word(&path(&self.from)));
+        next.extend(self.index.map(|index| format!(" {index}")));
+        next += &option("into", &path(&self.into));
+        next.extend(self.config.as_ref().map(|config| option("config", &path(config))));
+        next += " --accept-lost-writes";
+        next.extend(added.iter().map(|addresses| option("add", &addresses.join(","))));
+        print_line(format_args!(
+            "This makes the new cluster. Each --add has the addresses of a new node; change them as needed:"
+        ));
+        print_line(format_args!("{next}"));
     }
 }
 
@@ -159,16 +222,18 @@ fn clock_us() -> i64 {
 }
 
 /// The options of `node join` with which a node at these `addresses` runs as it did before.
-fn options_to_keep(config: &Config, started: &StartedWith, addresses: [&String; 2]) -> String {
+fn options_to_keep(config: &Config, started: &StartedWith, addresses: &Addresses) -> String {
     let Listen { rpc, http } = started.listen();
-    let listens = [rpc.as_ref().unwrap_or(addresses[0]), http.as_ref().unwrap_or(addresses[1])];
+    let listens = [rpc.as_deref().unwrap_or(&addresses[0]), http.as_deref().unwrap_or(&addresses[1])];
     let is_insecure = config.tls.is_none() && !listens.iter().all(|address| is_loopback(address));
-    // A pipe cannot be read again.
-    let file =
-        started.config.as_ref().map(|file| if file.is_file() { file.display().to_string() } else { "FILE".into() });
-    let options = [("listen-rpc", rpc), ("listen-http", http), ("config", file)];
+    let options = [("listen-rpc", rpc), ("listen-http", http), ("config", options_file(started))];
     let options: String = options.into_iter().filter_map(|(name, value)| Some(option(name, &value?))).collect();
     options + if is_insecure { " --insecure" } else { "" }
+}
+
+/// The file with the options, for a command. A pipe cannot be read again.
+fn options_file(started: &StartedWith) -> Option<String> {
+    started.config.as_ref().map(|file| if file.is_file() { file.display().to_string() } else { "FILE".into() })
 }
 
 /// Whether [`new_name`] gives such a name to what is made from `cluster`.

@@ -9,6 +9,7 @@ use super::output::print_line;
 use super::serve::{Seat, open_store};
 use super::started_with::StartedWith;
 use paxos::config::{Config, Listen, NodeConfig};
+use paxos::join_command::word;
 use paxos::replacement::StoppedNode;
 use paxos::storage::{Store, identity_in};
 use paxos::transport::pins::has_joined_in;
@@ -34,7 +35,8 @@ fn of_joined(data: &Path, index: usize, options: Option<&Path>) -> Result<Config
 
 /// Makes node `index` expect a new store of `peer`. `from` is the configuration file, or the data
 /// directory of a node that has joined; such a node has its `options` in a file of their own. With
-/// `accept_lost_writes`, the node accepts that store even if acknowledged writes may be lost.
+/// `accept_lost_writes`, the node accepts that store even if acknowledged writes may be lost, unless
+/// the cluster has revisions.
 pub(crate) fn replace(
     (from, options): (&Path, Option<&Path>),
     index: usize,
@@ -69,6 +71,8 @@ pub(crate) fn replace(
     let (mut store, pins) = open_store(&config, seat, true)?;
     let stored = store.load().map_err(|error| format!("{field}: {error}"))?;
     let node = StoppedNode::new(&config, (index, has_joined), stored.as_ref());
+    let may_lose_writes = node.may_accept_lost_writes();
+    let accept_lost_writes = accept_lost_writes && may_lose_writes;
     // A peer that joined is in the log only.
     if in_file.is_err() && !node.is_member(peer as u64) {
         return in_file;
@@ -76,7 +80,7 @@ pub(crate) fn replace(
     if !accept_lost_writes && !pins.is_whole(stored.as_ref().map_or(0, |stored| stored.decided)) {
         return Err(format!(
             "node {peer} is not replaced, because answered writes could be lost: node {index} is fenced, or has a new store itself \
-             that has not caught up. Run the command at another node"
+             that has not caught up. Run the command at another node. If none is left, run `node recover`"
         ));
     }
     if let Some(known) = pins.known(peer as u64)
@@ -95,10 +99,16 @@ pub(crate) fn replace(
             None => node.check(peer, known),
         };
         checked.map_err(|why| {
-            format!(
-                "node {peer} is not replaced, because answered writes could be lost: {why}. If nothing else is possible, \
-                 --accept-lost-writes replaces it at this price"
-            )
+            let way = match may_lose_writes {
+                true => "If nothing else is possible, --accept-lost-writes replaces it at this price".into(),
+                false => format!(
+                    "If a majority is lost for good, run `node recover {}{} --into DIRECTORY`. At this feature level \
+                     --accept-lost-writes does not count here: the cluster would give out revisions and fencing tokens again",
+                    word(&from.display().to_string()),
+                    if has_joined { String::new() } else { format!(" {index}") }
+                ),
+            };
+            format!("node {peer} is not replaced, because answered writes could be lost: {why}. {way}")
         })?;
     }
     let is_safe = node.is_pair(peer);

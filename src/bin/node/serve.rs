@@ -1,10 +1,10 @@
 //! Runs nodes until a signal stops them: one node of a configuration, or a whole cluster.
 
 use super::output::print_line;
-use super::service_manager;
 use super::signals::Signals;
 use super::started_with::{StartedWith, absolute};
 use super::{Allowed, TraceFlags};
+use super::{retired, service_manager};
 use metrics_exporter_prometheus::PrometheusHandle;
 use paxos::addresses::NodeSockets;
 use paxos::config::{Config, NodeConfig, TlsMode, TlsOptions};
@@ -97,7 +97,7 @@ pub(crate) async fn one_node(
     limit_connections(&mut config, 1)?;
     limit_store(&mut config, 1)?;
     let index = seat.index();
-    config.node(index).map_err(|error| error.to_string())?;
+    retired::refuse(&config.node(index).map_err(|error| error.to_string())?.data)?;
     let mut signals = Signals::listen()?;
     // This may wait for a name. A signal ends the process meanwhile.
     let mut sockets = NodeSockets::bind(&config, index).await?;
@@ -113,6 +113,7 @@ pub(crate) async fn one_node(
             let is_needed = config.tls.is_some() || matches!(seat, Seat::Joins(..));
             StartedWith::new(file.filter(|_| is_needed), config.details(index).listen)
                 .record(&config.nodes[index].data);
+            retired::retire_origin(&config.nodes[index]);
             if requires_init {
                 store.1.require_init();
             }
