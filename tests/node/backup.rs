@@ -3,6 +3,7 @@
 
 mod batches;
 mod resume;
+mod unfinished;
 mod whole;
 
 use paxos_harness::{Cluster, kv, until};

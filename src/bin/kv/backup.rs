@@ -3,12 +3,13 @@
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
 use super::output;
+use paxos::backup::Parts;
 use paxos::backup::format2::{Line, Reader, Users};
 use paxos_client::answer::Failure;
-use paxos_client::nodes::Client;
+use paxos_client::nodes::{Client, with};
 use serde_json::{Value, json};
 use std::fs::File;
-use std::io::{self, BufReader, Read, Seek, Write};
+use std::io::{self, BufRead, BufReader, Read, Seek, Write};
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 use tempfile::{Builder, NamedTempFile};
@@ -21,35 +22,92 @@ pub(crate) fn is_standard_output(file: &Path) -> bool {
     STANDARD_OUTPUT.iter().any(|name| file == Path::new(name))
 }
 
-/// Begins a backup in the newest format that the cluster has.
-pub(super) fn begin(client: &Client) -> Result<impl Read + use<>, Failure> {
-    match client.stream("/backup?format=2") {
+/// Where a backup comes from.
+#[derive(Clone, Copy)]
+pub(crate) enum Source<'a> {
+    Cluster(&'a Client),
+    /// One node, which needs no quorum.
+    Node(&'a Client),
+    Directory(&'a Path),
+}
+
+impl Source<'_> {
+    fn begin(self) -> Result<Box<dyn Read>, Failure> {
+        let lacks = "It lacks the writes that this node has missed, even answered ones. If another node is left, \
+                     use the backup with the highest `slot`";
+        match self {
+            Source::Cluster(client) => match begin(client, "") {
+                Ok(stream) => Ok(Box::new(stream)),
+                Err(Failure::Refused(why)) if !why.contains("--resume") => Err(Failure::Refused(format!(
+                    "{why}. Without a quorum, `kv backup --local` takes what one node has, and `kv backup --data DIR` what a \
+                     stopped one has"
+                ))),
+                Err(failure) => Err(failure),
+            },
+            Source::Node(client) => {
+                let stream = begin(client, "consistency=local")?;
+                output::note(&format!("warning: no quorum has confirmed this backup. {lacks}"));
+                Ok(Box::new(stream))
+            }
+            Source::Directory(data) => {
+                let (parts, votes) = paxos::backup_of_directory(data).map_err(Failure::Refused)?;
+                output::note(&format!(
+                    "warning: this is a backup of one node's disk. {lacks}. It includes {votes} entries that the node has \
+                     only voted for, so a write may be in it that was answered with a conflict or refused"
+                ));
+                Ok(Box::new(Joined { parts, part: io::Cursor::default() }))
+            }
+        }
+    }
+}
+
+/// The parts of a backup as one stream.
+struct Joined {
+    parts: Parts,
+    part: io::Cursor<Vec<u8>>,
+}
+
+impl Read for Joined {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.part.fill_buf()?.is_empty()
+            && let Some(part) = self.parts.next()
+        {
+            self.part = io::Cursor::new(part);
+        }
+        self.part.read(buffer)
+    }
+}
+
+/// Begins a backup in the newest format that the cluster has, with this further `parameter`.
+pub(super) fn begin(client: &Client, parameter: &str) -> Result<impl Read + use<>, Failure> {
+    let path = |path: &str| if parameter.is_empty() { path.to_owned() } else { with(path, parameter) };
+    match client.stream(&path("/backup?format=2")) {
         // The feature level is too low, or the node knows no formats. Both formats need the same
         // permission, so a caller who lacks it is refused again.
-        Err(Failure::Usage(_)) => client.stream("/backup"),
+        Err(Failure::Usage(_)) => client.stream(&path("/backup")),
         begun => begun,
     }
 }
 
 /// Writes a backup to `file`, and returns a summary.
-pub(crate) fn backup(client: &Client, file: &Path, force: bool) -> Result<Value, Failure> {
-    let summary = write(client, file, force)?;
+pub(crate) fn backup(source: Source<'_>, file: &Path, force: bool) -> Result<Value, Failure> {
+    let summary = write(source, file, force)?;
     if summary["users"] == json!(Users::LeftOut) {
         output::note("warning: the users are not in this backup, since only an administrator gets them");
     }
     Ok(summary)
 }
 
-fn write(client: &Client, file: &Path, force: bool) -> Result<Value, Failure> {
+fn write(source: Source<'_>, file: &Path, force: bool) -> Result<Value, Failure> {
     if is_standard_output(file) {
-        return to_stream(client, io::stdout());
+        return to_stream(source, io::stdout());
     }
     if is_stream(file) {
         // Appending leaves alone what another program wrote to the same open file.
         let output = File::options().append(true).open(file);
-        return to_stream(client, output.map_err(|error| failed("cannot write to", file, &error))?);
+        return to_stream(source, output.map_err(|error| failed("cannot write to", file, &error))?);
     }
-    to_file(client, file, force)
+    to_file(source, file, force)
 }
 
 fn failed(what: &str, file: &Path, error: &io::Error) -> Failure {
@@ -85,8 +143,8 @@ impl<R: Read, W: Write> Read for Copying<R, W> {
 
 /// Streams a backup to `output`, verifying it on the way. If the backup is incomplete, the command
 /// fails and leaves partial output.
-fn to_stream(client: &Client, output: impl Write) -> Result<Value, Failure> {
-    let mut copying = Copying { input: begin(client)?, output, failed: None };
+fn to_stream(source: Source<'_>, output: impl Write) -> Result<Value, Failure> {
+    let mut copying = Copying { input: source.begin()?, output, failed: None };
     let read = summary(&mut copying);
     read.map_err(|why| {
         Failure::Refused(match copying.failed {
@@ -98,7 +156,7 @@ fn to_stream(client: &Client, output: impl Write) -> Result<Value, Failure> {
 
 /// Writes a backup to `file`. It is written to a temporary file that only its owner can read,
 /// checked, synced, and then renamed, so `file` is either complete or not there.
-fn to_file(client: &Client, file: &Path, force: bool) -> Result<Value, Failure> {
+fn to_file(source: Source<'_>, file: &Path, force: bool) -> Result<Value, Failure> {
     if !force && file.symlink_metadata().is_ok() {
         return Err(Failure::Refused(format!("{} exists already; --force overwrites it", file.display())));
     }
@@ -110,7 +168,7 @@ fn to_file(client: &Client, file: &Path, force: bool) -> Result<Value, Failure> 
     };
     let temporary = Builder::new().prefix(".backup-").suffix(".part").tempfile_in(&directory);
     let mut temporary = temporary.map_err(|error| failed("cannot write beside", file, &error))?;
-    let mut stream = begin(client)?;
+    let mut stream = source.begin()?;
     let copied = io::copy(&mut stream, &mut temporary);
     copied.map_err(|error| Failure::Refused(format!("the backup broke off: {error}")))?;
     let summary = check(&mut temporary).map_err(|why| Failure::Refused(format!("the received backup {why}")))?;

@@ -274,6 +274,14 @@ pub(crate) enum Task {
         /// Overwrites the file if it exists.
         #[arg(long)]
         force: bool,
+        /// Takes what the first node that answers has applied, without a quorum. Answered writes
+        /// may be missing.
+        #[arg(long)]
+        local: bool,
+        /// Reads the data directory of a node, which may be stopped, and asks no node. Answered
+        /// writes may be missing.
+        #[arg(long, value_name = "DIR", conflicts_with = "local")]
+        data: Option<PathBuf>,
     },
     /// Writes a backup to an empty cluster.
     Restore {

@@ -41,7 +41,8 @@ pub(crate) fn run(client: &Client, task: &ImportTask) -> Result<(), Exit> {
     let (file, found) = read(&mut etcd, task.revision).map_err(before_writing)?;
     let mut progress = Progress::new("wrote", found.keys, "keys");
     let bad_copy = |why| Failure::Refused(format!("nothing was written, since the copy of etcd {why}"));
-    let resume = task.resume.then_some(Origin::Etcd);
+    let next = format!("the same `kv import` and `--resume --revision {}`", found.revision);
+    let resume = (task.resume.then_some(Origin::Etcd), next.as_str());
     let restored = restore::load(client, Saved::from(file), bad_copy, resume, &mut |done| progress.show(done))?;
     warn_of_writes(&mut etcd, found.revision);
     output::note("etcd's users and roles are not copied");

@@ -16,6 +16,7 @@ mod import_options;
 mod lease;
 mod lock;
 mod member;
+mod needs;
 mod output;
 mod process;
 mod records;
@@ -77,8 +78,10 @@ fn run(store: &Store, command: Task) -> Result<(), Exit> {
         Task::Status { table, wide } if table || wide || io::stdout().is_terminal() => status::table(client, wide),
         Task::Status { .. } => status::lines(client),
         Task::Doctor { json } => return doctor::run(client, json),
-        Task::Backup { file, force } => {
-            let summary = backup::backup(client, &file, force)?.to_string();
+        Task::Backup { file, force, local, data } => {
+            let of_node = if local { backup::Source::Node(client) } else { backup::Source::Cluster(client) };
+            let summary =
+                backup::backup(data.as_deref().map_or(of_node, backup::Source::Directory), &file, force)?.to_string();
             if backup::is_standard_output(&file) {
                 output::note(&summary);
             } else {

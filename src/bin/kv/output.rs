@@ -156,7 +156,12 @@ pub(crate) fn print_written(result: &Value) {
 
 /// Prints a message for a person.
 pub(crate) fn note(text: &str) {
-    let _ = writeln!(io::stderr(), "kv: {}", visible(&as_installed(text)));
+    let _ = io::stderr().write_all(noted(text).as_bytes());
+}
+
+/// The line that [`note`] prints.
+pub(crate) fn noted(text: &str) -> String {
+    format!("kv: {}\n", visible(&as_installed(text)))
 }
 
 /// Rows with aligned columns, the first of which has their names.

@@ -3,6 +3,8 @@
 //! The command gets a process group of its own, so that a signal also reaches what it has started.
 //! In the foreground of a terminal it stays in the group of `kv`: another group could not read
 //! from the terminal.
+//!
+//! Other commands of `kv` only say their [`LastWords`] when a signal ends them.
 
 #![allow(unsafe_code, reason = "the standard library sends no signal other than SIGKILL")]
 
@@ -10,6 +12,7 @@ use libc::{SIGCHLD, SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2,
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, ExitStatus};
+use std::sync::OnceLock;
 use std::sync::mpsc::{self, Receiver};
 use std::{future, mem, ptr, thread};
 use tokio::signal::unix::{SignalKind, signal};
@@ -98,5 +101,42 @@ impl Process {
             self.child.kill()?;
         }
         self.child.wait().map(drop)
+    }
+}
+
+const ENDING: [c_int; 3] = [SIGHUP, SIGINT, SIGTERM];
+static LAST_WORDS: OnceLock<String> = OnceLock::new();
+
+/// While it exists, a signal that ends the process first prints a line.
+pub(crate) struct LastWords;
+
+impl LastWords {
+    /// Only the first `line` of a process counts.
+    pub(crate) fn are(line: String) -> LastWords {
+        extern "C" fn say(signal: c_int) {
+            let line = LAST_WORDS.get().map_or("", String::as_str);
+            // SAFETY: a signal handler may make these calls, and the line is never freed.
+            unsafe {
+                libc::write(2, line.as_ptr().cast(), line.len());
+                libc::signal(signal, libc::SIG_DFL);
+                libc::raise(signal);
+            }
+        }
+        LAST_WORDS.get_or_init(|| line);
+        handle_endings(say as extern "C" fn(c_int) as libc::sighandler_t);
+        LastWords
+    }
+}
+
+impl Drop for LastWords {
+    fn drop(&mut self) {
+        handle_endings(libc::SIG_DFL);
+    }
+}
+
+fn handle_endings(handler: libc::sighandler_t) {
+    for signal in ENDING.into_iter().filter(|signal| !is_ignored(*signal)) {
+        // SAFETY: the handler is the default, or a function that is safe in a signal.
+        unsafe { libc::signal(signal, handler) };
     }
 }

@@ -1,11 +1,13 @@
 //! `kv restore`: writes a backup to an empty cluster.
 
+use super::needs::Needs;
 use super::resume::{self, Earlier, Origin};
 use super::saved::Saved;
-use super::{backup, output};
+use super::{backup, output, process};
 use paxos::RESTORE_MAX;
 use paxos::backup::Head;
 use paxos::backup::format2::{Line, Reader, State, Users};
+use paxos::join_command::word;
 use paxos::model::mvcc;
 use paxos::model::mvcc::limits::{LEASE_BATCH_MAX, RESTORE_BATCH_MAX};
 use paxos_client::answer::{self, Failure};
@@ -68,20 +70,23 @@ struct Contents {
 /// Restores the backup in `path`, and returns a summary.
 pub(crate) fn restore(client: &Client, path: &Path, resume: bool) -> Result<Value, Failure> {
     let bad_file = |why: String| Failure::Refused(format!("nothing was written, since {} {why}", path.display()));
-    load(client, Saved::open(path).map_err(bad_file)?, bad_file, resume.then_some(Origin::File), &mut |_| ())
+    let next = format!("`kv restore --resume {}`", word(&path.display().to_string()));
+    load(client, Saved::open(path).map_err(bad_file)?, bad_file, (resume.then_some(Origin::File), &next), &mut |_| ())
 }
 
 /// Restores `input`, and returns a summary. `progress` is told how many keys are done.
-/// Unless `resume` says where an earlier run had its input from, the cluster must be empty.
+/// Unless `resume` says where an earlier run had its input from, the cluster must be empty. `next`
+/// is the command that goes on after an interruption.
 pub(super) fn load(
     client: &Client,
     mut input: Saved,
     bad_file: impl Fn(String) -> Failure,
-    resume: Option<Origin>,
+    (resume, next): (Option<Origin>, &str),
     progress: &mut dyn FnMut(u64),
 ) -> Result<Value, Failure> {
-    let (mut users, mut stages) = (Vec::new(), BTreeSet::new());
+    let (mut users, mut stages, mut needs) = (Vec::new(), BTreeSet::new(), Needs::default());
     let (head, state) = read_all(&mut input, &bad_file, |line| {
+        needs.add(&line);
         match stage_of(&line) {
             Some((stage, _)) => drop(stages.insert(stage)),
             None => users.push(line),
@@ -94,7 +99,11 @@ pub(super) fn load(
         None => refuse_unless_empty(client).map(|()| Earlier::Resumable),
     };
     let summary = earlier.and_then(|earlier| match earlier {
-        Earlier::Resumable => write(client, &mut input, &contents, progress),
+        Earlier::Resumable => {
+            let is_enforced = contents.state.as_ref().is_some_and(|state| state.users == Users::Enforced);
+            needs.check(client, is_enforced, resume.is_some())?;
+            write(client, &mut input, (&contents, next), progress)
+        }
         Earlier::Complete { keys, floor } => {
             if contents.state.as_ref().is_some_and(|state| state.users == Users::Enforced) {
                 warn_if_open(client, "this run has restored no users");
@@ -114,10 +123,13 @@ pub(super) fn load(
 fn write(
     client: &Client,
     input: &mut Saved,
-    contents: &Contents,
+    (contents, next): (&Contents, &str),
     progress: &mut dyn FnMut(u64),
 ) -> Result<Value, Failure> {
     let session = client.open_session()?;
+    let interrupted =
+        output::noted(&format!("interrupted: the cluster may have only a part of the data. Go on with {next}"));
+    let _last_words = process::LastWords::are(interrupted);
     let mut restore = Restore { client, session, sequence: 0, has_written: false, restored: 0, present: 0, progress };
     let floor = restore.run(input, contents);
     client.end_session(&restore.session);
@@ -130,13 +142,14 @@ fn write(
                 .into(),
         ),
         Failure::Usage(why) => Failure::Usage(format!(
-            "{restored} entries were restored; the cluster refuses the next ones for good: {why}"
+            "{restored} entries were restored; the cluster refuses the next ones for good: {why}. Give this restore up: \
+             start the nodes on empty data directories, and begin again without the cause"
         )),
         Failure::Refused(why) | Failure::Declined(why) if !has_written => {
             Failure::Refused(format!("nothing was written: {why}"))
         }
         Failure::Refused(why) | Failure::Declined(why) | Failure::Unknown(why) | Failure::SessionLost(why) => {
-            Failure::Unknown(format!("{restored} entries were restored; go on with --resume: {why}"))
+            Failure::Unknown(format!("{restored} entries were restored; go on with {next}: {why}"))
         }
     })?;
     Ok(summary(contents, (restored, present), floor))
@@ -153,7 +166,7 @@ pub(super) fn is_below_level_2(client: &Client) -> bool {
 }
 
 /// The answer to `GET /users`. [`Failure::Usage`] says that the caller is no administrator.
-fn users_of(client: &Client) -> Result<Value, Failure> {
+pub(super) fn users_of(client: &Client) -> Result<Value, Failure> {
     client.read(client.request("GET", "/users", |body| body["needs_rights"].is_boolean()))
 }
 
@@ -235,7 +248,7 @@ fn read_stage(
 /// be 0.
 pub(super) fn refuse_unless_empty(client: &Client) -> Result<(), Failure> {
     let failed = |why| Failure::Refused(format!("nothing was written; the backup of the cluster {why}"));
-    let mut reader = Reader::new(BufReader::new(backup::begin(client)?)).map_err(failed)?;
+    let mut reader = Reader::new(BufReader::new(backup::begin(client, "")?)).map_err(failed)?;
     for line in &mut reader {
         let (key, exists) = match line.map_err(failed)? {
             Line::Entry(entry) => (entry.key.into(), !entry.val.is_empty()),

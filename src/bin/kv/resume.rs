@@ -82,7 +82,12 @@ pub(super) fn check(
 ) -> Result<Earlier, Failure> {
     let mut input = Keys::new(input, bad_input)?;
     let bad_backup = |why| Failure::Refused(format!("nothing was written: the backup of the cluster {why}"));
-    let stream = backup::begin(client).map_err(|failure| match failure {
+    // The releases know no such parameter, and show an unfinished restore without it.
+    let stream = match backup::begin(client, "unfinished=true") {
+        Err(Failure::Usage(_)) => backup::begin(client, ""),
+        begun => begun,
+    };
+    let stream = stream.map_err(|failure| match failure {
         Failure::Refused(why) => Failure::Refused(format!("nothing was written: {why}")),
         other => other,
     })?;

@@ -1,0 +1,92 @@
+//! Finds out, before a restore writes anything, whether the cluster could hold and serve the backup.
+
+use super::output;
+use super::restore::users_of;
+use super::status::every_node;
+use paxos::backup::format2::Line;
+use paxos::model::mvcc::{Account, Required};
+use paxos_client::answer::Failure;
+use paxos_client::nodes::Client;
+use serde_json::Value;
+
+/// The size of a page of LMDB, at least. A record of more than half a page takes whole pages.
+const PAGE: u64 = 4096;
+/// The least that a store keeps with each key beside its value.
+const RECORD_BYTES: u64 = 32;
+
+/// What a backup needs of a cluster.
+#[derive(Default)]
+pub(super) struct Needs {
+    /// The least space that its keys take in a store.
+    bytes: u64,
+    accounts: Vec<Account>,
+}
+
+impl Needs {
+    pub(super) fn add(&mut self, line: &Line) {
+        let bytes = match line {
+            Line::Entry(entry) => entry.key.len() + entry.val.len(),
+            Line::Key(key) => key.record().key.len() + key.record().value.len(),
+            Line::User(user) => return self.accounts.push(user.clone().into()),
+            _ => return,
+        };
+        let bytes = bytes as u64 + RECORD_BYTES;
+        self.bytes += if bytes > PAGE / 2 { bytes.next_multiple_of(PAGE) } else { bytes };
+    }
+
+    /// Fails with all that the cluster lacks. `is_enforced` says whether the backup's users are.
+    /// A run that `resumes` restores the keys even if it may not add the users.
+    pub(super) fn check(&self, client: &Client, is_enforced: bool, resumes: bool) -> Result<(), Failure> {
+        let statuses: Vec<Value> = every_node(client).into_iter().filter_map(|node| node.status.ok()).collect();
+        let mut lacking: Vec<String> = statuses.iter().filter_map(|status| self.lacking_space(status)).collect();
+        if !self.accounts.is_empty() {
+            // The releases don't tell.
+            let takes_certificates = statuses.iter().any(|status| status["takes_certificates"] != false);
+            let needs_tokens = is_enforced && !takes_certificates && !statuses.is_empty();
+            lacking.extend(self.lacking_for_users(client, needs_tokens, resumes));
+        }
+        if lacking.is_empty() {
+            Ok(())
+        } else {
+            Err(Failure::Refused(format!("nothing was written: {}", lacking.join("; "))))
+        }
+    }
+
+    fn lacking_space(&self, status: &Value) -> Option<String> {
+        let (node, limit) = (&status["node"], status["sizes"]["store_limit_bytes"].as_u64()? / 10 * 9);
+        let why = format!(
+            "the keys take at least {} MiB, and node {node} has space for {} MiB. Raise its `store_max_mib`, or free space on \
+             its file system",
+            self.bytes.div_ceil(1 << 20),
+            limit >> 20
+        );
+        if (limit / 3 * 2..limit).contains(&self.bytes) {
+            output::note(&format!("warning: the cluster may become full: {why}"));
+        }
+        (self.bytes >= limit).then_some(why)
+    }
+
+    /// `needs_tokens` says whether a user without a token will be locked out.
+    fn lacking_for_users(&self, client: &Client, needs_tokens: bool, resumes: bool) -> Option<String> {
+        let has_users = match users_of(client) {
+            Ok(users) => users["users"].as_array().is_some_and(|users| !users.is_empty()),
+            Err(Failure::Usage(_)) if !resumes => {
+                let why = "the backup has users, and only an administrator of this cluster may add them";
+                return Some(format!("{why}. Use the token of one, which `node token` makes"));
+            }
+            Err(_) => return None,
+        };
+        let (with_tokens, others): (Vec<&Account>, Vec<&Account>) =
+            self.accounts.iter().partition(|it| !it.tokens.is_empty());
+        if !needs_tokens || others.is_empty() {
+            return None;
+        }
+        let names: Vec<&str> = others.iter().map(|account| &*account.name).collect();
+        let why = format!("these users have only certificates, and no node has `tls.client_ca`: {}", names.join(", "));
+        if has_users || with_tokens.iter().any(|account| Required::Admin.is_granted_by(&account.permissions)) {
+            output::note(&format!("warning: {why}"));
+            return None;
+        }
+        Some(format!("nobody could administer the cluster, since {why}. Set that option, or run `node token` first"))
+    }
+}

@@ -1,0 +1,86 @@
+//! A restore that has not ended serves no client, and one that cannot end does not begin.
+
+use super::whole::{Caller, at_level, file_of, first_token};
+use paxos_harness::{Cluster, program, send_signal, text, until};
+use serde_json::{Value, json};
+use std::process::{Command, Stdio};
+
+#[test]
+fn an_unfinished_restore_serves_nobody_until_it_is_resumed() {
+    let (from, to) = (at_level(3), at_level(3));
+    let (source, target) = (Caller(&from, ""), Caller(&to, ""));
+    source.done("PUT", "/kvstore/a", json!({"val": "old"}));
+    source.done("PUT", "/kvstore/b", json!({"val": "old"}));
+    let (lines, file) = (source.backup(), file_of(&from));
+    target.done("POST", "/restore", json!({"begin": {"revision": lines[1]["revision"]}}));
+    target.done("POST", "/restore", json!({"records": [lines[2]]}));
+    for (method, path, body) in [
+        ("GET", "/readyz", Value::Null),
+        ("GET", "/kvstore/a", Value::Null),
+        ("GET", "/kvstore/b?consistency=local", Value::Null),
+        ("GET", "/kvstore/", Value::Null),
+        ("GET", "/range?prefix=", Value::Null),
+        ("GET", "/watch?prefix=", Value::Null),
+        ("GET", "/backup?format=2", Value::Null),
+        ("PUT", "/kvstore/b", json!({"val": "new"})),
+        ("POST", "/leases", json!({"ttl": 5})),
+        ("POST", "/v3/kv/range", json!({"key": "YQ=="})),
+    ] {
+        let answer = target.ask(method, path, body);
+        assert!(answer.status == 503 && answer.body.to_string().contains("kv restore --resume"), "{path}: {answer:?}");
+    }
+    assert!(target.done("GET", "/diagnosis", Value::Null).to_string().contains("restore_unfinished"));
+    assert!(target.kv(&["restore", &file], 1).contains("kv restore --resume"));
+    target.kv(&["restore", "--resume", &file], 0);
+    target.done("GET", "/readyz", Value::Null);
+    assert_eq!(target.done("GET", "/kvstore/b", Value::Null)["val"], "old");
+}
+
+/// A cluster whose backup has 12 MiB.
+fn large() -> Cluster {
+    let from = at_level(3);
+    for key in 0..48 {
+        Caller(&from, "").done("PUT", &format!("/kvstore/{key}"), json!({"val": "v".repeat(256 << 10)}));
+    }
+    Caller(&from, "").kv(&["backup", &file_of(&from)], 0);
+    from
+}
+
+#[test]
+fn an_interrupted_restore_names_the_command_that_goes_on() {
+    let from = large();
+    // The signal may come after the end.
+    let said = until("an interruption", || {
+        let to = at_level(3);
+        let mut kv = Command::new(program("kv"));
+        kv.arg(format!("--endpoint=http://{}", to.stores[0])).args(["restore", &file_of(&from)]);
+        let mut kv = kv.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("kv runs");
+        until("its beginning", || (to.status(0)?["restoring"] == true || kv.try_wait().ok()?.is_some()).then_some(()));
+        if kv.try_wait().ok()?.is_none() {
+            send_signal(&kv, "TERM");
+        }
+        Some(text(&kv.wait_with_output().ok()?.stderr)).filter(|said| !said.is_empty())
+    });
+    assert!(
+        said.contains("interrupted") && said.contains(&format!("kv restore --resume {}", file_of(&from))),
+        "{said}"
+    );
+}
+
+#[test]
+fn a_restore_says_what_its_target_lacks_before_it_writes() {
+    let from = large();
+    let small = Cluster::started(1, &[("store_max_mib", json!(8))]);
+    until("a leader", || small.ask(0, "GET", "/readyz", None).filter(|answer| answer.status == 200));
+    let said = Caller(&small, "").kv(&["restore", &file_of(&from)], 1);
+    assert!(said.contains("nothing was written") && said.contains("store_max_mib"), "{said}");
+    assert_eq!(Caller(&small, "").done("GET", "/status", Value::Null)["revision"], 1);
+
+    let (with_users, to) = (at_level(3), at_level(3));
+    Caller(&with_users, &first_token(&with_users, &[])).backup();
+    let admin = first_token(&to, &[]);
+    let writer = Caller(&to, &admin).add_user("writer", "write:");
+    let said = Caller(&to, &writer).kv(&["restore", &file_of(&with_users)], 1);
+    assert!(said.contains("nothing was written") && said.contains("administrator"), "{said}");
+    Caller(&to, &admin).done("GET", "/readyz", Value::Null);
+}
