@@ -1,14 +1,11 @@
 //! Clients write far more than the store can hold, but most of it replaces earlier values. The
 //! cluster must keep working for as long as the clients write.
 
-use paxos_harness::{Answer, Cluster, first_line, text, until};
+use paxos_harness::{Cluster, first_line, until};
 use serde_json::{Value, json};
-use std::fs::File;
-use std::io::Write;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
-/// How often the clients repeat their writes until a store has refused one.
-const ROUNDS_MAX: usize = 20;
+const JOURNAL_AND_RESERVE_MIB: u64 = 12;
 
 fn is_full(cluster: &Cluster, node: usize) -> bool {
     until("a status", || cluster.status(node)?["full"].as_bool())
@@ -45,17 +42,18 @@ fn rewritten(cluster: &Cluster, clients: usize, writes: usize) -> usize {
 fn goes_on(nodes: usize, clients: usize, writes: usize, store_max_mib: u64) {
     let cluster = Cluster::started(nodes, &[("store_max_mib", json!(store_max_mib))]);
     until("a leader", || cluster.ask(0, "GET", "/readyz", None).filter(|answer| answer.status == 200));
-    // A full store may free space before the next write reaches its node, so a round can pass
-    // without a refused write. Repeat the round until a write is refused.
-    let was_full = (0..ROUNDS_MAX).any(|_| rewritten(&cluster, clients, writes) > 0);
-    assert!(was_full, "the stores were never full");
+    assert_eq!(rewritten(&cluster, clients, writes), 0, "history and log are no reason to refuse a value");
+    for node in 0..nodes {
+        let log = std::fs::read_to_string(cluster.log(node)).expect("a log");
+        assert!(!log.contains("the replica restarts"), "a value was proposed that node {node} could not store: {log}");
+    }
     let status: Vec<Value> = (0..nodes).map(|node| until("a status", || cluster.status(node))).collect();
     // The clients wrote more than a store can hold, so a node can have room at the end only if its
     // log was truncated. The test accepts either cause: a snapshot taken by the replica, or the
     // store's own compaction.
     for status in &status {
         let bytes = status["sizes"]["store_bytes"].as_u64().expect("the status has the size of the store");
-        assert!(bytes < 3 * (store_max_mib << 20), "{bytes} on the disk");
+        assert!(bytes < (3 * store_max_mib + JOURNAL_AND_RESERVE_MIB) << 20, "{bytes} on the disk");
     }
     until("room at every node", || (0..nodes).all(|node| !is_full(&cluster, node)).then_some(()));
 }
@@ -104,89 +102,29 @@ fn a_node_with_little_address_space_or_small_files_has_a_smaller_store_or_says_w
 /// retried. Room is short because about 30 MiB of the 48 MiB store cannot be freed: the values of
 /// the 12 keys, 12 answers cached in the nodes' sessions, and the tail of the log.
 #[test]
-fn more_under_way_than_fits_is_refused_and_done_later() {
+fn more_under_way_than_fits_waits_for_space() {
     goes_on(3, 12, 72, 48);
 }
 
-/// Nodes whose data directories are file systems of their own.
-struct SmallDisks(Vec<Child>);
-
-impl Drop for SmallDisks {
-    fn drop(&mut self) {
-        for node in &mut self.0 {
-            let _ = node.kill();
-            let _ = node.wait();
-        }
-    }
-}
-
-impl SmallDisks {
-    /// A command that mounts a tmpfs of `mib` MiB at its first argument, and then runs the
-    /// remaining arguments as a command. It uses its own user and mount namespaces, so it needs no
-    /// privileges.
-    fn command(mib: usize) -> Command {
-        let mut command = Command::new("unshare");
-        command.args(["--user", "--map-root-user", "--mount", "sh", "-c"]);
-        command.arg(format!("mount -t tmpfs -o mode=700,size={mib}m tmpfs \"$0\" && exec \"$@\""));
-        command
-    }
-
-    /// Starts the nodes of `cluster` on file systems of `mib` MiB. Returns `None`, and prints the
-    /// reason, if this machine does not allow mounting them.
-    fn start(cluster: &Cluster, mib: usize) -> Option<SmallDisks> {
-        let tried = SmallDisks::command(mib).arg(cluster.directory.path()).arg("true").output();
-        let refused = match tried {
-            Ok(output) if output.status.success() => None,
-            Ok(output) => Some(text(&output.stderr)),
-            Err(error) => Some(error.to_string()),
-        };
-        if let Some(why) = refused {
-            // The test runner hides the output of `println` unless a test fails.
-            let _ = writeln!(std::io::stderr(), "SKIPPED: no file system can be mounted here: {why}");
-            return None;
-        }
-        let mut nodes = SmallDisks(Vec::new());
-        for number in 0..cluster.stores.len() {
-            let (data, node) = (cluster.data(number), cluster.command(number));
-            std::fs::create_dir(&data).expect("a data directory can be made");
-            let mut command = SmallDisks::command(mib);
-            command.arg(data).arg(node.get_program()).args(node.get_args());
-            let log = File::create(cluster.log(number)).expect("a log file");
-            nodes.0.push(command.stdout(Stdio::piped()).stderr(log).spawn().expect("unshare runs"));
-            let line = first_line(nodes.0.last_mut().expect("it was started"));
-            assert!(line.contains("serves"), "node {number} says {line:?}");
-        }
-        Some(nodes)
-    }
-}
-
-/// Clients fill all disks with values. Every node must still accept deletes, and after those there
-/// is room for values again.
 #[test]
-fn clients_delete_their_way_out_of_full_disks() {
-    const VALUE_BYTES: usize = 100_000;
-    let cluster = Cluster::new(3, &[]);
-    let Some(_nodes) = SmallDisks::start(&cluster, 18) else { return };
-    let value = "v".repeat(VALUE_BYTES);
-    let is_done = |answer: Answer| (answer.status == 200).then_some(());
-    let write = |key: usize| until("an answer", || cluster.put(key % 3, &key.to_string(), &value, None));
-    until("a leader", || is_done(cluster.ask(0, "GET", "/readyz", None)?));
-    let is_refused = |key: &usize| {
-        let answer = write(*key);
-        answer.status == 503 && answer.body["code"] == "store_full"
-    };
-    let written = (0..1000).find(is_refused).expect("the disks are small");
-    // The rest of the disk is for the journal, for the reserve, and for deletes.
-    assert!(written * VALUE_BYTES > 5 << 20, "{written} values fill a disk");
-    for key in 0..written / 2 {
-        let path = format!("/kvstore/{key}");
-        until("a delete", || is_done(cluster.ask(key % 3, "DELETE", &path, None)?));
-        let read = until("a read", || cluster.get((key + 1) % 3, &key.to_string()).filter(|read| read.status == 200));
-        assert_eq!(read.body["val"], "");
-    }
-    for key in 0..written / 4 {
-        until("room for a value", || is_done(write(key)));
-    }
-    let last = until("a read", || cluster.get(0, &(written - 1).to_string()).filter(|read| read.status == 200));
-    assert_eq!(last.body["val"], value.as_str());
+fn rewriting_one_key_never_fills_a_store() {
+    goes_on(3, 1, 40, 8);
+}
+
+#[test]
+fn a_store_far_above_a_lowered_limit_is_emptied() {
+    let mut cluster = Cluster::started(1, &[]);
+    let value = "v".repeat(1 << 20);
+    (0..40).for_each(|key| {
+        drop(until("a write", || cluster.put(0, &format!("k{key}"), &value, None).filter(|it| it.status == 200)))
+    });
+    assert!(cluster.terminate(0).success());
+    let mut config: Value = serde_json::from_slice(&std::fs::read(&cluster.config).unwrap()).unwrap();
+    config["store_max_mib"] = json!(4);
+    std::fs::write(&cluster.config, config.to_string()).unwrap();
+    cluster.start(0);
+    until("a refusal", || cluster.put(0, "small", "v", None).filter(|it| it.body["code"] == "store_full"));
+    let all = json!({"success": [{"delete": {"prefix": "k"}}]});
+    until("the delete", || cluster.ask(0, "POST", "/txn", Some(all.clone())).filter(|it| it.status == 200));
+    until("room", || cluster.put(0, "small", "v", None).filter(|it| it.status == 200));
 }

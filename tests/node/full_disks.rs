@@ -1,0 +1,220 @@
+//! Nodes on file systems of their own, which clients or another program fill.
+
+use paxos_harness::{Answer, Cluster, first_line, text, until};
+use serde_json::json;
+use std::fs::{self, File};
+use std::io::Write;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+
+#[derive(Clone, Copy, Debug)]
+enum Disk {
+    /// With its size in MiB.
+    Tmpfs(usize),
+    Ext4,
+    Xfs,
+}
+
+impl Disk {
+    /// A command that mounts such a file system at its first argument, and then runs the remaining
+    /// arguments as a command. The mount ends with the process. Only tmpfs needs no privileges.
+    fn command(self) -> Command {
+        let on_image = |mib: usize, make: &str| {
+            format!(
+                "truncate -s {mib}m \"$0.image\" && /usr/sbin/{make} \"$0.image\" && mount -o loop \"$0.image\" \"$0\""
+            )
+        };
+        let (user, mount) = match self {
+            Disk::Tmpfs(mib) => {
+                (&["--user", "--map-root-user"][..], format!("mount -t tmpfs -o mode=700,size={mib}m tmpfs \"$0\""))
+            }
+            Disk::Ext4 => (&[][..], on_image(96, "mkfs.ext4 -q -F -m 0 -b 4096")),
+            Disk::Xfs => (&[][..], on_image(300, "mkfs.xfs -q -f")),
+        };
+        let mut command = Command::new("unshare");
+        command.args(user).args(["--mount", "sh", "-c"]).arg(format!("{mount} && exec \"$@\""));
+        command
+    }
+}
+
+/// The nodes of a cluster, each with the path at which this process sees its file system.
+struct Nodes(Vec<(Child, PathBuf)>);
+
+impl Drop for Nodes {
+    fn drop(&mut self) {
+        for (node, _) in &mut self.0 {
+            let _ = node.kill();
+            let _ = node.wait();
+        }
+    }
+}
+
+impl Nodes {
+    /// Returns `None`, and prints the reason, if this machine does not allow the mounts.
+    fn start(cluster: &Cluster, disk: Disk) -> Option<Nodes> {
+        let tried = cluster.directory.path().join("tried");
+        fs::create_dir(&tried).expect("a directory can be made");
+        let refused = match disk.command().arg(tried).arg("true").output() {
+            Ok(output) if output.status.success() => None,
+            Ok(output) => Some(text(&output.stderr)),
+            Err(error) => Some(error.to_string()),
+        };
+        if let Some(why) = refused {
+            // The test runner hides the output of `println` unless a test fails.
+            let _ = writeln!(std::io::stderr(), "SKIPPED: {disk:?} cannot be mounted here: {why}");
+            return None;
+        }
+        let mut nodes = Nodes(Vec::new());
+        for number in 0..cluster.stores.len() {
+            let (data, node) = (cluster.data(number), cluster.command(number));
+            fs::create_dir(&data).expect("a data directory can be made");
+            let mut command = disk.command();
+            command.arg(&data).arg(node.get_program()).args(node.get_args());
+            let log = File::create(cluster.log(number)).expect("a log file");
+            let child = command.stdout(Stdio::piped()).stderr(log).spawn().expect("unshare runs");
+            let seen = PathBuf::from(format!("/proc/{}/root{}", child.id(), data.display()));
+            nodes.0.push((child, seen));
+            let line = first_line(&mut nodes.0[number].0);
+            assert!(line.contains("serves"), "node {number} says {line:?}");
+        }
+        until("a leader", || done(cluster.ask(0, "GET", "/readyz", None)));
+        Some(nodes)
+    }
+
+    /// Another program takes the free space of `node`, except for `left` bytes.
+    fn fill(&self, node: usize, left: u64) {
+        let file = File::options().create(true).append(true).open(self.0[node].1.join("other")).expect("a file");
+        let free = || rustix::fs::fstatvfs(&file).map_or(0, |disk| disk.f_bavail * disk.f_frsize);
+        let size = || file.metadata().expect("its size").len();
+        for piece in [1 << 20, 4096] {
+            while free() >= left + piece
+                && rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), size(), piece).is_ok()
+            {
+            }
+        }
+    }
+
+    fn free(&self, node: usize) {
+        fs::remove_file(self.0[node].1.join("other")).expect("the disk was filled");
+    }
+
+    fn all_run(&mut self, cluster: &Cluster) {
+        for (number, (node, _)) in self.0.iter_mut().enumerate() {
+            assert_eq!(
+                node.try_wait().expect("a child"),
+                None,
+                "{}",
+                text(&fs::read(cluster.log(number)).expect("a log"))
+            );
+        }
+    }
+}
+
+fn done(answer: Option<Answer>) -> Option<Answer> {
+    answer.filter(|answer| answer.status == 200)
+}
+
+fn is_refused(answer: &Answer) -> bool {
+    answer.status == 503 && answer.body["code"] == "store_full"
+}
+
+/// Clients fill all disks with values. Every node must still accept deletes, and after those there
+/// is room for values again.
+#[test]
+fn clients_delete_their_way_out_of_full_disks() {
+    const VALUE_BYTES: usize = 100_000;
+    let cluster = Cluster::new(3, &[]);
+    let Some(_nodes) = Nodes::start(&cluster, Disk::Tmpfs(22)) else { return };
+    let value = "v".repeat(VALUE_BYTES);
+    let write = |key: usize| until("an answer", || cluster.put(key % 3, &key.to_string(), &value, None));
+    let written = (0..1000).find(|key| is_refused(&write(*key))).expect("the disks are small");
+    // The rest of the disk is for the journal, for the reserve, and for deletes.
+    assert!(written * VALUE_BYTES > 5 << 20, "{written} values fill a disk");
+    for key in 0..written / 2 {
+        until("a delete", || done(cluster.ask(key % 3, "DELETE", &format!("/kvstore/{key}"), None)));
+        assert_eq!(until("a read", || done(cluster.get((key + 1) % 3, &key.to_string()))).body["val"], "");
+    }
+    for key in 0..written / 4 {
+        until("room for a value", || done(Some(write(key))));
+    }
+    assert_eq!(until("a read", || done(cluster.get(0, &(written - 1).to_string()))).body["val"], value.as_str());
+}
+
+/// Both followers lose their free space while the leader has more values than their reserves hold.
+fn two_followers_fill(disk: Disk, left: u64) {
+    let cluster = Cluster::new(3, &[("request_timeout_ms", json!(3000))]);
+    let Some(mut nodes) = Nodes::start(&cluster, disk) else { return };
+    let value = "v".repeat(700_000);
+    (0..16).for_each(|key| drop(until("a write", || done(cluster.put(0, &format!("old/{key}"), &value, None)))));
+    until("a lease", || {
+        cluster.ask(0, "POST", "/leases", Some(json!({"ttl": 600, "id": 1}))).filter(|it| it.status < 500)
+    });
+    let leader = until("a leader", || cluster.status(0)?["leader"].as_u64()) as usize;
+    let followers = [1, 2].map(|next| (leader + next) % 3);
+    followers.into_iter().for_each(|node| nodes.fill(node, left));
+    std::thread::scope(|scope| {
+        for client in 0..20 {
+            let (cluster, value) = (&cluster, &value);
+            let is_over = move |key| {
+                cluster.put(leader, &format!("new/{client}/{key}"), value, None).is_none_or(|it| it.status != 200)
+            };
+            scope.spawn(move || assert!((0..50).any(is_over), "the followers never get full"));
+        }
+    });
+    until("the leader to refuse values", || cluster.put(leader, "one more", &value, None).filter(is_refused));
+    let delete = json!({"success": [{"delete": {"prefix": "old/"}}, {"delete": {"prefix": "new/"}}]});
+    until("a read", || done(cluster.get(leader, "old/0")));
+    until("a renewal", || done(cluster.ask(leader, "PUT", "/leases/1", None)));
+    until("a delete", || done(cluster.ask(leader, "POST", "/txn", Some(delete.clone()))));
+    (0..3).for_each(|node| drop(until("room for a value", || done(cluster.put(node, "again", &value, None)))));
+    nodes.all_run(&cluster);
+}
+
+#[test]
+fn two_full_followers_are_emptied_on_tmpfs() {
+    two_followers_fill(Disk::Tmpfs(64), 0);
+}
+
+/// With some space left, a write of LMDB ends early, and gives an error that names no cause.
+#[test]
+fn two_full_followers_are_emptied_on_ext4() {
+    two_followers_fill(Disk::Ext4, 2300 << 10);
+}
+
+#[test]
+fn two_full_followers_are_emptied_on_xfs() {
+    two_followers_fill(Disk::Xfs, 2300 << 10);
+}
+
+#[test]
+fn a_node_notices_space_that_comes_back_while_nobody_writes() {
+    let cluster = Cluster::new(1, &[]);
+    let Some(nodes) = Nodes::start(&cluster, Disk::Tmpfs(64)) else { return };
+    nodes.fill(0, 4 << 20);
+    let value = "v".repeat(100_000);
+    assert!((0..200).any(|key| cluster.put(0, &key.to_string(), &value, None).is_some_and(|it| is_refused(&it))));
+    nodes.free(0);
+    until("the node to say so", || (cluster.status(0)?["full"] == false).then_some(()));
+    assert!(done(cluster.put(0, "k", &value, None)).is_some());
+}
+
+/// The other program also takes the space of the reserve, so that commits fail.
+#[test]
+fn a_node_without_any_space_serves_local_reads() {
+    let cluster = Cluster::new(1, &[("request_timeout_ms", json!(500))]);
+    let Some(nodes) = Nodes::start(&cluster, Disk::Tmpfs(32)) else { return };
+    until("a write", || done(cluster.put(0, "k", "shown", None)));
+    fs::remove_file(nodes.0[0].1.join("reserve")).expect("the node has a reserve");
+    nodes.fill(0, 0);
+    let value = "v".repeat(1 << 20);
+    until("a commit to fail", || {
+        cluster.put(0, "large", &value, None);
+        fs::read_to_string(cluster.log(0)).ok()?.contains("the replica restarts").then_some(())
+    });
+    for path in ["/kvstore/k?consistency=local", "/range?prefix=k&consistency=local"] {
+        let read = cluster.ask(0, "GET", path, None).expect("an answer");
+        assert!(read.status == 200 && read.body.to_string().contains("shown"), "{read:?}");
+    }
+    nodes.free(0);
+    until("room for a value", || done(cluster.put(0, "large", &value, None)));
+}
