@@ -172,7 +172,7 @@ impl Reports {
         }
         // A node that is further behind cannot vote.
         let oldest = decided.saturating_sub(state.executor.horizon(&replica.options));
-        while self.sizes.first_entry().filter(|size| *size.key() < oldest).map(|size| size.remove()).is_some() {}
+        self.sizes = self.sizes.split_off(&oldest);
         let undecided: u64 = leader.proposals.values().map(|proposal| proposal.bytes as u64).sum();
         let Reports { latest, sizes, .. } = self;
         let mut size = |slot: Slot| {

@@ -241,10 +241,12 @@ impl World {
         Durable::clone(&self.old.0[&0].1)
     }
 
-    fn recover(&mut self, address: usize) {
+    fn recover(&mut self, address: usize, found: &mut Findings) {
         let mut recovered = replica(3).recover(0.into(), self.stop_survivor());
         let cluster = recovered.snapshot.settings.as_ref().map(|settings| settings.cluster_id);
         Mvcc::begin_again(&mut recovered, self.clock as u64, &[], self.clock);
+        let new = recovered.snapshot.settings.as_ref().map(|settings| settings.cluster_id);
+        found.require(OLD_CLUSTER_ENDS, new != cluster, || "the new cluster has the ID of the old one".into());
         let predecessors =
             Predecessors::default().after(Predecessor { cluster, survivor: 0.into(), store: self.survivor.0.store });
         let mut replicas = Replicas::default();
@@ -326,7 +328,7 @@ impl Coarse for World {
         match *step {
             WriteOld(group) => self.write_old(group, &mut found),
             WriteNew => self.write_new(&mut found),
-            Recover(address) => self.recover(address),
+            Recover(address) => self.recover(address, &mut found),
             Restore => self.restore(),
             Force => self.force(),
             Grow => self.new.iter_mut().for_each(|new| {

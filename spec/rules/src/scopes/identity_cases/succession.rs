@@ -2,7 +2,7 @@
 
 use super::{Case, OTHER, PEER, Tables};
 use paxos_model::identity::Fence;
-use paxos_model::identity::succession::{Predecessor, Predecessors, may_accept_lost_writes};
+use paxos_model::identity::succession::{Predecessor, Predecessors, may_accept_lost_writes, retires_survivor};
 
 /// The fence of the node after it has dialed node 1 at `address`, and heard of `old`.
 fn fence(case: &Case, address: &str, old: Predecessor) -> Option<Fence> {
@@ -39,6 +39,14 @@ pub(super) fn cases(tables: &Tables<'_>) {
     });
     t.is("the ID is that of its cluster", fenced);
     t.case("clusters have no ID", |c| _ = c.at_level_0(), None);
+    let t = tables.ask("the fence after the successor of an unknown node has answered", |c| {
+        fence(c, "a", Predecessor { survivor: 7.into(), ..own(c) })
+    });
+    t.case("clusters have no ID", |c| _ = c.at_level_0(), None);
+    let t = tables.ask("at which addresses a survivor is retired", |_| {
+        ["b", "c"].map(|at| retires_survivor(at, &["a".into(), "b".into()]))
+    });
+    t.is("it has run at a and b", [true, false]);
     let t = tables.ask("the fence after the successor of another cluster has answered", |c| {
         fence(c, "a", Predecessor { cluster: Some(u64::MAX - 1), ..own(c) })
     });

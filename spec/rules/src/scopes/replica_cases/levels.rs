@@ -86,6 +86,7 @@ fn machine_told(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let entry = Entry::Batch([open].into_iter().chain((1..).zip([1, 1, 3, 2]).map(raise)).collect());
     let mut executor = Executor::<LevelsTold>::default();
     executor.apply(0, &entry, cluster.settings.latest());
+    node.expect("whether a machine that does not say needs credit", LevelsTold::adds_data(&()), false)?;
     node.expect("the levels of which its machine is told", executor.machine.0, vec![1, 2])
 }
 

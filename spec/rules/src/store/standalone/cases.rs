@@ -19,7 +19,8 @@ use paxos_model::mvcc::{
 };
 
 /// The quick ones come first, since the first violation ends the scope.
-pub(super) const CASES: [Case; 19] = [
+pub(super) const CASES: [Case; 20] = [
+    ("commands with values need credit", values),
     ("a backup disagrees with the store", disagreements),
     ("the limits are those of feature level 2", the_limits),
     ("replies reach the size that is remembered", remembered),
@@ -189,6 +190,19 @@ fn restores() -> Check {
     }
     commands.push(Command::Collect { keep: 0 });
     script(&commands, &Questions::default()).map(drop)
+}
+
+fn values() -> Check {
+    let released = |vals: &[&str]| {
+        let puts = vals.iter().map(|val| paxos_model::kv::Put { key: "k".into(), val: (*val).into(), ver: None });
+        Command::Write { puts: puts.collect(), atomic: false }
+    };
+    let with_value = [released(&["", "v"]), call(Request::Write(write("k", "v")))];
+    let without =
+        [released(&[""]), call(Request::Renew(vec![1])), Command::Collect { keep: 0 }, Maintenance::Sweep.into()];
+    same!(with_value.each_ref().map(Mvcc::adds_data), [true; 2], "whether {with_value:?} add data");
+    same!(without.each_ref().map(Mvcc::adds_data), [false; 4], "whether {without:?} add data");
+    Ok(())
 }
 
 /// Level 2 serves clients during a restore, so the raise to level 3 must not shut them out.
