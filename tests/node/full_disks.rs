@@ -161,7 +161,7 @@ fn two_followers_fill(disk: Disk, left: u64) {
             scope.spawn(move || assert!((0..50).any(is_over), "the followers never get full"));
         }
     });
-    until("the leader to refuse values", || cluster.put(leader, "one more", &value, None).filter(is_refused));
+    until("the leader to refuse values", || cluster.put(leader, "more", &value, None).filter(is_refused));
     let delete = json!({"success": [{"delete": {"prefix": "old/"}}, {"delete": {"prefix": "new/"}}]});
     until("a read", || done(cluster.get(leader, "old/0")));
     until("a renewal", || done(cluster.ask(leader, "PUT", "/leases/1", None)));
