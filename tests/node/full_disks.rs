@@ -98,6 +98,11 @@ impl Nodes {
         fs::remove_file(self.0[node].1.join("other")).expect("the disk was filled");
     }
 
+    fn signal(&self, node: usize, signal: &str) {
+        let sent = Command::new("kill").args([signal, &self.0[node].0.id().to_string()]).status();
+        assert!(sent.is_ok_and(|status| status.success()));
+    }
+
     fn all_run(&mut self, cluster: &Cluster) {
         for (number, (node, _)) in self.0.iter_mut().enumerate() {
             assert_eq!(
@@ -184,6 +189,40 @@ fn two_full_followers_are_emptied_on_ext4() {
 #[test]
 fn two_full_followers_are_emptied_on_xfs() {
     two_followers_fill(Disk::Xfs, 2300 << 10);
+}
+
+/// One follower is full while the others take more values than it has space for. Clients delete
+/// most of them. With a short `tail`, that follower needs a snapshot.
+fn one_follower_misses_values(tail: u64, is_paused: bool) {
+    let cluster = Cluster::new(3, &[("snapshot_every", json!(16)), ("tail", json!(tail))]);
+    let Some(nodes) = Nodes::start(&cluster, Disk::Tmpfs(160)) else { return };
+    let leader = until("a leader", || cluster.status(0)?["leader"].as_u64()) as usize;
+    let ([small, other], value) = ([1, 2].map(|next| (leader + next) % 3), "v".repeat(1_000_000));
+    let write = |key: usize, val: &str| until("a write", || done(cluster.put(leader, &key.to_string(), val, None)));
+    (0..20).for_each(|key| drop(write(key, &value)));
+    nodes.fill(small, 6 << 20);
+    (20..50).for_each(|key| drop(write(key, &value)));
+    until("the follower to be full", || (cluster.status(small)?["full"] == true).then_some(()));
+    if is_paused {
+        nodes.signal(small, "-STOP");
+    }
+    (10..50).for_each(|key| drop(write(key, "")));
+    (0..40).for_each(|_| drop(write(50, "tiny")));
+    nodes.signal(small, "-CONT");
+    until("the follower to have space", || (cluster.status(small)?["full"] == false).then_some(()));
+    nodes.signal(other, "-KILL");
+    write(50, "it needs the vote of that follower");
+    assert_eq!(until("a read", || done(cluster.get(small, "9"))).body["val"], value.as_str());
+}
+
+#[test]
+fn a_full_follower_catches_up_from_the_log() {
+    one_follower_misses_values(1024, false);
+}
+
+#[test]
+fn a_full_follower_catches_up_from_a_snapshot() {
+    one_follower_misses_values(0, true);
 }
 
 #[test]

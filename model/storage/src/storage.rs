@@ -152,6 +152,12 @@ impl<S: StateMachine> Storage<S> {
         self.compaction.is_some() && has_decided_entries && disk.space(self.held()) == Space::NearlyFull
     }
 
+    /// What a commit of `value` tries last if it finds no space, and the class of that commit.
+    pub fn leanest(&mut self, disk: &dyn Disk<S>, value: &Stored<S>) -> (SpaceClass, Stored<S>) {
+        let next = self.continued(disk, value);
+        (disk.class(&self.committed.clone().unwrap_or_default(), &next), self.without_decided(&next).unwrap_or(next))
+    }
+
     /// The number of records that the database lacks, and the bytes that they take.
     pub fn held(&self) -> (u64, usize) {
         self.journal.held()
@@ -246,6 +252,13 @@ impl<S: StateMachine> Storage<S> {
         if is_full(&written) && self.compact(disk)? {
             next = self.continued(disk, value);
             written = self.write_to_database(disk, class, &next);
+        }
+        // Decided entries may delete more than they add.
+        if is_full(&written)
+            && class > SpaceClass::Entries
+            && let Some(lean) = self.without_decided(&next)
+        {
+            written = self.write_to_database(disk, class, &lean);
         }
         // The journal may still have space for a commit without values. But if the transaction is
         // unsettled, it may have raised the base, and recovery would ignore the record.
@@ -373,6 +386,11 @@ impl<S: StateMachine> Storage<S> {
             (Some(compaction), Some(stored)) => compaction.continued(disk, stored, value, pace),
             _ => value.clone(),
         }
+    }
+
+    /// `value` with all its decided entries moved into the snapshot, if it has any.
+    fn without_decided(&self, value: &Stored<S>) -> Option<Stored<S>> {
+        self.compaction.as_ref()?.compacted(value, u64::MAX)
     }
 
     fn pace(&self, disk: &dyn Disk<S>) -> Pace {

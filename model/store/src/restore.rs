@@ -25,6 +25,8 @@ use std::sync::Arc;
 
 /// More revisions than a cluster makes between its last backup or entry and its loss.
 const GAP: Revision = 1 << 30;
+/// A clock that says less, in microseconds since 1970, is not set. This is in 2005.
+const CLOCK_MIN: i64 = 1 << 50;
 
 /// A part of a restore.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -126,14 +128,33 @@ fn is_lacking(present: &Record, value: Option<&Bytes>, ver: u64) -> Option<bool>
     if ver > present.ver { Some(true) } else { is_there.then_some(false) }
 }
 
+/// A revision beyond all that a cluster can have reached since it had the `known` one.
+///
+/// No cluster makes a revision each microsecond. So one that begins at the `clock` stays below it,
+/// and every later one begins higher, whichever data it comes from. A jump beyond the clock would
+/// lose that, so it is made only if the clock is wrong.
+fn beyond(known: Revision, clock: i64) -> Revision {
+    if clock > known.max(CLOCK_MIN) { clock } else { with_gap(known, clock) }
+}
+
+fn with_gap(known: Revision, clock: i64) -> Revision {
+    known.saturating_add(GAP).max(clock)
+}
+
 impl Mvcc {
     /// Raises the revision and the serial numbers beyond all that a lost cluster can have used, and
     /// compacts up to there. `known` is the last revision that is known of that cluster. `clock` is
     /// the time in microseconds since 1970: with it, the same backup can be restored again later.
     /// Does nothing below feature level 2.
     pub fn leave_revisions_behind(&mut self, known: Revision, clock: i64) {
+        // Level 2 is released with a jump that ignores a clock less than `GAP` ahead.
+        let to = if self.head.level >= NEWEST_LEVEL { beyond(known, clock) } else { with_gap(known, clock) };
+        self.jump(to);
+    }
+
+    fn jump(&mut self, to: Revision) {
         if self.check_level().is_ok() {
-            let to = known.saturating_add(GAP).max(clock).min(JUMP_MAX);
+            let to = to.min(JUMP_MAX);
             self.keyspace.compact(to.max(self.revision() + 1));
             self.head.last_serial = self.head.last_serial.max(to.unsigned_abs());
         }
@@ -145,7 +166,7 @@ impl Mvcc {
     pub fn begin_again(recovered: &mut Durable<Mvcc>, cluster_id: u64, added: &[[Arc<str>; 2]], clock: i64) {
         let Executor { settings, machine, .. } = &mut recovered.snapshot;
         settings.iter_mut().for_each(|settings| Arc::make_mut(settings).begin_again(cluster_id, added));
-        machine.leave_revisions_behind(machine.revision(), clock);
+        machine.jump(beyond(machine.revision(), clock));
     }
 
     /// Whether a restore has begun in this store while it had no keys, and has not ended.

@@ -4,6 +4,7 @@ use super::files::{Lines, Part};
 use super::life::Life;
 use super::machine::Traced;
 use super::timeline::Absence;
+use paxos_model::replica::message::Message;
 use paxos_model::replica::room::Allowance;
 use paxos_model::trace::Input;
 use paxos_model::trace::line::Line;
@@ -53,8 +54,8 @@ impl<M: Traced> Player<M> {
             if let Some(lines) = &mut self.lines {
                 if let Some(line) = lines.next()? {
                     self.place = lines.place();
-                    let is_timer = matches!(&line, Line::Step(taken) if matches!(taken.input, Input::Timeout(_)));
-                    self.allowance = if is_timer { lines.allowance() } else { Allowance::default() };
+                    let has_one = matches!(&line, Line::Step(taken) if matches!(taken.input, Input::Timeout(_) | Input::Deliver { msg: Message::Part { .. }, .. }));
+                    self.allowance = if has_one { lines.allowance() } else { Allowance::default() };
                     self.next = Some(line);
                     return Ok(());
                 }

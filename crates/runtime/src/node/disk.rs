@@ -66,7 +66,11 @@ impl<M: Hosted> Order<M> {
         let batch = match self {
             Order::Commit(batch) => batch,
             Order::Probe => {
-                let has_room = store.has_room();
+                let unsaved = router.unsaved().take();
+                let has_room = match unsaved {
+                    Some(value) => store.has_room_for(&value),
+                    None => store.has_room(),
+                };
                 router.granted().renew(store, None);
                 return Report::Room(has_room, store.usage());
             }

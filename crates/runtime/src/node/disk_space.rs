@@ -12,6 +12,7 @@
 //!    request the replica had are told that the outcome is unknown. From then on the driver also
 //!    drops each input whose save would need as much room as the one that failed, as if the network
 //!    had lost the message. Saves that need less, such as those of deletes, are still tried.
+//!    The replica [catches up](paxos_model::replica::catching_up) in memory.
 //!
 //! While the store is tight or full, the disk thread looks for room
 //! ([`Order::Probe`](super::Order::Probe)), since other programs may free some at any time.
@@ -20,6 +21,7 @@ use super::granted::Granted;
 use crate::StoredOf;
 use crate::machine::Hosted;
 use crate::storage::{SpaceClass, space_class};
+use paxos_model::replica::catching_up::has_skipped;
 use std::time::{Duration, Instant};
 
 /// The first and the longest time between two probes.
@@ -65,6 +67,13 @@ impl<M: Hosted> DiskSpace<M> {
     /// Whether the store is full, and `value` needs as much room as a save that did not fit.
     pub(super) fn lacks_room_for(&self, value: &StoredOf<M>) -> bool {
         self.full.as_ref().is_some_and(|full| space_class(&full.stored, value, self.granted.grant.owed) >= full.lacks)
+    }
+
+    /// `value`, if the replica has learned more than the full store could take. A probe must then
+    /// say whether that fits: a save that fails would restart the replica, and lose it all.
+    pub(super) fn unsaved(&self, value: &StoredOf<M>) -> Option<StoredOf<M>> {
+        let (stored, owed) = (&self.full.as_ref()?.stored, self.granted.grant.owed);
+        (has_skipped(stored, value) || space_class(stored, value, owed) == SpaceClass::Values).then(|| value.clone())
     }
 
     /// Records that a commit of `failed` found no room in the store, which holds `stored`.

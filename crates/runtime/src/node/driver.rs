@@ -242,15 +242,15 @@ impl<M: Hosted> ReplicaDriver<M> {
         match step {
             Step::Timer(Timer::Flush) => allowance.credit = self.reports.credit(&self.replica, state),
             Step::Timer(Timer::Resend) => {
-                // A tick whose save does not fit is dropped, and its heartbeats with it.
-                allowance.saves_decisions =
-                    !self.space.is_full() && self.space.granted.room.is_some_and(|it| it.is_tight);
+                allowance.is_full = self.space.is_full();
+                allowance.saves_decisions = self.space.granted.room.is_some_and(|it| it.is_tight);
                 self.router.granted().grant.report.free_at_quorum = self.reports.free(&self.replica, state);
             }
             Step::Timer(Timer::Election) => {
                 self.reports.age();
                 self.reports.note(self.id, self.space.granted.grant.report);
             }
+            Step::Message(_, Message::Part { .. }) => allowance.is_full = self.space.is_full(),
             Step::Timer(Timer::Deadline(_)) | Step::Message(..) => {}
         }
         allowance
@@ -450,6 +450,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         // A probe goes before a commit. Otherwise a steady load of small saves would never let the
         // disk look for room.
         let order = if self.space.next_probe().is_some_and(|at| at <= now) {
+            *self.router.unsaved() = self.space.unsaved(&self.state().durable);
             Order::Probe
         } else if let Some(value) = &self.batch.save {
             self.router.keepalive().set_writes_snapshot(storage::changes_snapshots(&self.stored, value));

@@ -55,6 +55,7 @@ pub struct OutputRouter<M: Hosted = Kv> {
     /// What the store said after its last commit. A `Report` is released, and can't carry it.
     pub(super) store_wants_applied: AtomicBool,
     granted: Mutex<Granted>,
+    unsaved: Mutex<Option<StoredOf<M>>>,
 }
 
 impl<M: Hosted> OutputRouter<M> {
@@ -72,12 +73,18 @@ impl<M: Hosted> OutputRouter<M> {
             keepalive: Keepalive::default(),
             store_wants_applied: AtomicBool::new(false),
             granted: Mutex::default(),
+            unsaved: Mutex::default(),
         }
     }
 
     /// The space of the store as of its last commit, which the messages that leave tell the peers.
     pub(super) fn granted(&self) -> MutexGuard<'_, Granted> {
         self.granted.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The value for which the next probe must find space. A released `Order` can't carry it.
+    pub(super) fn unsaved(&self) -> MutexGuard<'_, Option<StoredOf<M>>> {
+        self.unsaved.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Grants the first credit of `store`, which holds `stored`. Call this before a driver starts.

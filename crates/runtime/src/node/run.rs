@@ -203,6 +203,10 @@ impl<M: Hosted> Store<M> for Begun<M> {
         self.0.has_room()
     }
 
+    fn has_room_for(&mut self, value: &StoredOf<M>) -> bool {
+        self.0.has_room_for(value)
+    }
+
     fn room(&self) -> Option<Room> {
         self.0.room()
     }

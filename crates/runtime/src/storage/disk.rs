@@ -128,6 +128,17 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
         self.files.lmdb.has_room()
     }
 
+    fn has_room_for(&mut self, value: &StoredOf<M>) -> bool {
+        // Only a commit settles a failed sync, or reports a fault.
+        let is_usable = self.storage.end_checkpoint(&mut self.files).is_ok() && !self.files.lmdb.is_unusable();
+        let has_room = self.has_room();
+        if !is_usable {
+            return has_room;
+        }
+        let (class, lean) = self.storage.leanest(&self.files, value);
+        self.files.lmdb.has_room_for(class, &lean)
+    }
+
     fn room(&self) -> Option<Room> {
         Some(self.files.room(self.storage.held()))
     }

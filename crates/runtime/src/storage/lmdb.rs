@@ -27,6 +27,7 @@ use heed::{Env, MdbError, WithoutTls};
 use paxos_model::kv::Kv;
 use paxos_model::replica::durable::Durable;
 use paxos_model::storage::Start;
+use paxos_model::storage::delta::changes_arriving;
 use std::cmp::Ordering;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -196,6 +197,14 @@ impl<M: Hosted> LmdbStore<M> {
         self.budget.has_room(free_in_file)
     }
 
+    /// Whether a commit of `value` would fit. Writes it in a transaction that is then aborted.
+    pub(super) fn has_room_for(&mut self, class: SpaceClass, value: &StoredOf<M>) -> bool {
+        let tried =
+            self.transaction(class, value, JournalAfter::From(self.journal_start)).and_then(Transaction::try_out);
+        let free_in_file = self.free_in_file();
+        tried.is_ok_and(|(used, bytes)| self.budget.has_room_for(used, bytes, free_in_file))
+    }
+
     /// Atomically commits `value`, the replica's whole durable state.
     ///
     /// `class` says what kind of data the commit adds. A nearly full store refuses some kinds, such
@@ -336,6 +345,10 @@ impl<M: Hosted> LmdbStore<M> {
             self.environment.as_ref().ok_or_else(|| Failure::of(&self.path, MdbError::Panic.into(), 0))?;
         let before = self.committed.clone().unwrap_or_default();
         let format = self.format_with(value);
+        let mut limit = self.budget.limit(class, value.snapshot.machine.history_bytes());
+        if value.arriving.is_some() && changes_arriving(&before, value) {
+            limit = limit.min(self.budget.limit_for_peers());
+        }
         let raised = (format > self.identity.format).then(|| Identity { format, ..self.identity.clone() });
         Ok(Transaction {
             path: self.path.clone(),
@@ -348,7 +361,7 @@ impl<M: Hosted> LmdbStore<M> {
             raised,
             journal,
             class,
-            limit: self.budget.limit(class, value.snapshot.machine.history_bytes()),
+            limit,
             used: self.budget.usage().used,
             writer: self.writer.clone(),
         })

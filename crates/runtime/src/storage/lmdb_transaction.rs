@@ -83,6 +83,15 @@ impl Failure {
 
 impl<M: Hosted> Transaction<M> {
     pub(super) fn commit(self) -> Result<Committed<M>, Failure> {
+        self.write(true).map(|(committed, _)| committed)
+    }
+
+    /// The bytes that the tables would take after a commit, and those that it would write.
+    pub(super) fn try_out(self) -> Result<(u64, u64), Failure> {
+        self.write(false).map(|(committed, bytes)| (committed.used.all, bytes))
+    }
+
+    fn write(self, commits: bool) -> Result<(Committed<M>, u64), Failure> {
         let Transaction { path, env, tables, before, in_second, value, raised, format, journal, class, limit, .. } =
             self;
         let mut last = self.writer.lock();
@@ -116,9 +125,11 @@ impl<M: Hosted> Transaction<M> {
             let why = format!("the store would hold {used} bytes, and a commit of this kind may fill it up to {limit}");
             return Err(Failure::Limit(class, why));
         }
-        *last = None;
-        txn.commit().map_err(|error| Failure::of(&path, error, bytes))?;
-        *last = Some(number);
-        Ok(Committed { value, in_second, format, journal, used })
+        if commits {
+            *last = None;
+            txn.commit().map_err(|error| Failure::of(&path, error, bytes))?;
+            *last = Some(number);
+        }
+        Ok((Committed { value, in_second, format, journal, used }, bytes))
     }
 }

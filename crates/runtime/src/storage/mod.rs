@@ -95,6 +95,12 @@ pub trait Store<M: Hosted = Kv>: Send + 'static {
     /// Whether a commit like the last one that found no room may succeed now.
     fn has_room(&mut self) -> bool;
 
+    /// Whether a commit of `value` is likely to succeed now. It may free more space than it takes.
+    #[doc(hidden)]
+    fn has_room_for(&mut self, _value: &StoredOf<M>) -> bool {
+        self.has_room()
+    }
+
     /// The space that the store holds back. Without it, a store takes values until it is nearly full.
     #[doc(hidden)]
     fn room(&self) -> Option<Room> {

@@ -7,6 +7,7 @@
 //! | a commit brings | it fails if the store would then hold more than |
 //! |---|---|
 //! | values beyond the node's credit | 95 % of its limit, or nearly the whole *capacity* of its disk |
+//! | a part of a peer's snapshot | the capacity of its disk, less the margin |
 //! | a snapshot, or other entries | twice its limit, or twice what it held at its start |
 //! | only ballots, slot numbers and counters | the map of LMDB, which is four times the limit |
 //!
@@ -239,11 +240,17 @@ impl SpaceBudget {
         match class {
             SpaceClass::Values => {
                 let configured = Usage { used: self.used, limit: self.limit }.limit_of_values();
-                self.for_values(configured, history)
+                // Values may come with deletes that free more.
+                self.for_values(configured, history).max(self.used.saturating_sub(1))
             }
             SpaceClass::Snapshot | SpaceClass::Entries => self.limit_without_values,
             SpaceClass::Marks => u64::MAX,
         }
+    }
+
+    /// How far a peer's snapshot may fill the disk. It must leave the space for deletes.
+    pub(super) fn limit_for_peers(&self) -> u64 {
+        self.used.max(self.capacity - self.margin())
     }
 
     /// How far values may fill the store, if they may fill it up to `bytes` beside the history.
@@ -307,6 +314,16 @@ impl SpaceBudget {
             self.unused.passed_over = self.unused.bytes;
         }
         gives_up && reserve::give_up(&self.path)
+    }
+
+    /// Whether a commit may succeed that writes `bytes`, after which the store holds `used`. It
+    /// cannot reuse the pages that it frees itself.
+    pub(super) fn has_room_for(&mut self, used: u64, bytes: u64, free_in_file: u64) -> bool {
+        let on_disk = (2 * bytes + SMALL_COMMIT_BYTES as u64).saturating_sub(free_in_file);
+        let is_on_disk = || on_disk <= self.free && probe(&self.path, on_disk.min(CREDIT_MIN as u64)).is_ok();
+        let has_room = used <= self.limit_for_peers() && (on_disk == 0 || is_on_disk());
+        self.shortage.take_if(|_| has_room);
+        has_room
     }
 
     /// Whether a commit like the last one that found no room may succeed now. `free_in_file` is the

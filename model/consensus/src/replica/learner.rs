@@ -9,6 +9,7 @@ use super::ballot::{Ballot, Slot};
 use super::leader::Leader;
 use super::message::{Arrived, Message};
 use super::operation::{Entry, entry_bytes, fitting};
+use super::room::Allowance;
 use super::{Handler, Role};
 use crate::coverage::CoveragePoint;
 use crate::machine::StateMachine;
@@ -92,7 +93,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// no voter casts none, and would lose everything since its start in a crash. A store that is
     /// short of space cannot wait for a vote either.
     pub(super) fn save_decisions(&mut self) {
-        if self.state.durable.decided > 0 && !self.knows_as_voter(self.id) || self.replica.allowance.saves_decisions {
+        let Allowance { saves_decisions, is_full, .. } = self.replica.allowance;
+        let casts_no_vote = self.state.durable.decided > 0 && !self.knows_as_voter(self.id);
+        if (casts_no_vote || saves_decisions) && !is_full {
             self.save();
         }
     }

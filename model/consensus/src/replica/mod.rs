@@ -34,6 +34,8 @@
 
 pub mod acceptor;
 pub mod ballot;
+#[doc(hidden)]
+pub mod catching_up;
 pub mod client_requests;
 pub mod comparison;
 pub mod configuration;

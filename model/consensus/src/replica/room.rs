@@ -129,6 +129,10 @@ pub struct Allowance {
     /// deleted key only once it knows that the delete is decided.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub saves_decisions: bool,
+    /// Whether a commit has found no space. The replica then saves no decision and no snapshot by
+    /// itself: see [`super::catching_up`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_full: bool,
 }
 
 /// The latest report of each node that was heard lately, this one included.

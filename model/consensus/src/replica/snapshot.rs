@@ -398,7 +398,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             CoveragePoint::PartTaken.hit();
             durable.arriving = Some(arriving);
         }
-        self.save();
+        if !self.replica.allowance.is_full {
+            self.save();
+        }
         if last {
             self.fetch_next(src);
             self.renew_candidacy(before);

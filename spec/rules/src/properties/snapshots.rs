@@ -30,6 +30,17 @@ pub fn broken<S: Judged>(
     after: &State<S>,
     extent: Extent,
 ) -> Option<String> {
+    broken_in_memory(options, seen, before, after, extent).or_else(|| not_saved(seen, before, after))
+}
+
+/// The same for a replica whose disk is full, so that it need not save a snapshot.
+pub(crate) fn broken_in_memory<S: Judged>(
+    options: &Options,
+    seen: &Seen<'_, S>,
+    before: &State<S>,
+    after: &State<S>,
+    extent: Extent,
+) -> Option<String> {
     if options.snapshot_every == 0 && after.durable.snapshot.applied == 0 {
         return asks_no_more(seen, after);
     }
@@ -50,7 +61,6 @@ pub fn broken<S: Judged>(
         .or_else(|| hurried(seen, before, after))
         .or_else(|| forgotten(options, seen, before, after))
         .or_else(|| asks_no_more(seen, after))
-        .or_else(|| not_saved(seen, before, after))
         .or_else(|| seen.sends.iter().find_map(|(_, message)| unfounded(seen, message)))
 }
 

@@ -35,6 +35,7 @@ pub fn broken_anyway<S: Judged>(
     let options = &*settings::options_of(&replica.options, after);
     let limits = settings::configuration_of(configuration, after);
     let acted = !seen.is_idle();
+    let of_snapshots = if replica.allowance().is_full { snapshots::broken_in_memory } else { snapshots::broken };
     let found = [
         (Rule::PromisesKept, breaks_promises(seen)),
         (
@@ -55,7 +56,7 @@ pub fn broken_anyway<S: Judged>(
         (Rule::LevelIsSupported, settings::beyond_level(replica.level, seen)),
         (Rule::Members, settings::unready_voter(seen)),
         (Rule::Members, ballots::outlives_change(seen)),
-        (Rule::Snapshots, snapshots::broken(options, seen, before, after, extent)),
+        (Rule::Snapshots, of_snapshots(options, seen, before, after, extent)),
         // Skip the last two rules if the step changed nothing and sent nothing. Such a step
         // corresponds to no action of the abstract protocol, and repeating it would do nothing
         // either.

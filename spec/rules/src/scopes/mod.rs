@@ -20,6 +20,7 @@ pub mod explanation;
 #[doc(hidden)]
 pub mod fields;
 mod full_disks;
+mod full_node_behind;
 pub mod identity;
 mod identity_cases;
 pub mod laws;

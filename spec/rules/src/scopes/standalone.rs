@@ -5,7 +5,9 @@ pub mod scope;
 
 pub use scope::{Alone, Found};
 
-use super::{anywhere, comparisons, full_disks, identity_cases, machine, membership, replica_cases, widths};
+use super::{
+    anywhere, comparisons, full_disks, full_node_behind, identity_cases, machine, membership, replica_cases, widths,
+};
 
 /// The scopes of this kind that release 0.2.0 has. [`all`] lists every one.
 pub const ALL: [Alone; 7] = [
@@ -24,6 +26,7 @@ pub fn all() -> Vec<Alone> {
     ALL.into_iter()
         .chain(membership::SCOPES)
         .chain(full_disks::SCOPES)
+        .chain(full_node_behind::SCOPES)
         .chain(cases)
         .chain(crate::storage::SCOPES.iter().copied())
         .chain(crate::store::standalone::SCOPES.iter().copied())

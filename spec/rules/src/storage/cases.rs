@@ -223,6 +223,7 @@ fn explore() -> Found {
         ("files are altered", altered_files()),
         ("storage is loaded again", later_loads().unwrap_or_else(|fault| Err(format!("{fault:?}")))),
         ("space is needed", needed_space().unwrap_or_else(|fault| Err(format!("{fault:?}")))),
+        ("a full node catches up", caught_up().unwrap_or_else(|fault| Err(format!("{fault:?}")))),
         ("values are impossible", impossible_values()),
         ("values are compared", compared_values()),
     ];
@@ -349,6 +350,25 @@ fn needed_space() -> Result<Check, Fault> {
     }
     let is_right = told == [false, false, false, true, false];
     Ok(if is_right { Ok(()) } else { Err(format!("whether another commit frees space: {told:?}")) })
+}
+
+fn caught_up() -> Result<Check, Fault> {
+    let mut codec = Codec::default();
+    let files = Scope { sectors: (24, 24), ..PLAIN }.begin(&mut codec).map_err(Fault::Failed)?.files;
+    let mut run = Run::new(files, Choices::default(), &mut codec);
+    let mut storage = Storage::open(&mut run, STORE, PLAIN.limits())?;
+    storage.allow_compaction(Configurations::new(Configuration::of_voters(3)));
+    (run.files.room, run.log_max) = (Room::NearlyFull, 1);
+    let mut told = Vec::new();
+    for (decided, end) in [(0, 1), (2, 3), (2, 5)] {
+        let log = (0..end).map(|slot| (slot, paxos_model::replica::message::Entry::Noop)).collect();
+        let accepted = (decided..end).map(|slot| (slot, paxos_model::replica::ballot::Ballot::default())).collect();
+        let value = Durable { decided, log, accepted, ..Durable::default() }.into();
+        let (_, lean) = storage.leanest(&run, &value);
+        told.push((lean.log.len(), storage.commit(&mut run, &value).is_ok() && storage.committed() == Some(&lean)));
+    }
+    let is_right = told == [(1, true), (1, true), (3, false)];
+    Ok(if is_right { Ok(()) } else { Err(format!("the least entries, and whether they are stored: {told:?}")) })
 }
 
 fn later_loads() -> Result<Check, Fault> {

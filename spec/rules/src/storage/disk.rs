@@ -142,11 +142,13 @@ pub(super) struct Run<'a> {
     pub(super) actions: Vec<Action>,
     /// The files wherever a crash can fall, each with the number of actions before it.
     pub(super) moments: Option<Vec<(usize, Files)>>,
+    /// The most log entries for which the database has space.
+    pub(super) log_max: usize,
 }
 
 impl<'a> Run<'a> {
     pub(super) fn new(files: Files, choices: Choices, codec: &'a mut Codec) -> Run<'a> {
-        Run { files, choices, codec, actions: Vec::new(), moments: None }
+        Run { files, choices, codec, actions: Vec::new(), moments: None, log_max: usize::MAX }
     }
 
     /// The cache forgets the sectors that are not dirty; with `all`, the dirty ones, too.
@@ -254,6 +256,9 @@ impl Disk<Kv> for Run<'_> {
 
     fn commit(&mut self, value: &Value, _: SpaceClass, sectors: usize) -> Result<(), Fault> {
         self.assert_usable();
+        if value.log.len() > self.log_max {
+            return Err(Fault::Full("the log is too long".into()));
+        }
         let (before, format) = (self.start(), self.files.needed);
         let start = Start::after(before.base + 1, if format == Format::Linear { before.sectors } else { sectors });
         let result = self.attempt(Action::Commit(value.snapshot.applied, value.first()));

@@ -8,7 +8,7 @@ use crate::properties::effect::digest;
 use crate::scopes::coarse::{Coarse, CoarseScope};
 use crate::scopes::identity::Findings;
 use crate::scopes::standalone::Alone;
-use Step::{Dial, Force, Grow, Recover, Restore, StartOld, WriteNew, WriteOld};
+use Step::{Dial, Force, Grow, Recover, RecoverNew, Restore, StartOld, WriteNew, WriteOld};
 use paxos_model::identity::succession::{self, Predecessor, Predecessors};
 use paxos_model::identity::{Holder, Identity, Origin, Participation, Pin, Record, View};
 use paxos_model::mvcc::{self, Call, Caller, Mvcc, Put, Reply, Revision, Txn};
@@ -41,13 +41,13 @@ pub(crate) const SCOPES: [Alone; 2] = [
     Alone {
         name: "lost-majority",
         description: "After each way back from a lost majority, also twice, no revision is given out again.",
-        bounds: "3 replicas, a scripted beginning, then 2 ways back, 2 writes before and 2 after, in coarse steps",
+        bounds: "3 replicas, a scripted beginning, then 2 ways back, 1 from the new cluster, 2 writes before and 2 after, in coarse steps",
         default: true,
         property: REVISIONS_RISE,
         explore: || {
             let ways = vec![Recover(0), Restore, Force];
-            scope(vec![(2, vec![WriteOld("12"), WriteOld("01")]), (2, ways), (2, vec![WriteNew])], &[LOST_WRITE])
-                .found()
+            let before = vec![WriteOld("12"), WriteOld("01")];
+            scope(vec![(2, before), (2, ways), (1, vec![RecoverNew]), (2, vec![WriteNew])], &[LOST_WRITE]).found()
         },
     },
     Alone {
@@ -83,6 +83,7 @@ enum Step {
     WriteOld(&'static str),
     WriteNew,
     Recover(usize),
+    RecoverNew,
     Restore,
     Force,
     Grow,
@@ -98,6 +99,7 @@ impl fmt::Display for Step {
             Recover(address) => {
                 write!(f, "`node recover` on the disk of node 0; the new node starts at address {address}")
             }
+            RecoverNew => write!(f, "`node recover` on the disk of the new cluster's first node"),
             Restore => write!(f, "a backup of the disk of node 0 is restored into an empty cluster"),
             Force => write!(f, "`node replace --accept-lost-writes` at node 0, for both others"),
             Grow => write!(f, "the new cluster's only node moves away, and a node that has joined takes its address"),
@@ -256,6 +258,15 @@ impl World {
         self.replaced.extend((address == 0).then_some(0));
     }
 
+    fn recover_new(&mut self) {
+        let Some(new) = &mut self.new else { return };
+        self.clock += PAUSE;
+        let mut recovered = replica(new.file).recover(0.into(), Durable::clone(&new.replicas.0[&0].1));
+        Mvcc::begin_again(&mut recovered, self.clock as u64, &[], self.clock);
+        (new.replicas, new.file) = Default::default();
+        new.replicas.start(&replica(0), 0, recovered);
+    }
+
     fn restore(&mut self) {
         let revision = replica(3).with_votes(0.into(), self.stop_survivor().into()).machine.revision();
         let mut replicas = Replicas::default();
@@ -329,6 +340,7 @@ impl Coarse for World {
             WriteOld(group) => self.write_old(group, &mut found),
             WriteNew => self.write_new(&mut found),
             Recover(address) => self.recover(address, &mut found),
+            RecoverNew => self.recover_new(),
             Restore => self.restore(),
             Force => self.force(),
             Grow => self.new.iter_mut().for_each(|new| {

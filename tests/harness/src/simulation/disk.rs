@@ -242,6 +242,10 @@ impl Store<Mvcc> for Disk {
         self.full.is_none() && self.under_mut().has_room()
     }
 
+    fn has_room_for(&mut self, value: &Stored) -> bool {
+        self.full.is_none() && self.under_mut().has_room_for(value)
+    }
+
     /// A store in memory grants the credit of a small reserve.
     fn room(&self) -> Option<Room> {
         let held = if self.nearly_full { 0 } else { 2 << 20 };

@@ -3,13 +3,16 @@
 use crate::scopes::probe::{Broken, Tally};
 use paxos_model::kv::{Command, Kv, Put, Query};
 use paxos_model::replica::ballot::{Ballot, Slot};
+use paxos_model::replica::catching_up::has_skipped;
 use paxos_model::replica::configuration::{Configuration, Role as Member};
 use paxos_model::replica::durable::Durable;
+use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::{Act, Entry, Message, Operation, OperationId, Outcome, SessionId, entry_bytes};
 use paxos_model::replica::registration::Promotion;
 use paxos_model::replica::retained::Retained;
 use paxos_model::replica::room::{Allowance, Credit, Grant, Report, Reports, Room};
 use paxos_model::replica::settings::Settings;
+use paxos_model::replica::snapshot::Arriving;
 use paxos_model::replica::{Options, Replica, Role, State, Timer};
 use stateright::actor::{Actor, Command as Output, Id, Out};
 use std::borrow::Cow;
@@ -106,7 +109,7 @@ impl Node {
         let Role::Leading(leader) = &self.state.role else { return Default::default() };
         let operations = (10 + leader.known.len() as u64..).zip(vals).map(|(number, val)| write(number, val)).collect();
         self.deliver(1, Message::Forward { operations, relayed: false });
-        self.fire(&Timer::Flush, Allowance { credit: Some(credit), saves_decisions: false });
+        self.fire(&Timer::Flush, Allowance { credit: Some(credit), ..Allowance::default() });
         let Role::Leading(leader) = &self.state.role else { return Default::default() };
         (
             leader.proposals.values().map(|it| it.entry.operations().len()).collect(),
@@ -222,11 +225,20 @@ fn proposals(c: &Cases<'_>) -> Result<(), Broken> {
     c.expect("then it is dropped", Node::leading(asked).flush(&["v", "", "v"], 0), (vec![0], 1, 1))?;
     c.expect("also if the log ends in a snapshot", Node::leading(stored(2, 2)).flush(&["v", ""], 0), (vec![0], 1, 1))?;
     let mut replica = Node::of(stored(0, 2)).replica;
-    replica.allow(Allowance { credit: Some(1), saves_decisions: true });
+    replica.allow(Allowance { credit: Some(1), ..Allowance::default() });
     c.expect("the allowance that a judge sees", replica.allowance().credit, Some(1))?;
-    let saves =
-        |saves_decisions| Node::of(stored(0, 2)).fire(&Timer::Resend, Allowance { credit: None, saves_decisions });
-    c.expect("a voter saves on a tick only if it is told to", [saves(false), saves(true)], [false, true])
+    let saves = [(false, false), (true, false), (true, true)].map(|(saves_decisions, is_full)| {
+        Node::of(stored(0, 2)).fire(&Timer::Resend, Allowance { credit: None, saves_decisions, is_full })
+    });
+    c.expect("a voter saves on a tick only if it is told to, and is not full", saves, [false, true, false])?;
+    let arriving = |applied: Slot| {
+        let executor = Executor { applied, ..Executor::default() };
+        Durable { arriving: Some(Arriving { executor, after: None }), ..stored(0, 2) }
+    };
+    let skips = [stored(2, 4), stored(3, 4), arriving(9)].map(|value| has_skipped(&stored(0, 2), &value));
+    c.expect("a later log, one after a gap, and an arriving snapshot", skips, [false, true, true])?;
+    let skips = [9, 8].map(|slot| has_skipped(&arriving(9), &arriving(slot)));
+    c.expect("the stored part of a snapshot, and one of another", skips, [false, true])
 }
 
 fn retained(c: &Cases<'_>) -> Result<(), Broken> {

@@ -19,7 +19,8 @@ use paxos_model::mvcc::{
 };
 
 /// The quick ones come first, since the first violation ends the scope.
-pub(super) const CASES: [Case; 20] = [
+pub(super) const CASES: [Case; 21] = [
+    ("a restore begins at the clock, unless that is wrong", jumps),
     ("commands with values need credit", values),
     ("a backup disagrees with the store", disagreements),
     ("the limits are those of feature level 2", the_limits),
@@ -190,6 +191,22 @@ fn restores() -> Check {
     }
     commands.push(Command::Collect { keep: 0 });
     script(&commands, &Questions::default()).map(drop)
+}
+
+fn jumps() -> Check {
+    let (set, gap) = (1 << 50, 1 << 30);
+    for (level, revision, clock, wanted) in [
+        (3, set, set + 1, set + 1),
+        (3, set + 1, set + 1, set + 1 + gap),
+        (3, set - 1, set, set - 1 + gap),
+        (2, set, set + 1, set + gap),
+    ] {
+        let mut store = Mvcc::default();
+        store.raise_level(level);
+        store.apply(&part(Restore::Begin { revision, clock }));
+        same!(store.revision(), wanted, "the revision after {revision} at level {level}, at the time {clock}");
+    }
+    Ok(())
 }
 
 fn values() -> Check {

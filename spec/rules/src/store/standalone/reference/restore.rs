@@ -60,7 +60,8 @@ impl Reference {
         match part {
             Restore::Begin { revision, clock } => {
                 self.is_restoring |= self.keys.is_empty();
-                let to = JUMP_MAX.min((revision + GAP).max(*clock));
+                let is_right = self.level >= 3 && clock > revision && *clock > 1 << 50;
+                let to = JUMP_MAX.min(if is_right { *clock } else { (revision + GAP).max(*clock) });
                 self.compact(to.max(self.revision + 1));
                 // No node sends a negative clock. Feature level 2 drops the sign of one.
                 self.last_serial = self.last_serial.max(to.unsigned_abs());
