@@ -50,7 +50,6 @@ impl Repair {
         };
         let identity =
             Identity::start_damaged(Id::from(number as usize), content.record.clone(), damage, rand::random());
-        let identity = identity.map_err(|why| format!("{error}. {}", explain(why)))?;
         // Only a second look at the files, with a typed result, is evidence.
         let cluster = cluster_of::<M>(config);
         let loaded =
@@ -59,6 +58,7 @@ impl Repair {
             let finding = error.split(". It is left as it is").next().unwrap_or_default();
             return Err(format!("{finding}. But a second look finds the store sound: start the node again"));
         }
+        let identity = identity.map_err(|why| format!("{error}. {}", explain(why)))?;
         let (Err(OpenError::Damaged(_, why)), Ok(lock)) = (loaded, lock(data)) else { return Err(error) };
         tracing::error!(path = %data.display(), why, "the store is damaged, so this node asks its peers for a repair");
         let store = StoreIdentity { store: StoreId(content.record.store), ..StoreIdentity::new(&cluster, number) };

@@ -266,8 +266,9 @@ impl<'f> Walk<'f> {
         }
         if end > self.pages_in_file {
             return Err(format!(
-                "the file is truncated: it ends after page {}, and page {page} is in use",
-                self.pages_in_file
+                "the file is truncated: it has {} pages, and page {} is in use",
+                self.pages_in_file,
+                end - 1
             ));
         }
         self.taken.push((page, count));

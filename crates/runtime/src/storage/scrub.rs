@@ -16,6 +16,7 @@ use super::schema::{self, JOURNAL, rests_of};
 use super::split_table::may_have_rest;
 use super::{OpenError, journal, lmdb_files};
 use paxos_model::storage::Format;
+use paxos_model::storage::recovery::Scan;
 use std::cell::Cell;
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
@@ -98,14 +99,27 @@ impl Scrub {
     /// Reads both files once.
     pub(crate) fn pass(&self, pause: Pause<'_>) -> Result<(), Stop> {
         let file = self.open(lmdb_files::FILE, pause)?;
+        let commit = *self.writer.lock();
         let (identity, start) = self.confirmed(|| {
             let (identity, newest) = verify_heads(&self.path, &file).map_err(in_words)?;
             Ok((identity, schema::journal_start(newest.meta.get(JOURNAL).map(Vec::as_slice), newest.transaction)?))
         })?;
         let (sectors, format) = (journal::sectors_of(identity.store), journal::format_of(identity.format));
-        self.journal(start.sectors, pause, &|at, sector| {
+        let is_sound = |at: usize, sector: &[u8]| {
             sectors.is_intact(at, sector) || format < Format::Checksummed && sector.iter().all(|byte| *byte == 0)
-        })?;
+        };
+        let broken_chain = || {
+            let bytes = self.journal(start.sectors, pause, &is_sound)?;
+            Ok(Scan::of(&bytes, sectors, start, format).and_then(|scan| scan.check_rest()).err())
+        };
+        // A read may miss a record that is being appended, and see the next. It then finds that
+        // record the second time. A commit moves the start of the journal.
+        let is_same_commit = || commit.is_some() && *self.writer.lock() == commit;
+        if let Some(why) = broken_chain()?.filter(|_| is_same_commit())
+            && broken_chain()?.is_some_and(|again| again == why && is_same_commit())
+        {
+            return Err(Stop::Damaged(format!("{}: {why}", journal::FILE)));
+        }
         for table in schema::table_names(identity.format).into_iter().filter(|table| !schema::is_rests(table)) {
             let (rests, mut next) = (rests_of(table, identity.format), Some(Vec::new()));
             while let Some(from) = next {
@@ -157,26 +171,32 @@ impl Scrub {
         found.err().filter(|_| is_idle()).map_or(Ok(()), |error| Err(Stop::Damaged(in_words(error))))
     }
 
-    fn journal(&self, sectors: usize, pause: Pause<'_>, is_sound: &dyn Fn(usize, &[u8]) -> bool) -> Result<(), Stop> {
-        let (file, length) = (self.open(journal::FILE, pause)?, sectors * journal::SECTOR_BYTES);
-        for at in (0..length).step_by(JOURNAL_READ_BYTES) {
+    /// Reads the journal, and checks each sector by itself.
+    fn journal(
+        &self,
+        sectors: usize,
+        pause: Pause<'_>,
+        is_sound: &dyn Fn(usize, &[u8]) -> bool,
+    ) -> Result<Vec<u8>, Stop> {
+        let (file, mut all) = (self.open(journal::FILE, pause)?, vec![0; sectors * journal::SECTOR_BYTES]);
+        for (at, bytes) in (0..).step_by(JOURNAL_READ_BYTES).zip(all.chunks_mut(JOURNAL_READ_BYTES)) {
             let first = at / journal::SECTOR_BYTES;
             // The finding, and the bytes for which it holds.
-            let look = || {
-                let mut bytes = vec![0; JOURNAL_READ_BYTES.min(length - at)];
-                if let Err(error) = file.read_bytes(&mut bytes, at as u64) {
+            let mut look = || {
+                if let Err(error) = file.read_bytes(bytes, at as u64) {
                     return Some((format!("it cannot be read from sector {first} on: {error}"), Vec::new()));
                 }
                 let (at, sector) =
                     (first..).zip(bytes.chunks(journal::SECTOR_BYTES)).find(|(at, it)| !is_sound(*at, it))?;
                 Some((format!("the checksum of sector {at} does not match"), sector.to_vec()))
             };
-            if let Some((why, _)) = look().filter(|found| pause(CONFIRM_TIME) && look().as_ref() == Some(found)) {
+            let found = look();
+            if let Some((why, _)) = found.filter(|found| pause(CONFIRM_TIME) && look().as_ref() == Some(found)) {
                 return Err(Stop::Damaged(format!("{}: {why}", journal::FILE)));
             }
             file.rest()?;
         }
-        Ok(())
+        Ok(all)
     }
 }
 

@@ -72,7 +72,7 @@ const DAMAGED: Kind = (
     Critical,
     "store_damaged",
     "Run `kv backup` while the node still has its data in memory, and check its disk. If most other voters are \
-     healthy, restart it: its peers repair it, or it says what to do.",
+     healthy, stop it with SIGTERM and start it: its peers repair it, or it says what to do.",
 );
 const RESTORING: Kind = (
     Critical,

@@ -74,6 +74,27 @@ fn a_running_store_finds_exactly_the_damage_that_a_restart_would() {
 }
 
 #[test]
+fn a_sector_that_has_its_older_content_again_is_found() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut store = DiskStore::<Mvcc>::of_machine(directory.path(), "c", 1, 1 << 30).unwrap();
+    let mut value = Durable::default();
+    store.commit(&Arc::new(value.clone())).unwrap();
+    let (file, mut journals) = (directory.path().join(journal::FILE), Vec::new());
+    for _ in 0..2 {
+        journals.push(fs::read(&file).unwrap());
+        value.incarnation += 1;
+        store.commit(&Arc::new(value.clone())).unwrap();
+    }
+    let scrub = store.scrub().unwrap();
+    assert_eq!(scrub.pass(&|_| true), Ok(()));
+    let changed = journals[0].iter().zip(&journals[1]).position(|(old, new)| old != new).unwrap();
+    let at = changed - changed % journal::SECTOR_BYTES;
+    overwrite(&file, at, &journals[0][at..][..journal::SECTOR_BYTES]);
+    let found = scrub.pass(&|_| true);
+    assert!(matches!(&found, Err(Stop::Damaged(why)) if why.contains("is not whole")), "{found:?}");
+}
+
+#[test]
 fn commits_beside_a_scrub_cause_no_finding_and_hide_none() {
     let directory = tempfile::tempdir().unwrap();
     let (mut store, mut value) = filled(directory.path());
