@@ -14,6 +14,9 @@ const PAGE: u64 = 4096;
 /// The least that a store keeps with each key beside its value.
 const RECORD_BYTES: u64 = 32;
 
+/// A node leaves a tenth of its file system free, and at most so many bytes.
+const MARGIN_MAX: u64 = 64 << 20;
+
 /// What a backup needs of a cluster.
 #[derive(Default)]
 pub(super) struct Needs {
@@ -39,6 +42,7 @@ impl Needs {
     pub(super) fn check(&self, client: &Client, is_enforced: bool, resumes: bool) -> Result<(), Failure> {
         let statuses: Vec<Value> = every_node(client).into_iter().filter_map(|node| node.status.ok()).collect();
         let mut lacking: Vec<String> = statuses.iter().filter_map(|status| self.lacking_space(status)).collect();
+        lacking.extend(self.lacking_together(&statuses).filter(|_| lacking.is_empty() && !resumes));
         if !self.accounts.is_empty() {
             // The releases don't tell.
             let takes_certificates = statuses.iter().any(|status| status["takes_certificates"] != false);
@@ -64,6 +68,23 @@ impl Needs {
             output::note(&format!("warning: the cluster may become full: {why}"));
         }
         (self.bytes >= limit).then_some(why)
+    }
+
+    /// Nodes that share a file system each count all its space as their own.
+    fn lacking_together(&self, statuses: &[Value]) -> Option<String> {
+        statuses.iter().map(|status| &status["file_system"]).find_map(|disk| {
+            let nodes = statuses.iter().filter(|other| other["file_system"]["id"] == disk["id"]).count() as u64;
+            let free = disk["free_bytes"].as_u64()?;
+            let usable = free - (free / 10).min(MARGIN_MAX);
+            (nodes > 1 && nodes * self.bytes >= usable).then(|| {
+                format!(
+                    "the keys take at least {} MiB at each of {nodes} nodes on one file system, which has space for {} MiB. \
+                     Free some",
+                    self.bytes.div_ceil(1 << 20),
+                    usable >> 20
+                )
+            })
+        })
     }
 
     /// `needs_tokens` says whether a user without a token will be locked out.

@@ -70,7 +70,12 @@ struct Contents {
 /// Restores the backup in `path`, and returns a summary.
 pub(crate) fn restore(client: &Client, path: &Path, resume: bool) -> Result<Value, Failure> {
     let bad_file = |why: String| Failure::Refused(format!("nothing was written, since {} {why}", path.display()));
-    let next = format!("`kv restore --resume {}`", word(&path.display().to_string()));
+    // No option has a secret.
+    let mut words: Vec<String> = std::env::args_os().skip(1).map(|it| word(&it.to_string_lossy())).collect();
+    if let Some(at) = words.iter().position(|it| it == "restore").filter(|_| !resume) {
+        words.insert(at + 1, "--resume".into());
+    }
+    let next = format!("`kv {}`", words.join(" "));
     load(client, Saved::open(path).map_err(bad_file)?, bad_file, (resume.then_some(Origin::File), &next), &mut |_| ())
 }
 

@@ -97,6 +97,9 @@ impl Recovery {
         if state.has_left(id) || paxos::transport::pins::fence_in(&data)?.is_some() {
             print_line(format_args!("This node was removed from the cluster or is fenced, so the others had more"));
         }
+        if super::retired::refuse(&data).is_err() {
+            print_line(format_args!("A recovered cluster has replaced this node, so the nodes of that one have more"));
+        }
         let in_log = |node: Id| {
             let known = state.executor.settings.as_ref()?.registration(node).filter(|known| !known.rpc.is_empty())?;
             Some([known.rpc.clone(), known.http.clone()])

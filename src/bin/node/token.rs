@@ -24,6 +24,7 @@ pub(crate) fn token(from: &Path, index: Option<usize>, user: &str, prepare: bool
             ));
         }
     };
+    super::retired::refuse(&data)?;
     let token = if prepare { first_token::prepare(&data, user) } else { first_token::make(&data, user) }?;
     // The token alone, so that a script can take it.
     print_line(format_args!("{token}"));

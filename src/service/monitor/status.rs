@@ -63,6 +63,8 @@ pub(crate) struct NodeStatus {
     pub(crate) store_bytes: Option<u64>,
     /// `store_max_mib` in bytes, or less if the file system is smaller.
     pub(crate) store_limit_bytes: u64,
+    /// The file system of its data directory; `None` if that does not tell in time.
+    pub(crate) file_system: Option<FileSystem>,
     /// Whether a client's certificate can stand for a user.
     pub(crate) takes_certificates: bool,
     /// `None` if the store has no revisions, or if the node loop is late.
@@ -153,8 +155,9 @@ impl Monitor {
     /// Waits for the disk and the node loop. The function that it returns reads the rest at once.
     pub(super) async fn own_status(&self, with_vitals: bool) -> impl Fn() -> NodeStatus {
         let probe = OptionFuture::from(with_vitals.then(|| self.sampler.exercise()));
-        let (store_bytes, revisions, probed) =
-            tokio::join!(bytes_on_disk(&self.node.about.data), self.revisions(), probe);
+        let data = &self.node.about.data;
+        let (store_bytes, file_system, revisions, probed) =
+            tokio::join!(bytes_on_disk(data), file_system(data), self.revisions(), probe);
         let (is_loop_late, revisions) = (revisions.is_err(), revisions.ok().flatten());
         move || {
             // A statement of its own ends the borrow. A second one would wait behind the node loop,
@@ -178,6 +181,7 @@ impl Monitor {
                 fenced: self.node.fenced(),
                 store_bytes,
                 store_limit_bytes: self.node.vitals().space().0.limit,
+                file_system,
                 takes_certificates: self.node.deployment.takes_certificates,
                 revisions,
                 is_loop_late,
@@ -276,6 +280,26 @@ pub(super) async fn bytes_on_disk(directory: &Path) -> Option<u64> {
     ask_disk(&PERMIT, DISK_TIMEOUT, move || {
         let files = std::fs::read_dir(directory).ok()?;
         Some(files.filter_map(|file| file.ok()?.metadata().ok()).map(|file| file.blocks() * 512).sum())
+    })
+    .await
+}
+
+/// The file system of a data directory.
+#[derive(Clone, Copy, serde::Serialize)]
+pub(crate) struct FileSystem {
+    /// The same at nodes that share it, until their host restarts.
+    id: u32,
+    free_bytes: u64,
+}
+
+async fn file_system(directory: &Path) -> Option<FileSystem> {
+    static PERMIT: Semaphore = Semaphore::const_new(1);
+    let directory = directory.to_owned();
+    ask_disk(&PERMIT, DISK_TIMEOUT, move || {
+        let host = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+        let (device, status) = (directory.metadata().ok()?.dev(), rustix::fs::statvfs(&directory).ok()?);
+        let id = crc32fast::hash(format!("{host}{device}").as_bytes());
+        Some(FileSystem { id, free_bytes: status.f_bavail.saturating_mul(status.f_frsize) })
     })
     .await
 }

@@ -62,7 +62,9 @@ fn an_interrupted_restore_names_the_command_that_goes_on() {
         Some(text(&kv.wait_with_output().ok()?.stderr)).filter(|said| !said.is_empty())
     });
     assert!(
-        said.contains("interrupted") && said.contains(&format!("kv restore --resume {}", file_of(&from))),
+        said.contains("interrupted")
+            && said.contains("--endpoint")
+            && said.contains(&format!(" restore --resume {}", file_of(&from))),
         "{said}"
     );
 }
