@@ -202,17 +202,18 @@ fn one_follower_misses_values(tail: u64, is_paused: bool) {
     (0..20).for_each(|key| drop(write(key, &value)));
     nodes.fill(small, 6 << 20);
     (20..50).for_each(|key| drop(write(key, &value)));
-    until("the follower to be full", || (cluster.status(small)?["full"] == true).then_some(()));
+    until("the follower to be full", || (cluster.status(small)?["too_full_to_vote"] == true).then_some(()));
     if is_paused {
         nodes.signal(small, "-STOP");
     }
-    (10..50).for_each(|key| drop(write(key, "")));
+    // The last three keys are new to the follower, and need the space of its reserve.
+    (10..47).for_each(|key| drop(write(key, "")));
     (0..40).for_each(|_| drop(write(50, "tiny")));
     nodes.signal(small, "-CONT");
     until("the follower to have space", || (cluster.status(small)?["full"] == false).then_some(()));
     nodes.signal(other, "-KILL");
     write(50, "it needs the vote of that follower");
-    assert_eq!(until("a read", || done(cluster.get(small, "9"))).body["val"], value.as_str());
+    assert_eq!(until("a read", || done(cluster.get(small, "49"))).body["val"], value.as_str());
 }
 
 #[test]

@@ -108,6 +108,7 @@ fn status_body(status: NodeStatus) -> Value {
         "full": replica.full,
         "restoring": revisions.is_some_and(|revisions| revisions.is_restoring),
         "takes_certificates": status.takes_certificates,
+        "too_full_to_vote": status.is_too_full_to_vote,
         "file_system": status.file_system,
         "sizes": {
             "log_slots": replica.log_slots,

@@ -17,6 +17,9 @@ const RECORD_BYTES: u64 = 32;
 /// A node leaves a tenth of its file system free, and at most so many bytes.
 const MARGIN_MAX: u64 = 64 << 20;
 
+/// About what the data directory of an empty store takes: its journal and its reserve.
+const EMPTY_BYTES: u64 = 12 << 20;
+
 /// What a backup needs of a cluster.
 #[derive(Default)]
 pub(super) struct Needs {
@@ -42,7 +45,7 @@ impl Needs {
     pub(super) fn check(&self, client: &Client, is_enforced: bool, resumes: bool) -> Result<(), Failure> {
         let statuses: Vec<Value> = every_node(client).into_iter().filter_map(|node| node.status.ok()).collect();
         let mut lacking: Vec<String> = statuses.iter().filter_map(|status| self.lacking_space(status)).collect();
-        lacking.extend(self.lacking_together(&statuses).filter(|_| lacking.is_empty() && !resumes));
+        lacking.extend(self.lacking_together(&statuses).filter(|_| lacking.is_empty()));
         if !self.accounts.is_empty() {
             // The releases don't tell.
             let takes_certificates = statuses.iter().any(|status| status["takes_certificates"] != false);
@@ -73,8 +76,10 @@ impl Needs {
     /// Nodes that share a file system each count all its space as their own.
     fn lacking_together(&self, statuses: &[Value]) -> Option<String> {
         statuses.iter().map(|status| &status["file_system"]).find_map(|disk| {
-            let nodes = statuses.iter().filter(|other| other["file_system"]["id"] == disk["id"]).count() as u64;
-            let free = disk["free_bytes"].as_u64()?;
+            let sharing = statuses.iter().filter(|other| other["file_system"]["id"] == disk["id"]);
+            // An interrupted restore has written a part already.
+            let written = sharing.clone().filter_map(|it| it["sizes"]["store_bytes"].as_u64()?.checked_sub(EMPTY_BYTES));
+            let (nodes, free) = (sharing.count() as u64, disk["free_bytes"].as_u64()?.saturating_add(written.sum()));
             let usable = free - (free / 10).min(MARGIN_MAX);
             (nodes > 1 && nodes * self.bytes >= usable).then(|| {
                 format!(

@@ -63,6 +63,8 @@ pub(crate) struct NodeStatus {
     pub(crate) store_bytes: Option<u64>,
     /// `store_max_mib` in bytes, or less if the file system is smaller.
     pub(crate) store_limit_bytes: u64,
+    /// Whether it casts no vote, since its disk cannot take what it has missed.
+    pub(crate) is_too_full_to_vote: bool,
     /// The file system of its data directory; `None` if that does not tell in time.
     pub(crate) file_system: Option<FileSystem>,
     /// Whether a client's certificate can stand for a user.
@@ -181,6 +183,7 @@ impl Monitor {
                 fenced: self.node.fenced(),
                 store_bytes,
                 store_limit_bytes: self.node.vitals().space().0.limit,
+                is_too_full_to_vote: self.node.vitals().is_too_full_to_vote(),
                 file_system,
                 takes_certificates: self.node.deployment.takes_certificates,
                 revisions,

@@ -67,10 +67,11 @@ impl<M: Hosted> Order<M> {
             Order::Commit(batch) => batch,
             Order::Probe => {
                 let unsaved = router.unsaved().take();
-                let has_room = match unsaved {
-                    Some(value) => store.has_room_for(&value),
+                let has_room = match &unsaved {
+                    Some(value) => store.has_room_for(value),
                     None => store.has_room(),
                 };
+                router.vitals.set_too_full_to_vote(unsaved.is_some() && !has_room);
                 router.granted().renew(store, None);
                 return Report::Room(has_room, store.usage());
             }

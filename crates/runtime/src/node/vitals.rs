@@ -43,6 +43,7 @@ struct Measured {
     /// What the last scrub has found.
     damage: Option<String>,
     awaits_restore: bool,
+    is_too_full_to_vote: bool,
     space: Option<(Usage, Option<Room>)>,
     round_trips: BTreeMap<(Id, Trip), Samples>,
     of_loop: OfLoop,
@@ -189,6 +190,15 @@ impl Vitals {
     /// See [`crate::machine::Hosted::awaits_restore`]. It is as new as the answers that have left.
     pub fn awaits_restore(&self) -> bool {
         self.lock().awaits_restore
+    }
+
+    pub(super) fn set_too_full_to_vote(&self, is_too_full: bool) {
+        self.lock().is_too_full_to_vote = is_too_full;
+    }
+
+    /// Whether the node has learned more than its disk could take at the last probe.
+    pub fn is_too_full_to_vote(&self) -> bool {
+        self.lock().is_too_full_to_vote
     }
 
     pub(super) fn set_space(&self, usage: Usage, room: Option<Room>) {

@@ -44,6 +44,11 @@ pub(super) fn credit(journal_bytes: usize) -> usize {
     (journal_bytes / 2).max(CREDIT_MIN)
 }
 
+/// The size of the reserve in the directory `path`; 0 if there is none.
+pub(super) fn bytes(path: &Path) -> u64 {
+    fs::metadata(path.join(FILE)).map_or(0, |file| file.len())
+}
+
 /// Creates the reserve file in the directory `path`, or extends it if it is too small. If the disk
 /// lacks the room, fails and restores the file's previous size.
 pub(super) fn take(path: &Path) -> io::Result<()> {

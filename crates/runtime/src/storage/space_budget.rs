@@ -317,10 +317,17 @@ impl SpaceBudget {
     }
 
     /// Whether a commit may succeed that writes `bytes`, after which the store holds `used`. It
-    /// cannot reuse the pages that it frees itself.
+    /// cannot reuse the pages that it frees itself. It gets the reserve if it frees as much.
     pub(super) fn has_room_for(&mut self, used: u64, bytes: u64, free_in_file: u64) -> bool {
         let on_disk = (2 * bytes + SMALL_COMMIT_BYTES as u64).saturating_sub(free_in_file);
-        let is_on_disk = || on_disk <= self.free && probe(&self.path, on_disk.min(CREDIT_MIN as u64)).is_ok();
+        let with_reserve = self.free.saturating_add(reserve::bytes(&self.path));
+        if on_disk > self.free && on_disk <= with_reserve && used + on_disk <= self.used {
+            reserve::give_up(&self.path);
+            (self.has_reserve, self.reserved_journal) = (false, 0);
+        }
+        let is_on_disk = || {
+            on_disk <= full_disk::free_bytes(&self.path) && probe(&self.path, on_disk.min(CREDIT_MIN as u64)).is_ok()
+        };
         let has_room = used <= self.limit_for_peers() && (on_disk == 0 || is_on_disk());
         self.shortage.take_if(|_| has_room);
         has_room

@@ -81,6 +81,11 @@ const RESTORING: Kind = (
      nodes on empty data directories.",
 );
 const FULL: Kind = (Critical, "store_full", "Delete keys, free space on its file system, or raise `store_max_mib`.");
+const TOO_FULL: Kind = (
+    Critical,
+    "store_full",
+    "Delete keys, also the newest ones, or give it more space. Or use `kv member replace` for a node with an empty disk.",
+);
 const REFUSED: Kind = (Warning, "store_refused", "Mount the right disk, or run `kv member replace`.");
 const SILENT: Kind = (
     Warning,
@@ -263,7 +268,10 @@ impl Rules<'_> {
         if status.restoring && self.overview.statuses().find(|it| it.restoring).is_some_and(|it| it.node == node) {
             self.add(RESTORING, &[], "a restore or an import is unfinished", "the cluster has only a part of its data");
         }
-        if status.full {
+        if status.too_full_to_vote {
+            let why = "it casts no vote, since its disk cannot take the keys that it has missed";
+            self.add(TOO_FULL, &[node], format!("node {node} is out of space"), why);
+        } else if status.full {
             self.add(
                 FULL,
                 &[node],

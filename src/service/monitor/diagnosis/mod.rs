@@ -175,7 +175,8 @@ impl Overview {
 
     /// `None` without a leader. A leader that has no quorum steps down by itself.
     fn survives(&self) -> Option<usize> {
-        let working = self.voters().filter(|voter| voter.in_contact && !voter.lags).count();
+        let can_store = |node: u64| !self.statuses().any(|it| it.node == node && it.too_full_to_vote);
+        let working = self.voters().filter(|voter| voter.in_contact && !voter.lags && can_store(voter.node)).count();
         self.leader.map(|_| working.saturating_sub(self.quorum()))
     }
 

@@ -25,6 +25,7 @@ pub(super) struct Status {
     pub(super) fenced: Option<String>,
     pub(super) full: bool,
     pub(super) restoring: bool,
+    pub(super) too_full_to_vote: bool,
     pub(super) vitals: Option<Vitals>,
 }
 
