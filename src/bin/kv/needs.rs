@@ -1,4 +1,4 @@
-//! Finds out, before a restore writes anything, whether the cluster could hold and serve the backup.
+//! Finds out, before a restore writes anything, whether the cluster could serve the backup.
 
 use super::output;
 use super::restore::users_of;

@@ -105,8 +105,8 @@ impl Recovery {
             Some([known.rpc.clone(), known.http.clone()])
         };
         let in_file = |node: Id| config.nodes.get(usize::from(node)).map(|it| [(*it.rpc).into(), (*it.store).into()]);
-        // The file says where the node is to run, which may be another host. Only the log has a port
-        // that the system chose.
+        // The file says where the node is to run, which may be another host. Only the log has a
+        // port that the system chose.
         let is_fixed = |addresses: &Addresses| addresses.iter().all(|at| split(at).is_some_and(|(_, port)| port != 0));
         let own = in_file(id).filter(is_fixed).or(in_log(id)).or(in_file(id));
         let own = own.unwrap_or_else(|| ["HOST:PORT"; 2].map(Arc::from));

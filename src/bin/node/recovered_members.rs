@@ -1,5 +1,5 @@
-//! The members that `node recover --add` gives the new cluster: their addresses, their certificates,
-//! and the commands that start them.
+//! The members that `node recover --add` gives the new cluster: their addresses, their
+//! certificates, and the commands that start them.
 
 use super::output::print_line;
 use paxos::config::{Config, split};

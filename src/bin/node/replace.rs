@@ -35,8 +35,8 @@ fn of_joined(data: &Path, index: usize, options: Option<&Path>) -> Result<Config
 
 /// Makes node `index` expect a new store of `peer`. `from` is the configuration file, or the data
 /// directory of a node that has joined; such a node has its `options` in a file of their own. With
-/// `accept_lost_writes`, the node accepts that store even if acknowledged writes may be lost, unless
-/// the cluster has revisions.
+/// `accept_lost_writes`, the node accepts that store even if acknowledged writes may be lost,
+/// unless the cluster has revisions.
 pub(crate) fn replace(
     (from, options): (&Path, Option<&Path>),
     index: usize,

@@ -1,8 +1,8 @@
 //! Keeps the old command line of a recovered node from starting the old cluster again.
 //!
 //! `node recover` notes in the new data directory where its data came from. When the new node first
-//! starts at the old one's address, it leaves a file in the old directory. The old node then ends at
-//! its start, before it takes the ports. A drill at another address leaves no such file.
+//! starts at the old one's address, it leaves a file in the old directory. The old node then ends
+//! at its start, before it takes the ports. A drill at another address leaves no such file.
 
 use paxos::config::NodeConfig;
 use paxos::private_files::NewFile;

@@ -35,8 +35,8 @@ pub(super) struct DiskSpace<M: Hosted> {
     /// When to probe, if the store is tight or full.
     probe_at: Instant,
     /// The backoff between probes for free space. It doubles with each probe or commit that finds
-    /// the store short of space, up to the maximum in `PROBE_PAUSE`. It is reset to the minimum only
-    /// if the store had room for longer than that maximum.
+    /// the store short of space, up to the maximum in `PROBE_PAUSE`. It is reset to the minimum
+    /// only if the store had room for longer than that maximum.
     pause: Duration,
 }
 

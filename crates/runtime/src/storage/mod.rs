@@ -101,7 +101,7 @@ pub trait Store<M: Hosted = Kv>: Send + 'static {
         self.has_room()
     }
 
-    /// The space that the store holds back. Without it, a store takes values until it is nearly full.
+    /// The space that the store holds back. Without it, a store takes values until nearly full.
     #[doc(hidden)]
     fn room(&self) -> Option<Room> {
         None

@@ -6,7 +6,7 @@
 //!
 //! | a commit brings | it fails if the store would then hold more than |
 //! |---|---|
-//! | values beyond the node's credit | 95 % of its limit, or nearly the whole *capacity* of its disk |
+//! | values beyond its credit | 95 % of its limit, or nearly the whole *capacity* of its disk |
 //! | a part of a peer's snapshot | the capacity of its disk, less the margin |
 //! | a snapshot, or other entries | twice its limit, or twice what it held at its start |
 //! | only ballots, slot numbers and counters | the map of LMDB, which is four times the limit |

@@ -2,8 +2,8 @@
 //!
 //! The hosts that were given up may come back, and be a quorum of the old cluster. Clients would
 //! then reach two clusters under one list of addresses. So each node of the new cluster knows its
-//! *predecessors*, and names them when it refuses a caller. An old node that gets this answer at the
-//! address of one of its members is fenced.
+//! *predecessors*, and names them when it refuses a caller. An old node that gets this answer at
+//! the address of one of its members is fenced.
 //!
 //! A recovered copy at another address, as in a drill, is dialed by nobody, and fences nobody. For
 //! the same reason the survivor's old disk is retired only by a successor that takes its address.

@@ -200,11 +200,10 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             if count < gathered {
                 CoveragePoint::BatchFullOfBytes.hit();
             }
-            let count = self.within_credit(count, credit);
-            if count == 0 {
+            let Some(count) = self.within_credit(count, credit) else {
                 self.ask_for_credit();
                 break;
-            }
+            };
             if count > 1 {
                 CoveragePoint::BatchOfSeveral.hit();
             }

@@ -236,12 +236,13 @@ impl<S: StateMachine> Replica<S> {
 }
 
 impl<S: StateMachine> Handler<'_, '_, S> {
-    /// How many of the first `count` queued operations need no more than `credit`.
-    pub(super) fn within_credit(&self, count: usize, credit: Option<u64>) -> usize {
-        let (Role::Leading(leader), Some(credit)) = (&self.state.role, credit) else { return count };
+    /// How many of the first `count` queued operations need no more than `credit`. `None` if the
+    /// first one needs more.
+    pub(super) fn within_credit(&self, count: usize, credit: Option<u64>) -> Option<usize> {
+        let (Role::Leading(leader), Some(credit)) = (&self.state.role, credit) else { return Some(count) };
         // A batch has at most `bytes_max` bytes, unless it is one operation.
         if count > 1 && credit >= self.replica.options.bytes_max as u64 {
-            return count;
+            return Some(count);
         }
         let (mut bytes, mut has_values) = (0, false);
         let fits = |operation: &&Operation<S::Command>| {
@@ -249,7 +250,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             has_values |= adds_data::<S>(operation);
             bytes <= credit || !has_values
         };
-        leader.queue.iter().take(count).take_while(fits).count()
+        Some(leader.queue.iter().take(count).take_while(fits).count()).filter(|count| *count > 0)
     }
 
     /// The first queued operation is a value that no quorum has credit for.

@@ -42,6 +42,8 @@ const RESERVE: u8 = 3;
 const AMPLE: u8 = 40;
 /// A group has come to rest after so many resend ticks.
 const TICKS: usize = 3;
+/// More flushes than any exchange of messages needs.
+const FLUSHES_MAX: usize = 100;
 
 pub(super) const SCOPES: [Alone; 3] = [
     Alone {
@@ -242,7 +244,7 @@ impl World {
     }
 
     fn deliver(&mut self, group: &[usize]) {
-        loop {
+        for _ in 0..FLUSHES_MAX {
             while let Some((from, to, message, report)) = self.network.pop_front() {
                 if from == to || group.contains(&from) && group.contains(&to) {
                     if Report::goes_with::<Kv>(&message) {
@@ -254,6 +256,8 @@ impl World {
             let Some(at) = self.flushes.pop_first() else { return };
             self.step(at, Input::Timer(Timer::Flush));
         }
+        self.found.require(DELETE_IS_ANSWERED, false, || "the leader proposes one entry after another".into());
+        self.flushes.clear();
     }
 
     fn run(&mut self, group: &[usize]) {

@@ -145,7 +145,7 @@ impl World {
         out
     }
 
-    /// Gives `first` its input, and lets `group` exchange messages. Returns whether a write is done.
+    /// Gives `first` its input, and lets `group` talk. Returns whether a write is done.
     fn run(&mut self, group: &str, first: usize, input: Input) -> bool {
         let (mut inputs, mut is_done) = (VecDeque::from([(first, input)]), false);
         while let Some((at, input)) = inputs.pop_front() {

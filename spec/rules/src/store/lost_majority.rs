@@ -1,8 +1,8 @@
 //! Checks the ways back from a lost majority, on real replicas of the store.
 //!
 //! Nodes 0, 1 and 2 are a cluster, each at the address of its number. The operator takes node 0 for
-//! the only survivor. The other two may have gone on without it, and may come back. A lock's fencing
-//! token is the revision of a write, so the revisions stand for both.
+//! the only survivor. The other two may have gone on without it, and may come back. A lock's
+//! fencing token is the revision of a write, so the revisions stand for both.
 
 use crate::properties::effect::digest;
 use crate::scopes::coarse::{Coarse, CoarseScope};
