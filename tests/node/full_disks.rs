@@ -132,7 +132,8 @@ fn clients_delete_their_way_out_of_full_disks() {
     let Some(_nodes) = Nodes::start(&cluster, Disk::Tmpfs(22)) else { return };
     let value = "v".repeat(VALUE_BYTES);
     let write = |key: usize| until("an answer", || cluster.put(key % 3, &key.to_string(), &value, None));
-    let written = (0..1000).find(|key| is_refused(&write(*key))).expect("the disks are small");
+    let written = (0..1000).find(|key| write(*key).status != 200).expect("the disks are small");
+    assert!((written..1000).any(|key| is_refused(&write(key))));
     // The rest of the disk is for the journal, for the reserve, and for deletes.
     assert!(written * VALUE_BYTES > 5 << 20, "{written} values fill a disk");
     for key in 0..written / 2 {

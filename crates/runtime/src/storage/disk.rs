@@ -136,7 +136,8 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
             return has_room;
         }
         let (class, lean) = self.storage.leanest(&self.files, value);
-        self.files.lmdb.has_room_for(class, &lean)
+        // Saving the rest of a snapshot would take the space that its new keys need.
+        value.arriving.is_none() && self.files.lmdb.has_room_for(class, &lean)
     }
 
     fn room(&self) -> Option<Room> {

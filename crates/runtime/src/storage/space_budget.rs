@@ -160,11 +160,12 @@ impl SpaceBudget {
         let below_quota = (self.limit + self.limit / 5 * 2).saturating_sub(usage.used);
         // A value that could never get its credit is refused, and does not wait.
         let largest = if backed < CREDIT_MIN as u64 { backed } else { below_quota.max(self.limit / 2) };
-        let free = if live.is_nearly_full() { 0 } else { (live.limit_of_values() - live.used).min(largest) };
-        // Credit goes on beyond the refusals, since a little of the log is never freed.
+        let fits = live.limit_of_values().saturating_sub(live.used).min(largest);
+        let free = if live.is_nearly_full() { 0 } else { fits };
+        // Credit goes on beyond the refusals, for the values that were taken just before them.
         let has_disk = usage.used < self.capacity - self.margin() / 2;
         Room {
-            held: if has_disk { backed.min(free).min(below_quota) } else { 0 },
+            held: if has_disk { backed.min(fits).min(below_quota) } else { 0 },
             held_max: self.limit.min(reserve::credit(Limits::SHIPPED.ring_max) as u64),
             free,
             is_tight: usage.is_nearly_full() || backed < CREDIT_MIN as u64,
