@@ -51,7 +51,7 @@ mod tests {
         let cases = "member-roles promotions upgrades replica-cases identity-cases storage-cases store-bulk \
                      store-cases store-capacity store-rewrites";
         assert_eq!(with(Method::Cases).join(" "), cases);
-        // Three scopes have full disks, and two a lost majority.
-        assert_eq!(with(Method::CoarseSteps).len(), identity::scopes().len() + level_2::scopes().len() + 5);
+        // Four scopes have full disks, and two a lost majority.
+        assert_eq!(with(Method::CoarseSteps).len(), identity::scopes().len() + level_2::scopes().len() + 6);
     }
 }
