@@ -290,7 +290,15 @@ def etcd() -> list[Job]:
         replay = OF_REPLAY if name.startswith("faults-") else ()
         inputs = (*OF_NODE, *replay, "tests/etcd", "tests/launcher.py")
         jobs.append(rust(f"etcd:{name}", inputs, command, builds=("cargo build --bins",)))
-    return jobs
+    large_cluster = rust(
+        "etcd:large-cluster",
+        (*OF_NODE, "tests/etcd", "tests/launcher.py"),
+        "tests/etcd/large_cluster.py --lint",
+        'ETCD_USERS_PROGRAMS="${CARGO_TARGET_DIR:-target}"/release tests/etcd/large_cluster.py --short',
+        # It compares latencies with those of etcd, which is optimised.
+        builds=("cargo build --release --bin node",),
+    )
+    return [*jobs, large_cluster]
 
 
 def tlc() -> list[Job]:
