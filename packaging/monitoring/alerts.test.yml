@@ -75,6 +75,24 @@ tests:
         exp_samples: [{labels: '{job="paxos-bad"}', value: 1}]
   - interval: 1m
     input_series:
+      - {series: 'paxos_memory_full{job="paxos-bad"}', values: '1x90'}
+      - {series: 'paxos_memory_full{job="paxos-good"}', values: '0x90'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="PaxosMemoryFull",alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{job="paxos-bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'paxos_data_bytes{job="paxos-bad"}', values: '81x90'}
+      - {series: 'paxos_data_bytes{job="paxos-good"}', values: '79x90'}
+      - {series: 'paxos_data_limit_bytes{job="paxos-bad"}', values: '100x90'}
+      - {series: 'paxos_data_limit_bytes{job="paxos-good"}', values: '100x90'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="PaxosMemoryNearlyFull",alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{job="paxos-bad"}', value: 1}]
+  - interval: 1m
+    input_series:
       - {series: 'paxos_store_damaged{job="paxos-bad"}', values: '1x90'}
       - {series: 'paxos_store_damaged{job="paxos-good"}', values: '0x90'}
     promql_expr_test:

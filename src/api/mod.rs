@@ -1,8 +1,9 @@
 //! How clients reach the store. An API parses a request, calls [`crate::service`], and writes the
 //! response. It decides nothing that another API would have to decide again.
 
-mod budget;
+mod body;
 mod etcd;
 pub mod http;
 mod listener;
 pub mod metrics;
+mod shares;

@@ -203,6 +203,9 @@ fn request(request: &Request) -> String {
         Request::Revoke(lease) => format!("revoke lease {lease}"),
         Request::Users { .. } => "change the users".into(),
         Request::SetHistory(bytes) => format!("keep {bytes} bytes of history"),
+        Request::LimitRequests(limits) => {
+            format!("limit requests to {} operations and {} bytes", limits.operations, limits.bytes)
+        }
         Request::Restore(_) => "restore a part of a backup".into(),
         other => shortened(other),
     }
@@ -214,6 +217,7 @@ fn maintain(maintenance: &Maintenance) -> String {
             format!("expire the leases {}", shortened(&expiries.iter().map(|it| it.lease).collect::<Vec<_>>()))
         }
         Maintenance::Ages(_) => "tell the ages of leases".into(),
+        Maintenance::Declare(node, _) => format!("declare the limits of node {node}"),
         Maintenance::Sweep => "free compacted history".into(),
         Maintenance::Trim(revision) => format!("drop the history up to revision {revision}"),
         Maintenance::Forget(_) => "forget old idempotency keys".into(),

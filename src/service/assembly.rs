@@ -11,6 +11,7 @@ use super::store::Store;
 use super::watch::Watches;
 use metrics_exporter_prometheus::PrometheusHandle;
 use paxos_model::kv::Kv;
+use paxos_model::mvcc::RequestLimits;
 use paxos_runtime::cluster::leases::Timers;
 use paxos_runtime::config::Config;
 use paxos_runtime::machine::Hosted;
@@ -66,7 +67,7 @@ impl Service {
         Link: From<NodeHandle<M>>,
     {
         let (link, lease_timers) = (Link::from(running.node.clone()), Timers::default());
-        running.spawn(link.machine.maintenance(lease_timers.clone(), config));
+        running.spawn(link.machine.maintenance(lease_timers.clone(), config, about.node));
         let node = Node::new(link, about, Deployment::of(running, config, is_exposed), stop);
         let service = Service::of_node(node, lease_timers, metrics, config.request_timeout_ms);
         running.spawn(first_token::run(service.users.clone()));
@@ -117,6 +118,11 @@ impl Service {
         check: impl Fn(&Identity) -> Result<(), E>,
     ) -> Result<(), E> {
         self.gate.admit(context, consistency, check).await
+    }
+
+    /// How large a request may be at this node. `None` means the fixed limits of feature level 2.
+    pub(crate) fn request_limits(&self) -> Option<RequestLimits> {
+        self.node.request_limits()
     }
 
     /// True once the node is to stop.

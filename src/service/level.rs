@@ -17,8 +17,8 @@ use super::request::{Context, Error, IdempotencyKey, Identity, Rejection, UsersC
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, OptionFuture};
 use paxos_model::mvcc::{
-    self, Answer, Call, Command, FirstToken, Maintenance, Mvcc, Query, Read, Reply, Request, Required, Returned,
-    Revision, UserChange,
+    self, Answer, Call, Command, FirstToken, Maintenance, Mvcc, Query, Read, Reply, Request, RequestLimits, Required,
+    Returned, Revision, UserChange,
 };
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::message::{Act, Done};
@@ -26,7 +26,11 @@ use paxos_model::replica::settings::{LEVEL, Settings};
 use paxos_runtime::cluster::leases::Timers;
 use paxos_runtime::node::Consistency;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::time::Instant;
+
+/// How long a request that is too large waits for this node to learn the present limits.
+const CATCH_UP: Duration = Duration::from_millis(200);
 
 /// Leads admissions, requests and reads to the state machine, in the form of the feature level.
 pub(crate) struct Gate {
@@ -146,9 +150,9 @@ impl Gate {
     ) -> Result<Arc<Returned>, Error> {
         let idempotency_key = key.map(|key| key.of_request(context, &request)).transpose()?;
         // Peers refuse a message with an invalid request.
-        request.validate()?;
+        self.check_limits(context, |limits| request.validate_within(limits)).await?;
         // The state machine would refuse, too. But a session would keep that answer for good.
-        if self.node.vitals().awaits_restore() {
+        if self.node.vitals().intake().awaits_restore {
             let state = Box::pin(self.node.confirmed_state(context.deadline, Consistency::Linearizable)).await?;
             state.machine.check_restored_for(&request)?;
         }
@@ -167,6 +171,23 @@ impl Gate {
         };
         Box::pin(self.auth.authorize_kept_reply(context, &kept)).await?;
         succeeded(kept)
+    }
+
+    /// Refuses what `validate` refuses within the limits of this node.
+    pub(crate) async fn check_limits(
+        &self,
+        context: &Context<'_>,
+        validate: impl Fn(Option<RequestLimits>) -> Result<(), mvcc::Error>,
+    ) -> Result<(), Error> {
+        match validate(self.node.request_limits()) {
+            // Another node may have answered already that the limits are raised.
+            Err(_) if validate(Some(RequestLimits::CEILING)).is_ok() => {
+                let end = context.deadline.min(Instant::now() + CATCH_UP);
+                let _ = Box::pin(self.node.barrier(end, Consistency::Linearizable)).await;
+                Ok(validate(self.node.request_limits())?)
+            }
+            valid => Ok(valid?),
+        }
     }
 
     /// Lets the replica answer a read of few keys for an admitted caller. The result of the answer
@@ -277,11 +298,6 @@ pub(crate) fn revision_in(returned: &Returned) -> Option<Revision> {
 /// The revision of `store`, if it has revisions.
 pub(crate) fn revision_of(store: &Mvcc) -> Option<Revision> {
     store.released().is_none().then(|| store.revision())
-}
-
-/// The limit of the history in MiB, if `store` has a history.
-pub(crate) fn history_mib_of(store: &Mvcc) -> Option<u64> {
-    store.released().is_none().then(|| store.history_bytes_max() >> 20)
 }
 
 /// Refuses an operation unless `store` has revisions.

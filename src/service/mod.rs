@@ -62,6 +62,6 @@ pub(crate) use request::{
     Progress, Rejection, Unavailable, Unknown, Write,
 };
 #[cfg(test)]
-pub(crate) use store::KEYS_PER_PAGE;
-pub(crate) use store::{Found, HISTORY_MIB};
-pub(crate) use watch::{Polled, WatchGroup, Watcher};
+pub(crate) use store::PAGE_VISITS;
+pub(crate) use store::{Found, Listed, Paged, Records, Stored};
+pub(crate) use watch::{Events, Polled, WatchGroup, Watcher};

@@ -6,7 +6,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use metrics_exporter_prometheus::PrometheusBuilder;
 use paxos_model::kv::Entry;
-use paxos_model::mvcc::{self, FirstToken, KeyRange, Mvcc, Range, Read, Request, WithLease};
+use paxos_model::mvcc::{self, FirstToken, KeyRange, Mvcc, Range, Request, WithLease};
 use paxos_model::replica::Options;
 use paxos_model::replica::configuration::{Configuration, Role};
 use paxos_model::replica::message::Act;
@@ -72,10 +72,10 @@ async fn errors(service: &Service, context: &Context<'_>) -> Vec<(&'static str, 
     let operations: Vec<(&str, BoxFuture<'_, Option<Error>>)> = vec![
         ("get", service.store.get(context, &key, local).map(Result::err).boxed()),
         ("wait_for_change", service.watches.wait_for_change(context, &key, 0, local).map(Result::err).boxed()),
-        ("list", service.store.list(context, (b"", b""), 1, local, |_| ()).map(Result::err).boxed()),
+        ("list", service.store.list(context, (b"", b""), 1, local).map(Result::err).boxed()),
         ("write", service.store.write(context, write).map(Result::err).boxed()),
         ("call", service.store.call(context, Request::Revoke(1), None).map(Result::err).boxed()),
-        ("ask", service.store.ask(context, Read::Range(Range::of(KeyRange::all())), local).map(Result::err).boxed()),
+        ("range", service.store.range(context, Range::of(KeyRange::all()), local).map(Result::err).boxed()),
         ("enforce_permissions", service.users.enforce_permissions(context, false).map(Result::err).boxed()),
         ("open_session", service.store.open_session(context).map(Result::err).boxed()),
         ("end_session", service.store.end_session(context, &session).map(Result::err).boxed()),

@@ -15,6 +15,30 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
+/// The kernel drops a signal for which the first process of a container has no handler.
+#[test]
+fn kv_ends_on_a_signal_as_process_1() {
+    let unshare = || {
+        let mut command = Command::new("unshare");
+        command.args(["--user", "--map-root-user", "--pid", "--kill-child"]);
+        command
+    };
+    if !unshare().arg("true").status().is_ok_and(|status| status.success()) {
+        return eprintln!("SKIPPED: `unshare` cannot make namespaces here");
+    }
+    for (signal, status) in [("INT", 130), ("TERM", 143)] {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+        let address = format!("http://{}", silent.local_addr().expect("an address"));
+        let mut command = unshare();
+        command.args(["env", "--default-signal", env!("CARGO_BIN_EXE_kv"), "--endpoint", &address, "get", "key"]);
+        let parent = command.spawn().expect("the program runs");
+        let _request = silent.accept().expect("a connection");
+        let child = std::fs::read_to_string(format!("/proc/{0}/task/{0}/children", parent.id())).expect("a child");
+        assert!(Command::new("kill").args(["-s", signal, child.trim()]).status().expect("kill runs").success());
+        assert_eq!(wait(parent).code(), Some(status), "{signal}");
+    }
+}
+
 #[test]
 fn kv_tells_the_outcome_by_its_exit_status() {
     let mut cluster = Cluster::started(3, &[]);

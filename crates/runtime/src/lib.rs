@@ -10,6 +10,8 @@ pub mod addresses;
 pub mod cluster;
 pub mod config;
 pub mod machine;
+#[doc(hidden)]
+pub mod memory;
 pub mod node;
 pub mod running;
 pub mod storage;

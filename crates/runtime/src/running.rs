@@ -12,6 +12,7 @@ use crate::cluster::scrubbing::Scrubbing;
 use crate::cluster::{Members, promote, register, removal, repair, slow_disk};
 use crate::config::{Config, TlsMode};
 use crate::machine::Hosted;
+use crate::memory;
 use crate::node::differing_state;
 use crate::node::{self, Ended, NodeHandle, Peers, Settings, Status};
 use crate::storage::disk::DiskStore;
@@ -201,7 +202,11 @@ impl<M: Hosted> Running<M> {
         let [by_tcp, by_udp] = queues.clone();
         let network = Network::of_machine(kind, by_tcp, by_udp).with_pins(&pins);
         let peers: Arc<dyn Peers<M>> = Arc::new(network);
-        let (configuration, options) = (Configuration::of_voters(file.len()), config.options());
+        let (configuration, mut options) = (Configuration::of_voters(file.len()), config.options());
+        // The log is in memory, too.
+        options.tail_bytes = memory::part(64, options.tail_bytes);
+        options.kept_bytes = memory::part(8, options.kept_bytes);
+        options.window_bytes_max = memory::part(64, options.window_bytes_max).max(options.bytes_max);
         let in_file = Arc::new(CommonSettings::of_file(&configuration, &options));
         let id = Id::from(number as usize);
         let settings = Settings { id, configuration, options, inputs_max: INPUTS_MAX };

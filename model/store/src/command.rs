@@ -6,6 +6,7 @@
 use super::lease::Expiry;
 use super::lease_ages::Age;
 use super::permission::Caller;
+use super::quotas::Declaration;
 use super::record::Revision;
 use super::request::{Call, Read, Returned};
 use super::users::FirstToken;
@@ -59,6 +60,9 @@ pub enum Maintenance {
     /// Tells the other nodes how old the renewals of leases are. It needs feature level 3.
     #[doc(hidden)]
     Ages(Vec<Age>),
+    /// Notes the limits of the node with this number. It needs feature level 3.
+    #[doc(hidden)]
+    Declare(u64, Declaration),
 }
 
 /// The reply to a command.

@@ -14,6 +14,9 @@ use paxos_consensus::replica::executor::Executor;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// The most events of a batch.
+pub const PAGE_EVENTS: usize = 1024;
+
 /// An applied state. Two states with the same slot are equal.
 pub type State = Arc<Executor<Mvcc>>;
 
@@ -78,9 +81,9 @@ impl Dispatcher {
 }
 
 impl Poll {
-    /// See [`Mvcc::poll`].
+    /// See [`Mvcc::poll_page`].
     pub fn run(&self, budget: usize) -> Result<Batch, Error> {
-        self.state.machine.poll(&self.caller, &self.cursor, budget)
+        self.state.machine.poll_page(&self.caller, &self.cursor, (budget, PAGE_EVENTS))
     }
 
     /// Whether this poll may take the result of `other` instead of running.

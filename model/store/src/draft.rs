@@ -7,7 +7,8 @@ use super::error::Error;
 use super::keyspace::overlay;
 use super::limits::{ANSWER_BYTES_MAX, KEYS_MAX, REPLY_BYTES_MAX};
 use super::range::{Range, RangeResponse};
-use super::record::{KeyRange, LeaseId, Record, Revision};
+use super::record::{KeyRange, LeaseId, Position, Record, Revision};
+use super::request::Response;
 use super::txn::{Compare, Delete, Operation, OperationResponse, Put, Txn, TxnResponse};
 use super::{Bytes, Mvcc};
 use paxos_consensus::kv::VERSION_MAX;
@@ -15,16 +16,34 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 
+/// From feature level 3 on, a write may visit each key of the store this often. So one deletion is
+/// never too large, and thousands in one request cannot stop the replica.
+const VISITS_EACH: usize = 4;
+
+/// What a draft does with the records that it finds.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    /// It counts each key that it visits.
+    Write,
+    /// The same, and leaves them out of a reply that is too large.
+    WriteAnySize,
+    Read,
+    /// It finds none for ranges: see [`super::listing`].
+    Outline,
+}
+
 /// The writes of one request, above the store.
 pub(super) struct Draft<'a> {
     store: &'a Mvcc,
     /// The writes in their order.
     pub(super) records: Vec<Record>,
-    /// For each key, its last write in `records`.
+    /// For each key, its last write among the first `indexed` records. The last operation of a
+    /// request may delete a million keys, and nothing reads after it.
     written: BTreeMap<Bytes, usize>,
+    indexed: usize,
     /// For each lease, how many keys the writes add to it, less those that they take from it.
     added: BTreeMap<LeaseId, isize>,
-    is_read: bool,
+    purpose: Purpose,
     /// How many keys, and old records of keys, may still be visited.
     keys_left: Cell<usize>,
     /// The size of the records in the responses so far, and its limit.
@@ -71,20 +90,36 @@ impl<'a> Draft<'a> {
     /// For a request in the log.
     pub(super) fn to_write(store: &'a Mvcc) -> Draft<'a> {
         let (records, written, added) = Default::default();
-        Draft {
-            store,
-            records,
-            written,
-            added,
-            is_read: false,
-            keys_left: KEYS_MAX.into(),
-            bytes: (0, REPLY_BYTES_MAX),
-        }
+        let (purpose, more_keys) = match store.ceiling() {
+            Some(_) => (Purpose::WriteAnySize, VISITS_EACH * store.keyspace.keys()),
+            None => (Purpose::Write, 0),
+        };
+        let (keys_left, bytes) = ((KEYS_MAX + more_keys).into(), (0, REPLY_BYTES_MAX));
+        Draft { store, records, written, indexed: 0, added, purpose, keys_left, bytes }
     }
 
     /// For a read, which runs on a clone of the store and so delays nobody.
     pub(super) fn to_read(store: &'a Mvcc) -> Draft<'a> {
-        Draft { is_read: true, keys_left: usize::MAX.into(), bytes: (0, ANSWER_BYTES_MAX), ..Draft::to_write(store) }
+        Draft { purpose: Purpose::Read, ..Draft::to_read_few(store, usize::MAX) }
+    }
+
+    /// For a read that must end soon.
+    pub(super) fn to_read_few(store: &'a Mvcc, visits: usize) -> Draft<'a> {
+        let (keys_left, bytes) = (visits.into(), (0, ANSWER_BYTES_MAX));
+        Draft { purpose: Purpose::Write, keys_left, bytes, ..Draft::to_write(store) }
+    }
+
+    pub(super) fn to_outline(store: &'a Mvcc) -> Draft<'a> {
+        Draft { purpose: Purpose::Outline, ..Draft::to_read(store) }
+    }
+
+    /// The reply to the write that has made `response`.
+    pub(super) fn reply(&self, mut response: TxnResponse) -> Response {
+        if self.bytes.0 <= self.bytes.1 {
+            return Response::Txn(response);
+        }
+        response.abridge();
+        Response::Abridged(response)
     }
 
     /// The revision that the store has with the writes so far.
@@ -97,8 +132,11 @@ impl<'a> Draft<'a> {
             *self.added.entry(present.lease).or_default() -= 1;
             *self.added.entry(record.lease).or_default() += 1;
         }
-        self.written.insert(record.key.clone(), self.records.len());
         self.records.push(record);
+    }
+
+    fn until(&self, revision: Option<Revision>) -> Position {
+        Position::last_of(revision.unwrap_or(self.store.revision()))
     }
 
     /// The existing keys of a range at `revision`, or with `None` after the writes so far.
@@ -108,7 +146,7 @@ impl<'a> Draft<'a> {
         revision: Option<Revision>,
     ) -> impl Iterator<Item = Result<Record, Error>> + 's {
         let visit = || self.keys_left.set(self.keys_left.get().saturating_sub(1));
-        let stored = self.store.keyspace.scan_counted(keys, revision.unwrap_or(self.store.revision()), visit);
+        let stored = self.store.keyspace.scan_until(keys, self.until(revision), visit);
         let own = self.written.range::<Bytes, _>((Included(&keys.key), Unbounded));
         let own = own.take_while(move |(key, _)| revision.is_none() && keys.contains(key));
         overlay(stored, own.map(|(_, index)| self.records[*index].clone())).filter_map(|record| {
@@ -122,15 +160,19 @@ impl<'a> Draft<'a> {
     fn show<'r>(&mut self, records: impl IntoIterator<Item = &'r Record>) -> Result<(), Error> {
         let (bytes, most) = &mut self.bytes;
         *bytes += records.into_iter().map(Record::size).sum::<usize>();
-        if bytes > most { Err(Error::ReplyTooLarge(*most as u64)) } else { Ok(()) }
+        let is_refused = bytes > most && self.purpose != Purpose::WriteAnySize;
+        if is_refused { Err(Error::ReplyTooLarge(*most as u64)) } else { Ok(()) }
     }
 
     pub(super) fn range(&mut self, range: &Range) -> Result<RangeResponse, Error> {
         let revision = Some(range.revision).filter(|revision| *revision > 0);
         revision.map_or(Ok(()), |revision| self.store.check_revision(revision))?;
+        if self.purpose == Purpose::Outline {
+            return Ok(RangeResponse { revision: self.revision(), ..RangeResponse::default() });
+        }
         // A write must count the keys that it visits, and may have changed them.
-        let count = (self.is_read && range.stops_early())
-            .then(|| self.store.keyspace.count(&range.keys, revision.unwrap_or(self.store.revision())));
+        let count = (self.purpose == Purpose::Read && range.stops_early())
+            .then(|| self.store.keyspace.count(&range.keys, self.until(revision)));
         let response = range.select(self.revision(), self.scan(&range.keys, revision), count)?;
         self.show(&response.records)?;
         Ok(response)
@@ -180,6 +222,9 @@ impl<'a> Draft<'a> {
     fn perform(&mut self, chosen: &Chosen<'_>) -> Result<TxnResponse, Error> {
         let (mut responses, mut nested) = (Vec::new(), chosen.nested.iter());
         for operation in chosen.operations {
+            let unindexed = self.records.iter().enumerate().skip(self.indexed);
+            self.written.extend(unindexed.map(|(index, record)| (record.key.clone(), index)));
+            self.indexed = self.records.len();
             responses.extend(match operation {
                 Operation::Range(range) => Some(OperationResponse::Range(self.range(range)?)),
                 Operation::Put(put) => Some(self.put(put)?),

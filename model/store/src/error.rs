@@ -87,11 +87,14 @@ impl fmt::Display for Error {
             Error::Denied(name, required) => write!(f, "{name} has no right to {required}"),
             Error::EmptyKey => f.write_str("a key is empty"),
             Error::KeyTooLong => write!(f, "a key may have {KEY_BYTES_MAX} bytes"),
-            Error::RequestTooLarge => write!(f, "the request is too large: it may have {REQUEST_BYTES_MAX} bytes"),
+            Error::RequestTooLarge => write!(
+                f,
+                "the request is too large: it may have {REQUEST_BYTES_MAX} bytes, unless max_request_bytes is set"
+            ),
             Error::TooManyOperations => write!(
                 f,
                 "a transaction may have {OPERATIONS_MAX} entries in each list, a nested one what its parents leave, \
-                 and all together {OPERATIONS_IN_ALL_MAX}"
+                 and all together {OPERATIONS_IN_ALL_MAX}, unless max_txn_ops is set"
             ),
             Error::TooDeep => write!(f, "transactions may nest {DEPTH_MAX} deep"),
             Error::DuplicateKey => f.write_str("a transaction puts a key that it also puts or deletes"),
@@ -106,7 +109,11 @@ impl fmt::Display for Error {
             Error::Compacted(oldest) => write!(f, "the revision is compacted: the oldest one is {oldest}"),
             Error::FutureRevision => f.write_str("the revision is above the present one"),
             Error::TooManyKeys => {
-                write!(f, "a request that writes may visit {KEYS_MAX} keys: split its ranges into several requests")
+                write!(
+                    f,
+                    "a request that writes may visit {KEYS_MAX} keys, and from feature level 3 on each key of \
+                           the store four times more: split its ranges into several requests"
+                )
             }
             Error::ReplyTooLarge(bytes) => {
                 write!(f, "the reply would have more than {bytes} bytes: ask for fewer keys, or without values")

@@ -111,8 +111,12 @@ impl Mvcc {
             Response::Written(record) => {
                 Response::Written(Record { key: Default::default(), value: Default::default(), ..record.clone() })
             }
-            _ if response.size() <= REMEMBERED_BYTES_MAX => response.clone(),
-            Response::Txn(txn) => Response::Txn(TxnResponse { succeeded: txn.succeeded, responses: Vec::new() }),
+            _ if response.size() <= REMEMBERED_BYTES_MAX && !matches!(response, Response::Abridged(_)) => {
+                response.clone()
+            }
+            Response::Txn(txn) | Response::Abridged(txn) => {
+                Response::Txn(TxnResponse { succeeded: txn.succeeded, responses: Vec::new() })
+            }
             _ => Response::Done,
         };
         let request = Remembered { owner, key, revision: self.revision(), response };

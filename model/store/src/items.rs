@@ -4,10 +4,11 @@
 //! a snapshot appends to what the disk has, and its keys there are short.
 
 use super::idempotency::Remembered;
-use super::keyspace::{Marks, Version};
+use super::keyspace::{Marks, Spared, Version};
 use super::lease::Lease;
 use super::lease_ages::AgeReport;
 use super::lease_owners::Ownership;
+use super::quotas::Quotas;
 use super::record::{LeaseId, Position, Record};
 use super::users::Users;
 use super::{Bytes, Head, Mvcc};
@@ -49,6 +50,12 @@ pub enum ItemKey {
     /// The last report of the ages of leases, from feature level 3 on.
     #[doc(hidden)]
     AgeReport,
+    /// The limits of the nodes, from feature level 3 on.
+    #[doc(hidden)]
+    Quotas,
+    /// The last write that was most of the history, from feature level 3 on.
+    #[doc(hidden)]
+    Spared,
 }
 
 /// An item of a snapshot.
@@ -83,6 +90,12 @@ pub enum TableItem {
     /// The last report of the ages of leases.
     #[doc(hidden)]
     AgeReport(Arc<AgeReport>),
+    /// The limits of the nodes.
+    #[doc(hidden)]
+    Quotas(Arc<Quotas>),
+    /// The last write that was most of the history.
+    #[doc(hidden)]
+    Spared(Spared),
 }
 
 /// The level and the counters of the store.
@@ -171,7 +184,8 @@ pub(super) fn size(place: &ItemKey, item: &Item) -> usize {
         Item::Table(TableItem::Record(record)) => record.size(),
         Item::Table(TableItem::Remembered(request)) => request.size(),
         Item::Table(TableItem::AgeReport(report)) => 24 + 24 * report.ages.len(),
-        Item::Table(TableItem::Deleted(_) | TableItem::Lease(_) | TableItem::Ownership(_)) => 24,
+        Item::Table(TableItem::Quotas(quotas)) => 24 + 32 * quotas.declared.len(),
+        Item::Table(TableItem::Deleted(_) | TableItem::Lease(_) | TableItem::Ownership(_) | TableItem::Spared(_)) => 24,
     };
     item + 32 + if let ItemKey::Deleted(key) = place { key.len() } else { 0 }
 }
@@ -223,8 +237,14 @@ impl Mvcc {
         ]
     }
 
-    fn report_item(&self) -> Option<Item> {
-        self.age_report.clone().map(|report| Item::Table(TableItem::AgeReport(report)))
+    /// The items that exist once at most, from feature level 3 on.
+    fn last_items(&self) -> [(ItemKey, Option<Item>); 3] {
+        let quotas = (*self.quotas != Quotas::default()).then(|| self.quotas.clone());
+        [
+            (ItemKey::AgeReport, self.age_report.clone().map(TableItem::AgeReport).map(Item::Table)),
+            (ItemKey::Quotas, quotas.map(TableItem::Quotas).map(Item::Table)),
+            (ItemKey::Spared, self.keyspace.spared.map(TableItem::Spared).map(Item::Table)),
+        ]
     }
 
     pub(super) fn items_after(&self, after: Option<&ItemKey>) -> impl Iterator<Item = (ItemKey, Item)> {
@@ -239,7 +259,7 @@ impl Mvcc {
             _ => (None, None, None, None),
         };
         let owned = if let Some(ItemKey::Ownership(id)) = after { Some(id) } else { None };
-        let report = self.report_item().filter(|_| Some(&ItemKey::AgeReport) > after);
+        let last = self.last_items().into_iter().filter(move |(place, _)| Some(place) > after);
         base.map(|(key, item)| (key.into(), Item::Released(item)))
             .chain(single.filter_map(|(place, item)| Some((place, item?))))
             .chain(rows(&self.keyspace.history, RECORDS, after, position))
@@ -247,7 +267,7 @@ impl Mvcc {
             .chain(rows(&self.leases, LEASES, after, lease))
             .chain(rows(&self.remembered.requests, REMEMBERED, after, serial))
             .chain(rows(&self.owners.leases, OWNERS, after, owned))
-            .chain(report.map(|item| (ItemKey::AgeReport, item)))
+            .chain(last.filter_map(|(place, item)| Some((place, item?))))
     }
 
     /// The items that differ from those of `before`, in order; `None` for one that is gone. It
@@ -255,6 +275,7 @@ impl Mvcc {
     pub fn changes<'a>(&'a self, before: &'a Mvcc) -> impl Iterator<Item = (ItemKey, Option<Item>)> + 'a {
         let base = self.keyspace.base.changes(&before.keyspace.base);
         let single = self.single_items().into_iter().zip(before.single_items());
+        let last = self.last_items().into_iter().zip(before.last_items());
         base.map(|(key, item)| (key.into(), item.map(Item::Released)))
             .chain(single.filter_map(|(now, before)| (now != before).then_some(now)))
             .chain(changed(&before.keyspace.history, &self.keyspace.history, RECORDS))
@@ -262,7 +283,7 @@ impl Mvcc {
             .chain(changed(&before.leases, &self.leases, LEASES))
             .chain(changed(&before.remembered.requests, &self.remembered.requests, REMEMBERED))
             .chain(changed(&before.owners.leases, &self.owners.leases, OWNERS))
-            .chain((self.age_report != before.age_report).then(|| (ItemKey::AgeReport, self.report_item())))
+            .chain(last.filter_map(|(now, before)| (now != before).then_some(now)))
     }
 
     /// Items may come in any order. One that does not fit its place is ignored.
@@ -282,6 +303,8 @@ impl Mvcc {
             (ItemKey::Remembered(serial), TableItem::Remembered(request)) => self.remembered.insert(serial, request),
             (ItemKey::Ownership(id), TableItem::Ownership(ownership)) => self.owners.set(id, ownership),
             (ItemKey::AgeReport, TableItem::AgeReport(report)) => self.age_report = Some(report),
+            (ItemKey::Quotas, TableItem::Quotas(quotas)) => self.quotas = quotas,
+            (ItemKey::Spared, TableItem::Spared(spared)) => self.keyspace.spared = Some(spared),
             _ => {}
         }
     }

@@ -52,6 +52,14 @@ impl Default for Marks {
     }
 }
 
+/// A write whose history does not count towards the limit, until it is compacted. Otherwise the
+/// next write would end every watcher that has not read it yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Spared {
+    revision: Revision,
+    bytes: u64,
+}
+
 /// A record in the history. The trees are half empty after writes in order, so a byte takes less
 /// memory here than in their entries.
 #[derive(Clone, Debug, Eq)]
@@ -83,10 +91,11 @@ struct Latest {
     exists_since: Option<NonZero<Revision>>,
 }
 
-/// Only the first four fields are stored. The others are indexes of them.
+/// Only the first five fields are stored. The others are indexes of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Keyspace {
     pub(super) marks: Marks,
+    pub(super) spared: Option<Spared>,
     pub(super) base: Kv,
     pub(super) history: OrdMap<Position, Arc<Version>>,
     /// The `ver` of deleted keys. It is kept until they are collected, whatever is compacted.
@@ -94,6 +103,8 @@ pub(super) struct Keyspace {
     latest: OrdMap<Bytes, Latest>,
     deleted_by_ver: OrdSet<(u64, Bytes)>,
     leased: OrdMap<LeaseId, OrdSet<Bytes>>,
+    /// The number and the weight of the records in `latest` that exist.
+    pub(super) present: (u64, u64),
 }
 
 fn weight(record: &Record) -> u64 {
@@ -168,36 +179,41 @@ impl Keyspace {
         versions.skip(1)
     }
 
-    /// What `key`, which has a record at `position`, was at an earlier `revision`. Calls `visit`
-    /// for each record that it looks at.
-    pub(super) fn earlier(&self, key: &Bytes, position: Position, revision: Revision, visit: impl Fn()) -> Record {
-        let found = self.before(position).inspect(|_| visit()).find(|older| older.position.revision <= revision);
+    /// What `key`, which has a record at `position`, was after the earlier record at `until`. Calls
+    /// `visit` for each record that it looks at.
+    pub(super) fn earlier(&self, key: &Bytes, position: Position, until: Position, visit: impl Fn()) -> Record {
+        let found = self.before(position).inspect(|_| visit()).find(|older| older.position <= until);
         let found = found.map(|older| older.record.clone()).or_else(|| self.in_base(key));
         found.unwrap_or_else(|| Record { key: key.clone(), ..Record::default() })
     }
 
-    fn at(&self, latest: &Latest, revision: Revision, visit: impl Fn()) -> Record {
+    fn at(&self, latest: &Latest, until: Position, visit: impl Fn()) -> Record {
         let Version { record, position, .. } = &*latest.version;
-        if position.revision <= revision {
+        if *position <= until {
             return record.clone();
         }
-        self.earlier(&record.key, *position, revision, visit)
+        self.earlier(&record.key, *position, until, visit)
+    }
+
+    /// How many keys the store knows of. Some may count twice.
+    pub(super) fn keys(&self) -> usize {
+        self.latest.len() + self.base.entries().len()
     }
 
     /// A record for each key of `range` that the store knows of, as it was at `revision`.
     pub(super) fn scan<'a>(&'a self, range: &'a KeyRange, revision: Revision) -> impl Iterator<Item = Record> + 'a {
-        self.scan_counted(range, revision, || ())
+        self.scan_until(range, Position::last_of(revision), || ())
     }
 
-    /// [`Keyspace::scan`] for a caller who counts its work: keys that did not exist then are among
-    /// the records, and `visit` is called for each further record that it looks at.
-    pub(super) fn scan_counted<'a>(
+    /// [`Keyspace::scan`] after the record at `until`. Keys that did not exist then are among the
+    /// records, and `visit` is called for each further record that it looks at.
+    pub(super) fn scan_until<'a>(
         &'a self,
         range: &'a KeyRange,
-        revision: Revision,
+        until: Position,
         visit: impl Fn() + Copy + 'a,
     ) -> impl Iterator<Item = Record> + 'a {
-        let at = move |latest| self.at(latest, revision, visit);
+        let at = move |latest| self.at(latest, until, visit);
         let one = range.is_one().then(|| self.latest.get(&range.key).map(at).or_else(|| self.in_base(&range.key)));
         let many = one.is_none().then(|| {
             let written = self.latest.range::<_, Bytes>((Included(&range.key), Unbounded));
@@ -212,16 +228,17 @@ impl Keyspace {
         base.take_while(|(key, _)| range.contains(key.as_bytes())).map(of_base)
     }
 
-    /// How many keys of `range` existed at `revision`. Each page of a listing counts all that
-    /// follow it, so this avoids looking at keys and records.
-    pub(super) fn count(&self, range: &KeyRange, revision: Revision) -> usize {
+    /// How many keys of `range` existed after the record at `until`. Each page of a listing counts
+    /// all that follow it, so this avoids looking at keys and records.
+    pub(super) fn count(&self, range: &KeyRange, until: Position) -> usize {
         let is_written = || self.latest.get_next(&range.key).is_some_and(|(key, _)| range.contains(key));
         if range.is_one() || !is_written() || self.base_of(range).next().is_some() {
-            return self.scan(range, revision).filter(Record::exists).count();
+            return self.scan_until(range, until, || ()).filter(Record::exists).count();
         }
         let end = if *range.end == [0] { Unbounded } else { Excluded(&range.end) };
         let existed = |it: &Latest| {
-            it.exists_since.is_some_and(|since| since.get() <= revision) || self.at(it, revision, || ()).exists()
+            it.exists_since.is_some_and(|since| Position::last_of(since.get()) <= until)
+                || self.at(it, until, || ()).exists()
         };
         self.latest.range::<_, Bytes>((Included(&range.key), end)).filter(|(_, latest)| existed(latest)).count()
     }
@@ -257,6 +274,21 @@ impl Keyspace {
         }
     }
 
+    /// Spares the newest write, if the `bytes` that it has added are most of what the history takes.
+    pub(super) fn spare(&mut self, bytes: u64) {
+        if bytes > self.marks.history_bytes_max / 2 {
+            self.spared = Some(Spared { revision: self.marks.revision, bytes });
+        }
+    }
+
+    /// Counts `record` among the present ones, or with -1 no longer.
+    fn count_present(&mut self, record: &Record, sign: i64) {
+        if record.exists() {
+            let (keys, bytes) = self.present;
+            self.present = (keys.wrapping_add_signed(sign), bytes.wrapping_add_signed(sign * weight(record) as i64));
+        }
+    }
+
     /// Adds a record to the history and to its indexes, in any order. Returns the record that was
     /// the latest of its key and is not any more.
     pub(super) fn insert(&mut self, position: Position, record: Record) -> Option<Arc<Version>> {
@@ -270,10 +302,13 @@ impl Keyspace {
         }
         let latest = Latest { version: Arc::new(Version { record, position, previous }), exists_since };
         self.history.insert(position, latest.version.clone());
+        let version = latest.version.clone();
         let replaced = match known {
             Some(known) => Some(std::mem::replace(known, latest)),
             None => self.latest.insert(key.clone(), latest),
         };
+        self.count_present(&version.record, 1);
+        replaced.iter().for_each(|replaced| self.count_present(&replaced.version.record, -1));
         self.move_key(&key, replaced.as_ref().map_or(0, |replaced| replaced.version.record.lease), lease);
         replaced.map(|replaced| replaced.version)
     }
@@ -355,7 +390,8 @@ impl Keyspace {
     /// revision, unless the history is too large. It never reaches the newest revision.
     pub(super) fn next_to_sweep(&self) -> Option<Arc<Version>> {
         let Marks { revision, compacted, swept, history_bytes, history_bytes_max, .. } = self.marks;
-        let end = if history_bytes > history_bytes_max { revision } else { compacted };
+        let spared = self.spared.filter(|spared| spared.revision >= compacted).map_or(0, |spared| spared.bytes);
+        let end = if history_bytes.saturating_sub(spared) > history_bytes_max { revision } else { compacted };
         if swept.revision >= end {
             return None;
         }
@@ -376,6 +412,20 @@ impl Keyspace {
                 self.free_last(&record.key, position);
             }
         }
+    }
+
+    /// The revision with which the sweep will have freed `bytes`, or else `last`.
+    pub(super) fn revision_that_frees(&self, bytes: u64, last: Revision) -> Revision {
+        let mut freed = 0;
+        let mut next = self.history.range(self.marks.swept..).take_while(|(position, _)| position.revision < last);
+        let enough = next.find(|(position, version)| {
+            let record = &version.record;
+            let older = self.before(**position).next().map(|older| older.record.clone());
+            let replaced = older.or_else(|| self.in_base(&record.key)).filter(Record::exists);
+            freed += replaced.as_ref().map_or(0, weight) + if record.exists() { 0 } else { weight(record) };
+            freed >= bytes
+        });
+        enough.map_or(last, |(position, _)| position.revision)
     }
 
     /// Removes all that `key` had before `position`, where it has a record.
@@ -415,6 +465,7 @@ impl Keyspace {
             if latest.exists() {
                 self.marks.history_bytes += weight(latest);
             }
+            self.count_present(latest, -1);
             self.move_key(key, latest.lease, 0);
             self.free_last(key, position);
         }

@@ -65,7 +65,7 @@ impl Mvcc {
     /// Refuses another key for a lease, whose number of keys is about to change by `added` already.
     pub(super) fn check_room(&self, id: LeaseId, added: isize) -> Result<(), Error> {
         self.lease(id).ok_or(Error::LeaseNotFound)?;
-        if self.keyspace.leased(id).len().saturating_add_signed(added) < KEYS_MAX {
+        if self.ceiling().is_some() || self.keyspace.leased(id).len().saturating_add_signed(added) < KEYS_MAX {
             Ok(())
         } else {
             Err(Error::LeaseFull)

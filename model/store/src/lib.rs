@@ -31,13 +31,16 @@ mod lease_ages;
 mod lease_owners;
 mod lease_timers;
 pub mod limits;
+mod listing;
 #[doc(hidden)]
 pub mod lock;
 mod permission;
+mod quotas;
 mod range;
 mod record;
 mod request;
 mod restore;
+mod retention;
 mod txn;
 mod users;
 mod waiting;
@@ -57,11 +60,17 @@ pub use lease_owners::Ownership;
 #[doc(hidden)]
 pub use lease_timers::Contact;
 pub use lease_timers::{FOLLOWER_DELAY_MS, LeaseTimers, TICK_MS_MAX};
+#[doc(hidden)]
+pub use listing::Listing;
 pub use permission::{Caller, Permission, Required};
+#[doc(hidden)]
+pub use quotas::{Declaration, FRAMING_BYTES_MAX, Quotas, RequestLimits};
 pub use range::{Range, RangeResponse, SortOrder, SortTarget};
 pub use record::{KeyRange, LeaseId, Position, Record, Revision};
 pub use request::{Call, Read, Request, Response, Returned};
 pub use restore::Restore;
+#[doc(hidden)]
+pub use retention::{BY_AGE, Retention};
 pub use txn::{Compare, Delete, Operation, OperationResponse, Put, Relation, Target, Txn, TxnResponse};
 pub use users::{Account, FirstToken, TokenChange, User, UserChange, Users};
 pub use waiting::Waiting;
@@ -80,13 +89,13 @@ use std::sync::Arc;
 
 /// The feature level from which the store has revisions.
 pub const LEVEL: u32 = 2;
-/// The highest feature level. With it, leases have owners, nodes exchange the ages of leases, and
-/// an unfinished restore serves no client.
+/// The highest feature level. With it, leases have owners, nodes exchange the ages of leases, an
+/// unfinished restore serves no client, memory has a quota, and requests may be larger.
 #[doc(hidden)]
 pub const NEWEST_LEVEL: u32 = 3;
 /// [`StateMachine::draft`]. Raise it with each change of what [`NEWEST_LEVEL`] means or stores.
 #[doc(hidden)]
-pub const DRAFT: u32 = 4;
+pub const DRAFT: u32 = 5;
 /// This crate's share of `paxos_model::OVERFLOW_CHECKS`.
 #[doc(hidden)]
 pub const OVERFLOW_CHECKS: Option<bool> = compiler_flags::overflow_checks!();
@@ -102,6 +111,7 @@ pub struct Mvcc {
     leases: OrdMap<LeaseId, Lease>,
     owners: lease_owners::Table,
     age_report: Option<Arc<AgeReport>>,
+    quotas: Arc<Quotas>,
     remembered: idempotency::Table,
     users: Arc<Users>,
     /// [`Users::record`] of `users`, which the node asks for after every step.
@@ -121,11 +131,11 @@ struct Head {
 /// `imbl` hashes the elements of a map but not its length. The indexes follow from the tables.
 impl Hash for Mvcc {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        let Keyspace { marks, base, history, deleted, .. } = &self.keyspace;
+        let Keyspace { marks, spared, base, history, deleted, .. } = &self.keyspace;
         let requests = &self.remembered.requests;
         (history.len(), deleted.len(), self.leases.len(), requests.len()).hash(state);
         (self.head, marks, base, history, deleted, &self.leases, requests, &self.users).hash(state);
-        (self.owners.leases.len(), &self.owners.leases, &self.age_report).hash(state);
+        (self.owners.leases.len(), &self.owners.leases, &self.age_report, &self.quotas, spared).hash(state);
     }
 }
 
@@ -163,7 +173,8 @@ impl Mvcc {
         self.keyspace.marks.history_bytes
     }
 
-    /// The size of the history beyond which the store compacts by itself.
+    /// The size of the history beyond which the store compacts by itself. `u64::MAX` if that is
+    /// left to the nodes, which go by its age.
     pub fn history_bytes_max(&self) -> u64 {
         self.keyspace.marks.history_bytes_max
     }
@@ -239,7 +250,11 @@ impl Mvcc {
     fn commit(&mut self, records: Vec<Record>) {
         let count = records.len();
         let implicit = records.iter().flat_map(|record| self.implicit_leases(&record.key, record.lease)).collect();
+        let before = self.history_bytes();
         self.keyspace.commit(records);
+        if self.head.level >= NEWEST_LEVEL {
+            self.keyspace.spare(self.history_bytes() - before);
+        }
         self.note_abandoned(implicit);
         self.keyspace.sweep(2 * count);
     }
@@ -260,13 +275,17 @@ impl Mvcc {
 
     /// Answers a read, if `caller` is allowed it in this state.
     pub fn read(&self, caller: &Caller, read: &Read) -> Returned {
+        self.answer(caller, read, Draft::to_read(self))
+    }
+
+    fn answer(&self, caller: &Caller, read: &Read, mut draft: Draft<'_>) -> Returned {
         let required = if self.users.are_enforced() { read.required() } else { Vec::new() };
         let allowed = self.check_level().and_then(|()| self.authorize_all(caller, &required));
         let allowed = allowed.and_then(|()| self.check_restored());
-        self.returned(allowed.and_then(|()| read.validate()).and_then(|()| match read {
+        self.returned(allowed.and_then(|()| read.validate_within(self.ceiling())).and_then(|()| match read {
             Read::Get(key) => Ok(Response::Record(self.get(key))),
-            Read::Range(range) => Draft::to_read(self).range(range).map(Response::Range),
-            Read::Txn(txn) if txn.is_read_only() => Draft::to_read(self).txn(txn).map(Response::Txn),
+            Read::Range(range) => draft.range(range).map(Response::Range),
+            Read::Txn(txn) if txn.is_read_only() => draft.txn(txn).map(Response::Txn),
             Read::Txn(_) => Err(Error::WriteInRead),
             Read::Lease { id, keys } => {
                 Ok(Response::Lease(self.lease(*id), if *keys { self.keys_of(*id) } else { Vec::new() }))
@@ -280,10 +299,11 @@ impl Mvcc {
         let required = if self.users.are_enforced() || *attempt != 0 { request.required() } else { Vec::new() };
         let allowed = self.check_level().and_then(|()| self.authorize_all(caller, &required));
         let allowed = allowed.and_then(|()| self.check_restored_for(request));
-        let earlier = allowed.and_then(|()| request.validate()).and_then(|()| match idempotency_key {
-            Some(key) => self.recall(caller, key, request),
-            None => Ok(None),
-        });
+        let earlier =
+            allowed.and_then(|()| request.validate_within(self.ceiling())).and_then(|()| match idempotency_key {
+                Some(key) => self.recall(caller, key, request),
+                None => Ok(None),
+            });
         let returned = match earlier {
             Ok(Some((revision, response))) => Returned { revision, repeated: true, ..self.returned(Ok(response)) },
             Ok(None) => {
@@ -307,9 +327,9 @@ impl Mvcc {
             Request::Write(write) => self.write(caller, write),
             Request::Txn(txn) => {
                 let mut draft = Draft::to_write(self);
-                let response = draft.txn(txn)?;
+                let response = draft.txn(txn).map(|response| draft.reply(response))?;
                 self.commit(draft.records);
-                Ok(Response::Txn(response))
+                Ok(response)
             }
             Request::Compact(revision) => self.compact(*revision).map(|()| Response::Done),
             Request::Grant { id, ttl } => {
@@ -327,6 +347,11 @@ impl Mvcc {
             }
             Request::SetHistory(bytes) => {
                 self.keyspace.marks.history_bytes_max = *bytes;
+                Ok(Response::Done)
+            }
+            Request::LimitRequests(_) if self.head.level < NEWEST_LEVEL => Err(Error::LevelTooLow),
+            Request::LimitRequests(limits) => {
+                Arc::make_mut(&mut self.quotas).requests = *limits;
                 Ok(Response::Done)
             }
             Request::Restore(part) => {
@@ -373,7 +398,10 @@ impl Mvcc {
             Maintenance::Forget(serial) => self.remembered.forget(*serial),
             Maintenance::FirstToken(token) if self.users.has_had(token) => {}
             Maintenance::FirstToken(token) => self.set_users(self.users.with(|users| users.add_first_token(token))?),
-            Maintenance::Ages(_) if self.head.level < NEWEST_LEVEL => return Err(Error::LevelTooLow),
+            Maintenance::Ages(_) | Maintenance::Declare(..) if self.head.level < NEWEST_LEVEL => {
+                return Err(Error::LevelTooLow);
+            }
+            Maintenance::Declare(node, declaration) => self.declare(*node, *declaration),
             Maintenance::Ages(ages) => self.keep_report(ages),
         }
         Ok(Response::Done)
@@ -415,6 +443,7 @@ impl StateMachine for Mvcc {
                 Maintenance::FirstToken(FirstToken { number, name, hash, secret, .. }) => {
                     32 + number.len() + name.len() + hash.len() + secret.len()
                 }
+                Maintenance::Declare(..) => 40,
                 Maintenance::Sweep | Maintenance::Trim(_) | Maintenance::Forget(_) => 16,
             },
             Command::Write { puts, .. } => Kv::size_of_puts(puts),
@@ -466,7 +495,12 @@ impl StateMachine for Mvcc {
 
     fn command_level(command: &Command) -> u32 {
         match command {
-            Command::Maintain(maintenance) if matches!(**maintenance, Maintenance::Ages(_)) => NEWEST_LEVEL,
+            Command::Maintain(maintenance)
+                if matches!(**maintenance, Maintenance::Ages(_) | Maintenance::Declare(..)) =>
+            {
+                NEWEST_LEVEL
+            }
+            Command::Call(call) if matches!(call.request, Request::LimitRequests(_)) => NEWEST_LEVEL,
             Command::Call(_) | Command::Maintain(_) => LEVEL,
             Command::Write { .. } | Command::Collect { .. } | Command::RaiseFloor { .. } => 0,
         }
@@ -487,6 +521,10 @@ impl StateMachine for Mvcc {
         if level >= NEWEST_LEVEL && self.head.level < NEWEST_LEVEL {
             // Level 2 has served clients during a restore, so the cluster may be in use since.
             (self.head.level, self.head.is_restoring) = (NEWEST_LEVEL, false);
+            Arc::make_mut(&mut self.quotas).is_upgraded = self.revision() > 1 || self.keyspace.keys() > 0;
+            if self.history_bytes_max() == limits::HISTORY_BYTES {
+                self.keyspace.marks.history_bytes_max = BY_AGE;
+            }
         }
     }
 

@@ -81,7 +81,20 @@ impl Range {
         Range { keys, ..Range::default() }
     }
 
-    fn lets_through(&self, record: &Record) -> bool {
+    pub(super) fn has_filter(&self) -> bool {
+        [self.min_mod_revision, self.max_mod_revision, self.min_create_revision, self.max_create_revision] != [0; 4]
+    }
+
+    pub(super) fn is_in_key_order(&self) -> bool {
+        self.sort_target == SortTarget::Key && self.sort_order != SortOrder::Descend
+    }
+
+    /// The most records in the result.
+    pub(super) fn most(&self) -> usize {
+        usize::try_from(self.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX)
+    }
+
+    pub(super) fn lets_through(&self, record: &Record) -> bool {
         let is_between = |revision, min, max| (min == 0 || revision >= min) && (max == 0 || revision <= max);
         is_between(record.mod_revision, self.min_mod_revision, self.max_mod_revision)
             && is_between(record.create_revision, self.min_create_revision, self.max_create_revision)
@@ -100,13 +113,7 @@ impl Range {
 
     /// Whether no key beyond the first `limit` + 1 can be in the result.
     fn takes_first_keys(&self) -> bool {
-        let filters =
-            [self.min_mod_revision, self.max_mod_revision, self.min_create_revision, self.max_create_revision];
-        match self.sort_order {
-            SortOrder::None if filters == [0; 4] => true,
-            SortOrder::None | SortOrder::Ascend => self.sort_target == SortTarget::Key,
-            SortOrder::Descend => false,
-        }
+        self.is_in_key_order() || self.sort_order == SortOrder::None && !self.has_filter()
     }
 
     /// Whether only the count needs all keys.
@@ -122,7 +129,7 @@ impl Range {
         found: impl Iterator<Item = Result<Record, Error>>,
         known: Option<usize>,
     ) -> Result<RangeResponse, Error> {
-        let limit = usize::try_from(self.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
+        let limit = self.most();
         let wanted = if self.takes_first_keys() { limit.saturating_add(1) } else { usize::MAX };
         let (mut records, mut count) = (Vec::new(), 0);
         for record in found {
@@ -131,6 +138,11 @@ impl Range {
             let wants_more = !self.count_only && records.len() < wanted;
             if wants_more && self.lets_through(&record) {
                 records.push(record);
+                // The first few of a million keys need no memory for all.
+                if records.len() / 2 > limit {
+                    records.sort_by(|a, b| self.order(a, b));
+                    records.truncate(limit + 1);
+                }
             } else if !wants_more && known.is_some() {
                 break;
             }

@@ -4,8 +4,9 @@ use super::Bytes;
 use super::error::Error;
 use super::idempotency::IdempotencyKey;
 use super::lease::Lease;
-use super::limits::{LEASE_BATCH_MAX, REQUEST_BYTES_MAX};
+use super::limits::LEASE_BATCH_MAX;
 use super::permission::{Caller, Permission, Required};
+use super::quotas::{FRAMING_BYTES_MAX, RequestLimits};
 use super::range::{Range, RangeResponse};
 use super::record::{KeyRange, LeaseId, Record, Revision};
 use super::restore::Restore;
@@ -66,6 +67,10 @@ pub enum Request {
     /// Restores a part of a backup: [`Response::Restored`] or [`Response::Conflict`] for keys,
     /// [`Response::Floor`] for the floor, else [`Response::Done`].
     Restore(Restore),
+    /// Sets the limits of nodes that have none of their own: [`Response::Done`]. It needs feature
+    /// level 3.
+    #[doc(hidden)]
+    LimitRequests(RequestLimits),
 }
 
 /// A request that changes nothing.
@@ -131,6 +136,10 @@ pub enum Response {
     Lease(Option<Lease>, Vec<Bytes>),
     /// The IDs of all leases.
     Leases(Vec<LeaseId>),
+    /// The result of a transaction without its records, which are too large for a session: see
+    /// [`super::Mvcc::expand`]. Only from feature level 3 on.
+    #[doc(hidden)]
+    Abridged(TxnResponse),
 }
 
 /// The reply to a [`Call`] or a [`Read`].
@@ -186,16 +195,25 @@ impl Request {
                 | Request::Compact(_)
                 | Request::Grant { .. }
                 | Request::Revoke(_)
-                | Request::SetHistory(_) => 0,
+                | Request::SetHistory(_)
+                | Request::LimitRequests(_) => 0,
             }
     }
 
-    /// Refuses a request that is wrong whatever the state. Nodes ask before they propose it, and
-    /// the store asks again when it applies it.
+    /// Refuses a request that is wrong whatever the state, by the limits of feature level 2.
     pub fn validate(&self) -> Result<(), Error> {
+        self.validate_within(None)
+    }
+
+    /// The same by the `limits` of a later level. Nodes ask before they propose the request, and
+    /// the store asks again when it applies it.
+    #[doc(hidden)]
+    pub fn validate_within(&self, limits: Option<RequestLimits>) -> Result<(), Error> {
+        let mut framing = CALL_BYTES;
         match self {
             Request::Write(write) => check_key(&write.key)?,
-            Request::Txn(txn) => txn.validate()?,
+            Request::Txn(txn) => framing += txn.validate(limits.unwrap_or_default())?,
+            Request::LimitRequests(limits) if !limits.are_valid() => return Err(Error::RequestTooLarge),
             Request::Renew(leases) if leases.len() > LEASE_BATCH_MAX => return Err(Error::RequestTooLarge),
             Request::Users { change: UserChange::Set { permissions: Some(permissions), .. }, .. } => {
                 permissions.iter().try_for_each(Permission::validate)?;
@@ -206,7 +224,7 @@ impl Request {
         // The largest key and value that can be written must be restored with their revisions.
         let revisions =
             if matches!(self, Request::Restore(Restore::Records(_))) { Record::default().size() } else { 0 };
-        if self.size() > REQUEST_BYTES_MAX + revisions { Err(Error::RequestTooLarge) } else { Ok(()) }
+        check_size(self.size().saturating_sub(revisions), framing, limits)
     }
 
     /// What its caller must be allowed. Every API goes by this.
@@ -221,7 +239,7 @@ impl Request {
             Request::Grant { .. } => vec![Required::WriteAny],
             Request::Renew(leases) => leases.iter().copied().map(Required::Lease).collect(),
             Request::Revoke(lease) => vec![Required::Lease(*lease)],
-            Request::Users { .. } | Request::SetHistory(_) => vec![Required::Admin],
+            Request::Users { .. } | Request::SetHistory(_) | Request::LimitRequests(_) => vec![Required::Admin],
             Request::Restore(part) => part.required(),
         };
         // Even an empty request shows the revision.
@@ -239,21 +257,34 @@ impl Request {
             | Request::Renew(_)
             | Request::Revoke(_)
             | Request::Users { .. }
-            | Request::SetHistory(_) => false,
+            | Request::SetHistory(_)
+            | Request::LimitRequests(_) => false,
         }
     }
 }
 
+/// Refuses a request of `size` bytes, of which `framing` are neither keys nor values.
+fn check_size(size: usize, framing: usize, limits: Option<RequestLimits>) -> Result<(), Error> {
+    let free = limits.map_or(0, |_| framing.min(FRAMING_BYTES_MAX));
+    if size > limits.unwrap_or_default().bytes + free { Err(Error::RequestTooLarge) } else { Ok(()) }
+}
+
 impl Read {
-    /// Refuses a read that is wrong whatever the state.
+    /// Refuses a read that is wrong whatever the state, by the limits of feature level 2.
     pub fn validate(&self) -> Result<(), Error> {
-        let size = match self {
+        self.validate_within(None)
+    }
+
+    /// The same by the `limits` of a later level.
+    #[doc(hidden)]
+    pub fn validate_within(&self, limits: Option<RequestLimits>) -> Result<(), Error> {
+        let (size, framing) = match self {
             Read::Get(key) => return check_key(key),
-            Read::Range(range) => check_key(&range.keys.key).map(|()| range.keys.size())?,
-            Read::Txn(txn) => txn.validate().map(|()| txn.size())?,
-            Read::Lease { .. } | Read::Leases => 0,
+            Read::Range(range) => check_key(&range.keys.key).map(|()| (range.keys.size(), 0))?,
+            Read::Txn(txn) => txn.validate(limits.unwrap_or_default()).map(|framing| (txn.size(), framing))?,
+            Read::Lease { .. } | Read::Leases => (0, 0),
         };
-        if size > REQUEST_BYTES_MAX { Err(Error::RequestTooLarge) } else { Ok(()) }
+        check_size(size, framing, limits)
     }
 
     /// What its caller must be allowed. Every API goes by this.
@@ -276,7 +307,7 @@ impl Response {
             | Response::Conflict(record)
             | Response::ConditionFailed(record)
             | Response::Record(record) => record.size(),
-            Response::Txn(txn) => txn.size(),
+            Response::Txn(txn) | Response::Abridged(txn) => txn.size(),
             Response::Renewed(ttls) => 16 * ttls.len(),
             Response::User(account) => account.size(),
             Response::Range(range) => range.records.iter().map(Record::size).sum(),

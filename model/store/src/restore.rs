@@ -185,7 +185,7 @@ impl Mvcc {
     #[doc(hidden)]
     pub fn check_restored_for(&self, request: &Request) -> Result<(), Error> {
         match request {
-            Request::Restore(_) | Request::Users { .. } | Request::SetHistory(_) => Ok(()),
+            Request::Restore(_) | Request::Users { .. } | Request::SetHistory(_) | Request::LimitRequests(_) => Ok(()),
             _ => self.check_restored(),
         }
     }

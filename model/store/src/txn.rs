@@ -2,12 +2,13 @@
 
 use super::Bytes;
 use super::error::Error;
-use super::limits::{DEPTH_MAX, KEY_BYTES_MAX, OPERATIONS_IN_ALL_MAX, OPERATIONS_MAX};
+use super::limits::{DEPTH_MAX, KEY_BYTES_MAX};
 use super::permission::Required;
+use super::quotas::RequestLimits;
 use super::range::{Range, RangeResponse};
 use super::record::{KeyRange, LeaseId, Record, Revision};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// If all compares hold, the operations of `success` are done, and otherwise those of `failure`.
 /// All writes have one revision. Compares, nested ones too, see the state before the transaction.
@@ -208,11 +209,16 @@ impl Txn {
     }
 
     pub(super) fn size(&self) -> usize {
-        let compares = self.all_compares().map(|compare| match &compare.target {
+        self.nested().map(|(txn, _)| txn.own_size()).sum()
+    }
+
+    /// The size without the content of nested transactions.
+    fn own_size(&self) -> usize {
+        let compares = self.compares.iter().map(|compare| match &compare.target {
             Target::Value(value) => compare.keys.size() + value.len(),
             Target::Version(_) | Target::Create(_) | Target::Mod(_) | Target::Lease(_) => compare.keys.size(),
         });
-        let operations = self.all_operations().map(|operation| match operation {
+        let operations = self.success.iter().chain(&self.failure).map(|operation| match operation {
             Operation::Range(range) => range.keys.size(),
             Operation::Put(put) => put.key.len() + put.value.len(),
             Operation::Delete(delete) => delete.keys.size(),
@@ -238,16 +244,27 @@ impl Txn {
         required
     }
 
-    /// Refuses a transaction that is wrong in any branch.
-    pub(super) fn validate(&self) -> Result<(), Error> {
-        if self.nested().any(|(_, depth)| depth > DEPTH_MAX) {
-            return Err(Error::TooDeep);
+    /// Refuses a transaction that is wrong in any branch. Returns how much of its size may be
+    /// neither keys nor values.
+    pub(super) fn validate(&self, limits: RequestLimits) -> Result<usize, Error> {
+        let mut steps = 0;
+        for (txn, depth) in self.nested() {
+            if depth > DEPTH_MAX {
+                return Err(Error::TooDeep);
+            }
+            steps += txn.compares.len() + txn.success.len() + txn.failure.len();
         }
-        if self.all_compares().count() + self.all_operations().count() > OPERATIONS_IN_ALL_MAX {
+        if steps > limits.operations_in_all() {
             return Err(Error::TooManyOperations);
         }
-        self.validate_steps(OPERATIONS_MAX)?;
-        Writes::of(&self.success).and(Writes::of(&self.failure)).map(drop)
+        self.validate_steps(limits.operations)?;
+        for operations in [&self.success, &self.failure] {
+            // Most requests are one put, which needs no set of keys.
+            if !matches!(operations[..], [Operation::Put(_)]) {
+                Writes::of(operations)?;
+            }
+        }
+        Ok(steps * (STEP_BYTES + KeyRange::default().size()))
     }
 
     fn validate_steps(&self, allowed: usize) -> Result<(), Error> {
@@ -271,7 +288,8 @@ impl Txn {
 #[derive(Default)]
 struct Writes<'a> {
     puts: BTreeSet<&'a Bytes>,
-    deletes: Vec<&'a KeyRange>,
+    /// By their first keys. None lies within another, so a put needs one search among thousands.
+    deletes: BTreeMap<&'a Bytes, &'a KeyRange>,
 }
 
 impl<'a> Writes<'a> {
@@ -283,14 +301,14 @@ impl<'a> Writes<'a> {
             if let Operation::Delete(delete) = operation
                 && *delete.keys.end != [0]
             {
-                writes.deletes.push(&delete.keys);
+                writes.delete(&delete.keys);
             }
         }
         for operation in operations {
             if let Operation::Txn(nested) = operation {
                 let (success, failure) = (Writes::of(&nested.success)?, Writes::of(&nested.failure)?);
                 success.puts.union(&failure.puts).try_for_each(|key| writes.put(key))?;
-                writes.deletes.extend(success.deletes.into_iter().chain(failure.deletes));
+                success.deletes.into_values().chain(failure.deletes.into_values()).for_each(|keys| writes.delete(keys));
             }
         }
         for operation in operations {
@@ -301,8 +319,27 @@ impl<'a> Writes<'a> {
         Ok(writes)
     }
 
+    /// The deletion that reaches furthest of those that begin at `key` or before it.
+    fn deletion_at(&self, key: &'a Bytes) -> Option<&'a KeyRange> {
+        self.deletes.range::<&Bytes, _>(..=key).next_back().map(|(_, keys)| *keys)
+    }
+
+    fn delete(&mut self, keys: &'a KeyRange) {
+        // One key reaches a little further than a range that ends with it.
+        let end = |keys: &'a KeyRange| if keys.is_one() { (&keys.key, true) } else { (&keys.end, false) };
+        if self.deletion_at(&keys.key).is_some_and(|earlier| end(earlier) >= end(keys)) {
+            return;
+        }
+        while let Some((key, later)) = self.deletes.range::<&Bytes, _>(&keys.key..).next()
+            && end(later) <= end(keys)
+        {
+            self.deletes.remove(*key);
+        }
+        self.deletes.insert(&keys.key, keys);
+    }
+
     fn put(&mut self, key: &'a Bytes) -> Result<(), Error> {
-        let is_deleted = self.deletes.iter().any(|keys| keys.contains(key));
+        let is_deleted = self.deletion_at(key).is_some_and(|keys| keys.contains(key));
         if is_deleted || !self.puts.insert(key) { Err(Error::DuplicateKey) } else { Ok(()) }
     }
 }

@@ -93,7 +93,11 @@ impl Waiting {
         let records = store.keyspace.history.range(Position::first_of(self.seen + 1)..);
         let keys: BTreeSet<&Bytes> = records.map(|(_, version)| &version.record.key).collect();
         let prefixes = keys.iter().flat_map(|key| self.lengths.keys().map_while(|length| key.get(..*length)));
-        let ranges: BTreeMap<_, _> = prefixes.filter_map(|prefix| self.by_prefix.get_key_value(prefix)).collect();
+        let ranges: BTreeMap<_, _> = if keys.len() > self.cursors.len() {
+            self.by_prefix.iter().collect()
+        } else {
+            prefixes.filter_map(|prefix| self.by_prefix.get_key_value(prefix)).collect()
+        };
         let has_changed =
             |range: &KeyRange| keys.range::<&Bytes, _>(&range.key..).next().is_some_and(|key| range.contains(key));
         let changed = ranges.into_values().flatten().filter(|(range, _)| has_changed(range));

@@ -46,6 +46,9 @@ pub struct Batch {
     /// If the watch is up to date with this state: its revision. With `events`, all up to that
     /// revision is shown. `None` if more events may follow, or if the state is behind the cursor.
     pub progress: Option<Revision>,
+    /// Where the last revision goes on, if `events` has only its beginning: see [`Mvcc::go_on`].
+    #[doc(hidden)]
+    pub rest: Option<Position>,
 }
 
 impl Mvcc {
@@ -59,30 +62,57 @@ impl Mvcc {
     /// The events that follow `cursor`, if `caller` may read its keys in this state. The batch ends
     /// with the revision in which it has reached `budget` bytes.
     pub fn poll(&self, caller: &Caller, cursor: &Cursor, budget: usize) -> Result<Batch, Error> {
+        self.poll_page(caller, cursor, (budget, usize::MAX))
+    }
+
+    /// The same, but with `most` events the batch has a [`Batch::rest`] in place of further ones.
+    #[doc(hidden)]
+    pub fn poll_page(&self, caller: &Caller, cursor: &Cursor, (budget, most): (usize, usize)) -> Result<Batch, Error> {
         self.check_level()?;
         self.authorize(caller, &Required::Read(cursor.keys.clone()))?;
         if cursor.next < self.compacted() {
             return Err(Error::Compacted(self.compacted()));
         }
         self.check_restored()?;
-        let (mut events, mut bytes, mut last) = (Vec::new(), 0, None);
+        let (mut events, mut bytes, mut last, mut rest) = (Vec::new(), 0, None, None);
         let mut next = cursor.next.max(self.revision() + 1);
         for (position, version) in self.keyspace.history.range(Position::first_of(cursor.next)..) {
             if bytes >= budget && last.is_some_and(|last| last != position.revision) {
                 next = position.revision;
                 break;
             }
+            if events.len() >= most {
+                (next, rest) = (position.revision + 1, Some(*position));
+                break;
+            }
             (last, bytes) = (Some(position.revision), bytes + VISIT_BYTES);
-            let record = &version.record;
-            if cursor.keys.contains(&record.key) && !self.is_compacted_away(record) {
-                let previous = cursor.wants_previous.then(|| self.previous(*position, record)).flatten();
-                let event = Event { record: record.clone(), previous };
+            if let Some(event) = self.event(cursor, *position, &version.record) {
                 bytes += event.record.size() + event.previous.as_ref().map_or(0, Record::size);
                 events.push(event);
             }
         }
         let progress = (next == self.revision() + 1).then_some(self.revision());
-        Ok(Batch { events, cursor: Cursor { next, ..cursor.clone() }, progress })
+        Ok(Batch { events, cursor: Cursor { next, ..cursor.clone() }, progress, rest })
+    }
+
+    /// Replaces the events of a `batch` of this state by those of the next `visits` records of its
+    /// [`Batch::rest`]. They may be none.
+    #[doc(hidden)]
+    pub fn go_on(&self, batch: &mut Batch, visits: usize) {
+        batch.events.clear();
+        let Some(first) = batch.rest else { return };
+        let mut records = self.keyspace.history.range(first..=Position::last_of(first.revision));
+        let page = records.by_ref().take(visits);
+        batch.events.extend(page.filter_map(|(position, it)| self.event(&batch.cursor, *position, &it.record)));
+        batch.rest = records.next().map(|(position, _)| *position);
+    }
+
+    fn event(&self, cursor: &Cursor, position: Position, record: &Record) -> Option<Event> {
+        if cursor.keys.contains(&record.key) && !self.is_compacted_away(record) {
+            let previous = cursor.wants_previous.then(|| self.previous(position, record)).flatten();
+            return Some(Event { record: record.clone(), previous });
+        }
+        None
     }
 
     /// Whether a client has compacted to a revision that put this record and then deleted its key.
@@ -97,7 +127,7 @@ impl Mvcc {
     fn previous(&self, position: Position, record: &Record) -> Option<Record> {
         let revision = record.mod_revision;
         let has_previous = record.create_revision != revision && revision > self.keyspace.marks.compacted_by_client;
-        let previous = has_previous.then(|| self.keyspace.earlier(&record.key, position, revision - 1, || ()));
-        previous.filter(Record::exists)
+        let until = Position::last_of(revision - 1);
+        has_previous.then(|| self.keyspace.earlier(&record.key, position, until, || ())).filter(Record::exists)
     }
 }

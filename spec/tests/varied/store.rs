@@ -65,6 +65,7 @@ fn every_field_of_requests_and_of_stored_items_is_varied() {
 #[test]
 fn every_constant_has_a_mutant() {
     let free = [
+        ("BY_AGE", "a marker"),
         ("DRAFT", "a name"),
         ("NEWEST_LEVEL", "a name; `store-at-level-2` and `store-owners` tell the levels apart"),
         ("LEVEL", "a name; each scope begins with the raise to it"),

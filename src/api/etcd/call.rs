@@ -6,9 +6,10 @@ use super::messages::Header;
 use super::methods::{Method, Shape};
 use super::outbox::Outbox;
 use super::status::{
-    CLIENT_GONE, Code, DEADLINE_EXCEEDED, NO_CREDENTIALS, NO_LEADER, STOPPED, Status, TOO_MANY_REQUESTS,
+    CLIENT_GONE, Code, DEADLINE_EXCEEDED, NO_CREDENTIALS, NO_LEADER, OVERLOADED, STOPPED, Status, TOO_MANY_REQUESTS,
 };
 use crate::api::listener::{IDLE_TIMEOUT, stopped};
+use crate::api::shares::Share;
 use crate::service::{Caller, Context, Credentials, Service};
 use futures_util::future::OptionFuture;
 use hyper::http::HeaderMap;
@@ -18,13 +19,8 @@ use paxos_runtime::tls::ClientCertificate;
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
-use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-/// The most calls that a node has open.
-const CALLS_MAX: usize = 20_000;
-/// The most watches of all streams, if their keys are short.
-const WATCHES_MAX: usize = 100_000;
 /// A stream with `hasleader` ends if the node knows no leader for this long: several elections.
 const LEADERLESS_MAX: Duration = Duration::from_secs(3);
 /// Node 0 has this ID, since 0 means no member. In hexadecimal, an ID ends with the node's number.
@@ -45,20 +41,6 @@ pub(super) fn member_id(node: u64) -> u64 {
     FIRST_MEMBER_ID.saturating_add(node)
 }
 
-/// What all calls at one node share.
-pub(in crate::api) struct Api {
-    pub(super) service: Service,
-    calls: Semaphore,
-    pub(super) watches: Semaphore,
-}
-
-impl Api {
-    pub(in crate::api) fn new(service: Service) -> Arc<Api> {
-        let (calls, watches) = (Semaphore::new(CALLS_MAX), Semaphore::new(WATCHES_MAX));
-        Arc::new(Api { service, calls, watches })
-    }
-}
-
 /// What the connection says about each of its calls.
 #[derive(Clone)]
 pub(in crate::api) struct Client {
@@ -67,11 +49,16 @@ pub(in crate::api) struct Client {
     pub(in crate::api) is_encrypted: bool,
     /// Whether the node closes the connection when the certificate expires or is revoked.
     pub(in crate::api) reconnects: bool,
+    pub(in crate::api) share: Arc<Share>,
+    /// Why only the operator's calls are carried out, if the connection is beyond the limit.
+    pub(in crate::api) beyond: Option<Arc<str>>,
 }
 
 #[derive(Clone)]
 pub(super) struct Call {
-    pub(super) api: Arc<Api>,
+    service: Arc<Service>,
+    pub(super) share: Arc<Share>,
+    beyond: Option<Arc<str>>,
     pub(super) is_encrypted: bool,
     caller: Caller,
     /// The client's own.
@@ -97,7 +84,7 @@ pub(super) fn parse_timeout(text: &str) -> Option<Duration> {
 }
 
 impl Call {
-    pub(super) fn new(api: Arc<Api>, client: &Client, headers: &HeaderMap) -> Call {
+    pub(super) fn new(service: Arc<Service>, client: &Client, headers: &HeaderMap) -> Call {
         // A call has few headers, and `get` would parse and hash each name.
         let text = |name: &str| {
             let found = headers.iter().find(|(other, _)| other.as_str() == name);
@@ -111,7 +98,9 @@ impl Call {
         };
         Call {
             certificate: client.certificate.clone().filter(|_| client.reconnects),
-            api,
+            service,
+            share: client.share.clone(),
+            beyond: client.beyond.clone(),
             is_encrypted: client.is_encrypted,
             caller: Caller::new(credentials).at(Some(client.address)),
             deadline: text("grpc-timeout").and_then(|text| Instant::now().checked_add(parse_timeout(&text)?)),
@@ -125,7 +114,7 @@ impl Call {
     }
 
     pub(super) fn service(&self) -> &Service {
-        &self.api.service
+        &self.service
     }
 
     /// For one operation of the service. However long the client would wait, a node that is cut off
@@ -148,8 +137,14 @@ impl Call {
     }
 
     pub(super) fn inbox(&self, method: &Method, source: Source) -> Inbox {
-        let is_stream = method.shape != Shape::Unary;
-        Inbox::new(source, if is_stream { Instant::now() + IDLE_TIMEOUT } else { self.context().deadline })
+        let of_request = Duration::from_millis(self.service.default_timeout_ms.into());
+        let time = if method.shape == Shape::Unary { of_request } else { IDLE_TIMEOUT };
+        Inbox::new(source, (self.service.request_limits().unwrap_or_default(), self.share.clone()), time)
+    }
+
+    /// Refuses a call on a connection beyond `connections_max`.
+    pub(super) fn check_connection(&self) -> Result<(), Status> {
+        self.beyond.as_ref().map_or(Ok(()), |why| Err(Code::Unavailable.because(why)))
     }
 
     pub(super) fn note_if_denied(&self, path: &str, error: &Status) {
@@ -188,7 +183,12 @@ impl Call {
     }
 
     async fn answer(&self, method: &Method, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
-        let _permit = self.api.calls.try_acquire().map_err(|_| TOO_MANY_REQUESTS)?;
+        // The handler of a range looks at its key first.
+        if self.beyond.is_some() && !method.goes_first() && method.at_gateway != ["kv/range"] {
+            return self.check_connection();
+        }
+        let waits = method.shape == Shape::Unary && !method.goes_first();
+        let _turn = if waits { self.share.turn().await } else { None };
         if self.needs_leader && !self.service().leader.knows_leader() {
             if self.service().leader.has_known_leader() {
                 return Err(NO_LEADER);
@@ -215,6 +215,7 @@ impl Call {
                 Err(error) if error == NO_LEADER && !self.needs_leader => {
                     Err(error.code.of("this node has lost contact with the leader: ask another one"))
                 }
+                Err(error) if error == TOO_MANY_REQUESTS => Err(OVERLOADED),
                 result => result,
             },
             () = stopped(&mut stop) => Err(STOPPED),

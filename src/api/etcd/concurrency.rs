@@ -2,16 +2,17 @@
 
 use super::call::Call;
 use super::inbox::Inbox;
-use super::kv::{self, shared, transact};
+use super::kv;
 use super::messages::{
     CampaignRequest, CampaignResponse, DeleteRangeRequest, HeaderResponse, LeaderKey, LeaderRequest, LeaderResponse,
     LockResponse, ProclaimRequest, UnlockRequest,
 };
 use super::outbox::Outbox;
 use super::status::{Code, OUTCOME_UNKNOWN, Status};
-use crate::service::{Consistency, Error};
+use crate::api::body::shared;
+use crate::service::{AtRevision, Consistency, Error, Events, Paged, Stored};
 use paxos_model::mvcc::lock::{self, Turn};
-use paxos_model::mvcc::{self, Bytes, KeyRange, Range, Record, Revision};
+use paxos_model::mvcc::{self, Bytes, KeyRange, OperationResponse, Range, Record, Revision, Txn, TxnResponse};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
@@ -23,6 +24,26 @@ const WITHDRAWALS_MAX: usize = 12;
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(100);
 const NO_LEADER_KEY: Status = Code::Unknown.of("\"leader\" field must be provided");
+
+/// All records of the next range of a response that has few.
+fn few(stored: &mut Stored, listed: Vec<Record>) -> Vec<Record> {
+    let mut records = stored.next_or(listed);
+    std::iter::from_fn(|| records.next_page()).flatten().collect()
+}
+
+/// Performs a transaction whose ranges have few records. Finding them may take many keys.
+async fn transact(call: &Call, txn: Txn) -> Result<AtRevision<TxnResponse>, Status> {
+    let done = call.service().store.transact(&call.context(), txn, Consistency::Linearizable, None).await?;
+    let AtRevision { revision, repeated, value: (mut value, mut stored) } = done;
+    for response in &mut value.responses {
+        if let OperationResponse::Range(mvcc::RangeResponse { records, .. })
+        | OperationResponse::Delete { previous: records, .. } = response
+        {
+            *records = few(&mut stored, std::mem::take(records));
+        }
+    }
+    Ok(AtRevision { revision, repeated, value })
+}
 
 /// Waits until one of `keys` changes after `revision`, or a compaction hides whether one has.
 async fn until_changed(call: &Call, keys: KeyRange, revision: Revision) -> Result<(), Status> {
@@ -127,7 +148,7 @@ pub(super) async fn lock(call: &Call, request: CampaignRequest) -> Result<LockRe
 
 pub(super) async fn unlock(call: &Call, UnlockRequest { key }: UnlockRequest) -> Result<HeaderResponse, Status> {
     Ok(HeaderResponse {
-        header: kv::delete_range(call, DeleteRangeRequest { key, ..Default::default() }).await?.header,
+        header: Some(kv::delete_range(call, DeleteRangeRequest { key, ..Default::default() }).await?.header),
     })
 }
 
@@ -156,8 +177,9 @@ pub(super) async fn resign(call: &Call, request: ProclaimRequest) -> Result<Head
 /// The leader at `revision`, or with 0 now, and the present revision.
 async fn leader_at(call: &Call, name: &[u8], revision: Revision) -> Result<(Option<Record>, Revision), Status> {
     let first = Range { revision, ..lock::holder(name) };
-    let mut found = call.service().store.range(&call.context(), first, Consistency::Linearizable).await?;
-    Ok((found.value.records.pop(), found.revision))
+    let found = call.service().store.range(&call.context(), first, Consistency::Linearizable).await?;
+    let (range, mut stored) = found.value;
+    Ok((few(&mut stored, range.records).pop(), found.revision))
 }
 
 pub(super) async fn leader(call: &Call, request: LeaderRequest) -> Result<LeaderResponse, Status> {
@@ -173,14 +195,17 @@ pub(super) async fn observe(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> 
     let mut group = call.service().watches.group();
     group.add(&call.context(), lock::contenders(&name), revision + 1, false).await?;
     outbox.open()?;
-    let (mut events, mut shown) = (Vec::new().into_iter(), None);
+    let (mut pages, mut events, mut shown) = (None::<Events>, Vec::new().into_iter(), None);
     loop {
         if leader.is_some() && leader != shown {
             outbox.send(LeaderResponse { header: call.header(revision), kv: leader.clone().map(Into::into) }).await?;
             shown.clone_from(&leader);
         }
         let Some(mvcc::Event { record, .. }) = events.next() else {
-            events = group.next().await.1?.events.into_iter();
+            match pages.as_mut().and_then(Paged::next_page) {
+                Some(page) => events = page.into_iter(),
+                None => pages = Some(group.next().await.1?),
+            }
             continue;
         };
         if leader.as_ref().is_none_or(|leader| leader.key == record.key) && record.mod_revision > revision {

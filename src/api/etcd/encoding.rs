@@ -3,15 +3,18 @@
 //! Two bytes of either can stand for a hundred in memory. So the fields of a request are counted,
 //! and its depth is measured, before anything is allocated for them.
 
+use crate::api::body::Body;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use bytes::Bytes;
+use paxos_model::mvcc::RequestLimits;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use serde_json::Value;
 use std::fmt::Write;
 
-/// The most fields of a request. The largest transaction has less than half as many.
-const FIELDS_MAX: usize = 1 << 16;
+/// The most fields of a request within the default limits. The largest transaction has less than
+/// half as many.
+pub(super) const FIELDS_MAX: usize = 1 << 16;
 /// The deepest request. A nested transaction takes two levels, and in JSON three.
 const DEPTH_MAX: usize = 64;
 
@@ -20,27 +23,42 @@ type Names = &'static [&'static str];
 
 pub(super) trait Message: prost::Message + Field + Default + 'static {}
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Form {
+    Protobuf,
+    Json,
+}
+
+impl Form {
+    pub(super) fn encode(self, message: &impl Message) -> Body {
+        let mut json = String::new();
+        match self {
+            Form::Protobuf => return message.encode_to_vec().into(),
+            Form::Json => message.write_json(&[], &mut json),
+        }
+        json.into_bytes().into()
+    }
+
+    /// What stands between the elements of a list.
+    pub(super) fn between(self) -> &'static str {
+        if self == Form::Json { "," } else { "" }
+    }
+}
+
 /// What the node sends.
 pub(super) trait Answer: Send + 'static {
-    fn protobuf_len(&self) -> usize;
-
-    fn write_protobuf(&self, to: &mut Vec<u8>);
-
-    fn into_json(self, to: &mut String);
+    fn encode(self, form: Form) -> impl Future<Output = Body> + Send;
 }
 
 impl<M: Message> Answer for M {
-    fn protobuf_len(&self) -> usize {
-        self.encoded_len()
+    async fn encode(self, form: Form) -> Body {
+        form.encode(&self)
     }
+}
 
-    fn write_protobuf(&self, to: &mut Vec<u8>) {
-        self.encode_raw(to);
-    }
-
-    fn into_json(self, to: &mut String) {
-        self.write_json(&[], to);
-    }
+/// The most fields of a request within `limits`.
+pub(super) fn fields_max(limits: RequestLimits) -> usize {
+    FIELDS_MAX.max(8 * limits.operations_in_all())
 }
 
 /// What a message consists of.
@@ -49,17 +67,19 @@ pub(super) trait Field: Sized {
 
     fn from_json(value: Value, names: Names) -> Result<Self, String>;
 
-    /// Counts the fields within `protobuf`, which is one occurrence of this field.
+    /// Takes those within `protobuf`, one occurrence of this field, from the `fields` that are left.
     fn count(_protobuf: &[u8], _depth: usize, _fields: &mut usize) -> Result<(), String> {
         Ok(())
     }
 }
 
-fn check_size(depth: usize, fields: usize) -> Result<(), String> {
+/// Takes one field at `depth` from those that are `left`.
+fn count_field(depth: usize, left: &mut usize) -> Result<(), String> {
     if depth > DEPTH_MAX {
         return Err(format!("it nests deeper than {DEPTH_MAX} levels"));
     }
-    if fields > FIELDS_MAX { Err(format!("it has more than {FIELDS_MAX} fields")) } else { Ok(()) }
+    *left = left.checked_sub(1).ok_or("it has more fields than a transaction within max_txn_ops")?;
+    Ok(())
 }
 
 /// Counts the fields of a message, and hands those that may be messages to `inner`.
@@ -70,8 +90,7 @@ pub(super) fn count_fields(
     inner: fn(u32, &[u8], usize, &mut usize) -> Result<(), String>,
 ) -> Result<(), String> {
     while !protobuf.is_empty() {
-        *fields += 1;
-        check_size(depth, *fields)?;
+        count_field(depth, fields)?;
         let (tag, kind) = decode_key(&mut protobuf).map_err(|error| error.to_string())?;
         if kind != WireType::LengthDelimited {
             skip_field(kind, tag, &mut protobuf, DecodeContext::default()).map_err(|error| error.to_string())?;
@@ -86,8 +105,8 @@ pub(super) fn count_fields(
     Ok(())
 }
 
-pub(super) fn from_protobuf<M: Message>(protobuf: Bytes) -> Result<M, String> {
-    M::count(&protobuf, 1, &mut 0)?;
+pub(super) fn from_protobuf<M: Message>(protobuf: Bytes, mut fields_max: usize) -> Result<M, String> {
+    M::count(&protobuf, 1, &mut fields_max)?;
     M::decode(protobuf).map_err(|error| error.to_string())
 }
 
@@ -109,7 +128,7 @@ pub(super) struct JsonScanner {
 impl JsonScanner {
     /// The length of the object at the start of `json` once it is whole. `json` only grows between
     /// calls.
-    pub(super) fn length(&mut self, json: &[u8]) -> Result<Option<usize>, String> {
+    pub(super) fn length(&mut self, json: &[u8], fields_max: usize) -> Result<Option<usize>, String> {
         for byte in &json[self.scanned..] {
             self.scanned += 1;
             match byte {
@@ -120,8 +139,8 @@ impl JsonScanner {
                 _ if self.depth == 0 && *byte != b'{' => return Err("it is no JSON object".into()),
                 b'{' | b'[' | b',' => {
                     self.depth += usize::from(*byte != b',');
+                    count_field(self.depth, &mut (fields_max - self.fields))?;
                     self.fields += 1;
-                    check_size(self.depth, self.fields)?;
                 }
                 b'}' | b']' if self.depth == 1 => return Ok(Some(std::mem::take(self).scanned)),
                 b'}' | b']' => self.depth -= 1,
@@ -169,7 +188,7 @@ macro_rules! integers {
 
 integers!(i64: "\"{}\"", u64: "\"{}\"", u32: "{}");
 
-/// An enum. As in etcd, an unknown name is ignored.
+/// An enum. etcd reads an unknown name as the first value, and then does what nobody has asked.
 impl Field for i32 {
     fn write_json(&self, names: Names, to: &mut String) {
         let _ = write!(to, "\"{}\"", names[*self as usize]);
@@ -177,7 +196,10 @@ impl Field for i32 {
 
     fn from_json(value: Value, names: Names) -> Result<Self, String> {
         match value.as_str() {
-            Some(name) => Ok(names.iter().position(|known| *known == name).unwrap_or(0) as i32),
+            Some(name) => match names.iter().position(|known| *known == name) {
+                Some(number) => Ok(number as i32),
+                None => Err(expected(&format!("one of {}", names.join(", ")))),
+            },
             None => integer(&value),
         }
     }
@@ -262,7 +284,9 @@ impl<T: Field> Field for Vec<T> {
 
     fn from_json(value: Value, names: Names) -> Result<Self, String> {
         let Value::Array(values) = value else { return Err(expected("a list")) };
-        values.into_iter().map(|value| T::from_json(value, names)).collect()
+        // As in etcd, a list ignores the names that it does not know.
+        let is_known = |value: &Value| names.is_empty() || value.as_str().is_none_or(|name| names.contains(&name));
+        values.into_iter().filter(is_known).map(|value| T::from_json(value, names)).collect()
     }
 
     fn count(protobuf: &[u8], depth: usize, fields: &mut usize) -> Result<(), String> {
@@ -306,7 +330,6 @@ macro_rules! messages {
         messages!(@add (int32, repeated) (Vec<i32>) [$($names)*] $($rest)*);
     };
     (@kind (list string) $($rest:tt)*) => { messages!(@add (string, repeated) (Vec<String>) [] $($rest)*); };
-    (@kind (list bytes) $($rest:tt)*) => { messages!(@add (bytes = "bytes", repeated) (Vec<Bytes>) [] $($rest)*); };
     (@kind (list $of:ident) $($rest:tt)*) => { messages!(@add (message, repeated) (Vec<$of>) [] $($rest)*); };
     (@kind (boxed $of:ident) $($rest:tt)*) => {
         messages!(@add (message, optional, boxed) (Option<Box<$of>>) [] $($rest)*);

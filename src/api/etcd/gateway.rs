@@ -1,20 +1,23 @@
-//! The JSON gateway: each call as a `POST` of HTTP/1.1.
+//! The JSON gateway: each call as a `POST` of HTTP.
 //!
-//! A stream has one message in each line, and in each chunk, as some clients demand.
+//! A stream has one message in each line, and in each chunk, as some clients demand. Only a line
+//! for which the connection has no memory comes in several chunks.
 
+use super::call::Call;
 pub(in crate::api) use super::call::Client;
-use super::call::{Api, Call};
 use super::encoding::JsonScanner;
-use super::inbox::Source;
+use super::inbox::{AnyBody, Source};
 use super::methods::{self, Method, Shape};
 use super::outbox::Outbox;
 use super::status::{Code, Status};
-use crate::api::http::{HttpResponse, endless, refuse_foreign_page, stream};
+use crate::api::body::{Body, CHUNK_BYTES, guarded};
+use crate::api::http::{HttpResponse, endless, json_body, refuse_foreign_page, stream};
 use crate::api::listener::ConnectionActivity;
+use crate::api::shares::Share;
+use crate::service::Service;
 use bytes::Bytes;
-use futures_util::StreamExt;
-use futures_util::stream::{iter, poll_fn};
-use hyper::body::Incoming;
+use futures_util::stream::{iter, poll_fn, unfold};
+use futures_util::{Stream, StreamExt};
 use hyper::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use hyper::http::{self, HeaderValue, Request, StatusCode};
 use serde_json::json;
@@ -24,6 +27,9 @@ use tokio::sync::mpsc;
 
 /// How long the rest of a request is read after its call has ended.
 const DRAIN_TIME: Duration = Duration::from_secs(1);
+
+/// The longest line that is sent as one chunk, in bytes.
+const LINE_BYTES: usize = 32 << 20;
 
 /// The rest of `path`, if it is the gateway's.
 pub(in crate::api) fn below_prefix(path: &str) -> Option<&str> {
@@ -49,31 +55,51 @@ fn failure(error: Status, is_stream: bool) -> HttpResponse {
     response
 }
 
-/// The answer on a connection that the node does not serve.
-pub(in crate::api) fn refusal(why: &str) -> HttpResponse {
-    failure(Code::Unavailable.because(why), false)
-}
-
-fn method_of(api: &Api, request: &Request<Incoming>) -> Result<&'static Method, Status> {
+fn method_of(service: &Service, request: &Request<AnyBody>) -> Result<&'static Method, Status> {
     let method = methods::of_gateway(below_prefix(request.uri().path()).unwrap_or_default())?;
     if request.method() != http::Method::POST {
         return Err(Code::Unimplemented.of("Method Not Allowed"));
     }
-    let refused = refuse_foreign_page(request.headers(), || api.service.monitor.addresses());
+    let refused = refuse_foreign_page(request.headers(), || service.monitor.addresses());
     refused.map(|()| method).map_err(|error| Code::PermissionDenied.because(error.message))
+}
+
+/// Each of `lines` as one chunk, if the connection may hold that much.
+fn in_chunks(
+    lines: impl Stream<Item = Body> + Send + Sync + Unpin + 'static,
+    share: Arc<Share>,
+) -> impl Stream<Item = Result<Bytes, String>> + Send + Sync + 'static {
+    unfold((lines, Body::default(), share), |(mut lines, mut line, share)| async move {
+        if line.is_empty() {
+            line = lines.next().await?;
+        }
+        let (mut chunk, mut held) = (Vec::new(), share.hold(0));
+        while !line.is_empty() && chunk.len() < LINE_BYTES {
+            let part = line.next_chunk(CHUNK_BYTES);
+            chunk.extend_from_slice(&part);
+            if let Err(why) = line.pause().await {
+                return Some((Err(why), (lines, Body::default(), share)));
+            }
+            if !held.as_mut().is_some_and(|held| held.grow(part.len())) && chunk.len() >= CHUNK_BYTES {
+                break;
+            }
+        }
+        metrics::counter!("paxos_http_sent_bytes_total").increment(chunk.len() as u64);
+        Some((Ok(guarded(chunk.into(), held)), (lines, line, share)))
+    })
 }
 
 /// Answers a request whose path is [`below_prefix`].
 pub(in crate::api) async fn answer(
-    api: Arc<Api>,
+    service: Arc<Service>,
     client: Client,
     activity: &ConnectionActivity,
-    request: Request<Incoming>,
+    request: Request<AnyBody>,
 ) -> HttpResponse {
-    let method = match method_of(&api, &request) {
+    let method = match method_of(&service, &request) {
         Ok(method) => method,
         Err(error) => {
-            Call::new(api, &client, request.headers()).note_if_denied("POST /v3", &error);
+            Call::new(service, &client, request.headers()).note_if_denied("POST /v3", &error);
             return failure(error, false);
         }
     };
@@ -83,7 +109,7 @@ pub(in crate::api) async fn answer(
         Shape::Stream => (false, true),
         Shape::Endless => (true, true),
     };
-    let permit = match waits.then(|| api.service.watches.keep_connection()).transpose() {
+    let permit = match waits.then(|| service.watches.keep_connection()).transpose() {
         Ok(permit) => permit,
         Err(error) => return failure(error.into(), is_stream),
     };
@@ -91,7 +117,7 @@ pub(in crate::api) async fn answer(
         // Nothing may be sent for hours, and nothing else would show that the client is gone.
         activity.end_at_half_close();
     }
-    let call = Call::new(api, &client, request.headers());
+    let call = Call::new(service, &client, request.headers());
     let mut inbox = call.inbox(method, Source::Gateway(request.into_body(), JsonScanner::default()));
     let (lines, mut sent) = mpsc::channel(1);
     let run = async move {
@@ -110,12 +136,15 @@ pub(in crate::api) async fn answer(
         Err(error) => return failure(error, is_stream),
     };
     if !is_stream {
-        return as_json(HttpResponse::new(first.unwrap_or_default().into()));
+        let response = json_body(200, first.unwrap_or_default());
+        let length = hyper::body::Body::size_hint(response.body()).exact();
+        metrics::counter!("paxos_http_sent_bytes_total").increment(length.unwrap_or(0));
+        return response;
     }
-    let rest =
-        poll_fn(move |cx| sent.poll_recv(cx)).map(|line| line.unwrap_or_else(|error| error_text(&error, true).into()));
-    let lines = iter(first).chain(rest);
+    let rest = poll_fn(move |cx| sent.poll_recv(cx))
+        .map(|line| line.unwrap_or_else(|error| error_text(&error, true).into_bytes().into()));
+    let lines = in_chunks(iter(first).chain(rest), client.share);
     // No `connection: close`: with it, Python lets go of the socket, so Patroni could not interrupt
     // its watch at a node that hangs, and would demote its primary.
-    as_json(if waits { endless(lines) } else { stream(lines.map(Ok::<Bytes, _>)) })
+    as_json(if waits { endless(lines) } else { stream(lines) })
 }

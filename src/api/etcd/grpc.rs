@@ -1,23 +1,32 @@
-//! gRPC on one connection of a client: HTTP/2 within limits, and how that connection ends.
+//! HTTP/2 on one connection of a client, and how that connection ends. It carries the calls of
+//! gRPC, and any other request.
 //!
-//! All calls of a connection run in its task. So none outlives it, and answers that are ready
+//! All streams of a connection run in its task. So none outlives it, and answers that are ready
 //! together leave in one write.
 
-use super::call::{Api, Call, Client};
-use super::inbox::Source;
-use super::methods;
+use super::call::{Call, Client};
+use super::inbox::{AnyBody, Source};
+use super::methods::{self, Shape};
 use super::outbox::Outbox;
 use super::paced_socket::{Burst, PacedSocket};
 use super::request_body::RequestBody;
-use super::status::{Code, Status};
+use super::response_stream::{Backlog, ResponseStream};
+use super::status::{Code, OVERLOADED, Status, TOO_MANY_REQUESTS};
+use crate::api::http::{HEAD_MAX, HttpResponse};
 use crate::api::listener::{ConnectionActivity, stopped};
+use crate::api::shares::Held;
+use crate::service::Service;
 use bytes::Bytes;
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use h2::RecvStream;
-use h2::server::{Builder, SendResponse};
-use hyper::http::header::CONTENT_TYPE;
+use h2::server::Builder;
+use http_body_util::BodyExt;
+use hyper::body::Body;
+use hyper::http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, HOST};
 use hyper::http::{Method, Request, Response, StatusCode};
+use paxos_runtime::memory;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
@@ -27,16 +36,21 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// How a client of HTTP/2 begins. A server of HTTP/1.1 gives up after these bytes.
 pub(in crate::api) const PREFACE: &[u8] = b"PRI * HTTP/2";
-/// The most open streams of a connection. Clients wait for their turn beyond it.
-const STREAMS_MAX: u32 = 1024;
-/// The most bytes of the headers of a call.
-const HEADERS_MAX: u32 = 16 << 10;
-/// How many bytes a client may send ahead of what the node has read, in a stream and in all.
-const WINDOWS: (u32, u32) = (256 << 10, 1 << 20);
+/// How many streams that the node has ended are remembered, for the frames that are under way.
+const ENDED_MAX: usize = 1024;
+/// About what an open stream takes of memory beside its head, in bytes.
+const STREAM_BYTES: usize = 3 << 10;
+/// How many bytes a client may send ahead of what the node has read in a stream, at most.
+const WINDOW_MAX: usize = 256 << 10;
+/// The same for all streams. It is more than a connection's share, so that no stream waits for the
+/// window that others have used.
+const CONNECTION_WINDOW: u32 = 1 << 30;
 /// How many bytes of a stream may wait to be written.
 const SEND_BUFFER_BYTES: usize = 128 << 10;
 /// The time for the last frames of a connection that closes and has no call.
 const CLOSE_TIME: Duration = Duration::from_secs(1);
+
+type Route<'a> = dyn Fn(Request<AnyBody>) -> BoxFuture<'a, HttpResponse> + Send + Sync + 'a;
 
 /// What the listener knows of a connection.
 pub(in crate::api) struct Accepted<'a> {
@@ -45,24 +59,29 @@ pub(in crate::api) struct Accepted<'a> {
     pub(in crate::api) idle_timeout: Duration,
     /// Why no call is carried out on this connection.
     pub(in crate::api) refusal: Option<String>,
+    /// Answers a request that is no call of gRPC.
+    pub(in crate::api) route: &'a Route<'a>,
 }
 
 /// Serves a connection until it closes. `stream` begins with the client's preface.
-pub(in crate::api) async fn serve(api: Arc<Api>, stream: impl AsyncRead + AsyncWrite + Unpin, accepted: Accepted<'_>) {
-    let Accepted { mut client, activity, idle_timeout, refusal } = accepted;
+pub(in crate::api) async fn serve(
+    service: Arc<Service>,
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    accepted: Accepted<'_>,
+) {
+    let Accepted { mut client, activity, idle_timeout, refusal, route } = accepted;
     client.reconnects = client.certificate.as_ref().is_some_and(|certificate| certificate.holder().is_some());
     let refusal = refusal.map(|why| Code::Unavailable.because(why));
     // A client spreads its calls over all nodes that take its connection, and repeats no write.
-    if api.service.monitor.is_excluded() {
+    if service.monitor.is_excluded() {
         return;
     }
-    let mut stop = api.service.stop().clone();
-    let burst = Burst::default();
+    let mut stop = service.stop().clone();
+    let (burst, backlog) = (Burst::default(), Arc::<Backlog>::default());
     let handshake = Builder::new()
-        .max_concurrent_streams(STREAMS_MAX)
-        .max_header_list_size(HEADERS_MAX)
-        .initial_window_size(WINDOWS.0)
-        .initial_connection_window_size(WINDOWS.1)
+        .max_header_list_size(HEAD_MAX as u32)
+        .initial_window_size(memory::part(4096, WINDOW_MAX).max(WINDOW_MAX / 4) as u32)
+        .initial_connection_window_size(CONNECTION_WINDOW)
         .max_send_buffer_size(SEND_BUFFER_BYTES)
         // These three guards would close the connection of a client that sends many small messages,
         // gives up many calls, or sends on in calls that the node has ended. No finite limit will
@@ -70,7 +89,7 @@ pub(in crate::api) async fn serve(api: Arc<Api>, stream: impl AsyncRead + AsyncW
         .data_frame_budget(usize::MAX)
         .max_pending_accept_reset_streams(usize::MAX)
         .max_local_error_reset_streams(None)
-        .max_concurrent_reset_streams(STREAMS_MAX as usize)
+        .max_concurrent_reset_streams(ENDED_MAX)
         .handshake::<_, Bytes>(PacedSocket::new(stream, &burst));
     let mut connection = tokio::select! {
         shaken = timeout(idle_timeout, handshake) => match shaken {
@@ -90,6 +109,9 @@ pub(in crate::api) async fn serve(api: Arc<Api>, stream: impl AsyncRead + AsyncW
             // Until a stream is accepted, no call takes its frames.
             if accepted.is_pending() {
                 burst.restart(cx);
+                if burst.is_written() {
+                    backlog.clear();
+                }
             }
             accepted
         });
@@ -98,8 +120,9 @@ pub(in crate::api) async fn serve(api: Arc<Api>, stream: impl AsyncRead + AsyncW
             Some(must_reconnect) = calls.next() => is_closing |= must_reconnect,
             accepted = accept => match accepted {
                 Some(Ok((request, response))) => {
-                    calls.push(answer(&api, &client, refusal.as_ref(), request, response));
-                    is_closing |= api.service.monitor.is_excluded();
+                    let response = ResponseStream::new(response, backlog.clone());
+                    calls.push(answer((&service, route), &client, refusal.as_ref(), request, response));
+                    is_closing |= service.monitor.is_excluded();
                 }
                 Some(Err(error)) => return tracing::debug!(%error, "a client's connection broke off"),
                 None => return,
@@ -127,32 +150,71 @@ pub(in crate::api) async fn serve(api: Arc<Api>, stream: impl AsyncRead + AsyncW
 
 /// Returns whether the client must connect again.
 async fn answer(
-    api: &Arc<Api>,
+    (service, route): (&Arc<Service>, &Route<'_>),
     client: &Client,
     refusal: Option<&Status>,
     request: Request<RecvStream>,
-    mut response: SendResponse<Bytes>,
+    response: ResponseStream,
 ) -> bool {
+    let head_bytes = request.headers().values().map(|value| value.len() + 64).sum::<usize>();
+    let target_bytes = request.uri().path_and_query().map_or(0, |target| target.as_str().len());
+    let held = client.share.hold(STREAM_BYTES + head_bytes + target_bytes);
     let subtype =
         request.headers().get(CONTENT_TYPE).and_then(|value| value.as_bytes().strip_prefix(b"application/grpc"));
     let is_protobuf = |rest: &[u8]| rest.is_empty() || rest.starts_with(b";") || rest.starts_with(b"+proto");
     if request.method() != Method::POST || !subtype.is_some_and(is_protobuf) {
-        let mut head = Response::new(());
-        *head.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
-        let why = Bytes::from_static(b"HTTP/2 is for gRPC here: send other requests with HTTP/1.1\n");
-        let _ = response.send_response(head, false).and_then(|mut body| body.send_data(why, true));
+        let refusal = match (subtype, held) {
+            (None, Some(held)) => return Box::pin(answer_plain(route, held, request, response)).await,
+            (None, None) => StatusCode::SERVICE_UNAVAILABLE,
+            (Some(_), _) => StatusCode::UNSUPPORTED_MEDIA_TYPE,
+        };
+        response.finish(None, |_| Response::builder().status(refusal).body(()).expect("it has only a status"));
         return false;
     }
-    let outbox = Outbox::of_grpc(response);
-    let method = match refusal.cloned().map_or_else(|| methods::of_grpc(request.uri().path()), Err) {
-        Ok(method) => method,
+    let outbox = Outbox::Grpc(response);
+    let method = refusal.cloned().map_or_else(|| methods::of_grpc(request.uri().path()), Err);
+    let overdrawn = |shape| if shape == Shape::Unary { TOO_MANY_REQUESTS } else { OVERLOADED };
+    let (method, held) = match method.and_then(|method| Ok((method, held.ok_or(overdrawn(method.shape))?))) {
+        Ok(admitted) => admitted,
         Err(error) => {
             outbox.finish(Err(error)).await;
             return false;
         }
     };
-    let call = Call::new(api.clone(), client, request.headers());
-    let body = RequestBody::new(request.into_body());
-    let mut inbox = call.inbox(method, Source::Grpc(body.clone()));
+    let call = Call::new(service.clone(), client, request.headers());
+    let takes_gzip = request.headers().get("grpc-encoding").is_some_and(|encoding| encoding == "gzip");
+    let body = RequestBody::new(request.into_body(), held, None);
+    let mut inbox = call.inbox(method, Source::Grpc { body: body.clone(), takes_gzip });
     body.receive_during(pin!(call.run(method, &mut inbox, outbox))).await
+}
+
+/// Answers a request as HTTP/1.1 would. Returns false, as [`answer`] does.
+async fn answer_plain(route: &Route<'_>, held: Held, request: Request<RecvStream>, stream: ResponseStream) -> bool {
+    let (mut head, body) = request.into_parts();
+    if let Some(Ok(host)) = head.uri.authority().map(|authority| authority.as_str().try_into()) {
+        head.headers.entry(HOST).or_insert(host);
+    }
+    let length = head.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+    let (body, wants_body) = (RequestBody::new(body, held, length), head.method != Method::HEAD);
+    let answered = async {
+        let (mut head, mut content) = route(Request::from_parts(head, BodyExt::boxed(body.clone()))).await.into_parts();
+        head.headers.remove(CONNECTION);
+        if let Some(length) = content.size_hint().exact().filter(|_| head.status != StatusCode::NOT_MODIFIED) {
+            head.headers.entry(CONTENT_LENGTH).or_insert(length.into());
+        }
+        stream.open(|| Response::from_parts(head, ()))?;
+        while wants_body && let Some(frame) = content.frame().await {
+            stream.send_bytes(frame.map_err(|_| stream.reset())?.into_data().unwrap_or_default()).await?;
+        }
+        stream.finish(None, |_| Response::new(()));
+        Ok::<(), Status>(())
+    };
+    let until_closed = async {
+        tokio::select! {
+            _ = answered => {}
+            () = stream.closed() => {}
+        }
+    };
+    body.receive_during(pin!(until_closed)).await;
+    false
 }

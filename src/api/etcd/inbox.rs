@@ -2,42 +2,50 @@
 
 use super::encoding::{self, JsonScanner, Message};
 use super::request_body::RequestBody;
-use super::status::{Code, Status, TOO_MANY_REQUESTS};
+use super::status::{Code, Status};
+use crate::api::shares::{SMALL_BYTES, Share, Upload};
 use bytes::{Buf, Bytes, BytesMut};
-use hyper::body::{Body, Incoming};
+use flate2::read::GzDecoder;
+use futures_util::future::OptionFuture;
+use hyper::body::Body;
 use metrics::Counter;
+use paxos_model::mvcc::RequestLimits;
 use std::future::poll_fn;
+use std::io::Read;
 use std::pin::{Pin, pin};
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 use std::task::Poll;
 use std::time::Duration;
-use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep_until};
 
-/// The largest message, in bytes of protobuf. It is etcd's limit, too.
-pub(super) const MESSAGE_MAX: usize = 2 << 20;
-/// The same in bytes of JSON.
-const JSON_MAX: usize = 2 * MESSAGE_MAX;
+/// A message may have this many bytes more than the limit of a request, as in etcd.
+const OVERHEAD_BYTES: usize = 512 << 10;
 /// The flag of compression and the length that come before a message of gRPC, in bytes.
 pub(super) const PREFIX: usize = 5;
 /// How long a message may take from its first byte to its last.
 const ARRIVAL_TIME: Duration = Duration::from_secs(30);
-/// Memory for the requests of all calls, in bytes. A message has its share until it is answered.
-static FREE_BYTES: Semaphore = Semaphore::const_new(256 << 20);
+const LATE: Status = Code::Unavailable.of("the request did not arrive in time, and was not carried out");
 static RECEIVED_BYTES: LazyLock<Counter> = LazyLock::new(|| metrics::counter!("paxos_http_received_bytes_total"));
 
+/// The body of a request of either version of HTTP.
+pub(in crate::api) type AnyBody = http_body_util::combinators::BoxBody<Bytes, String>;
+
 pub(super) enum Source {
-    Grpc(RequestBody),
-    Gateway(Incoming, JsonScanner),
+    Grpc { body: RequestBody, takes_gzip: bool },
+    Gateway(AnyBody, JsonScanner),
 }
 
 pub(super) struct Inbox {
     source: Source,
+    limits: RequestLimits,
     /// What has arrived of the next messages.
     buffer: BytesMut,
-    /// For `buffer`, and for the message that was taken last.
-    share: Option<SemaphorePermit<'static>>,
-    /// When the next message must be whole. After the first, a client may be silent for any time.
+    share: Arc<Share>,
+    /// For a large message in `buffer`, and then until it is answered.
+    upload: Option<Upload>,
+    /// How long the next message may take. After the first, a client may be silent for any time.
+    time: Option<Duration>,
+    /// When that time is up. It does not run while the node lets the message wait.
     due: Option<Instant>,
 }
 
@@ -45,115 +53,173 @@ fn unreadable(why: String) -> Status {
     Code::InvalidArgument.because(format!("the request cannot be read: {why}"))
 }
 
-fn check_length(length: usize, most: usize) -> Result<(), Status> {
+fn check_length(length: usize, most: usize) -> Result<usize, Status> {
     if length <= most {
-        return Ok(());
+        return Ok(length);
     }
     Err(Code::ResourceExhausted.because(format!("grpc: received message larger than max ({length} vs. {most})")))
 }
 
-/// The result of `work`, or `None` at the deadline. Most work is done at once, and sets no timer.
-pub(super) async fn within<T>(deadline: impl FnOnce() -> Instant, work: impl Future<Output = T>) -> Option<T> {
+/// The result of `work`, or `None` if `end` comes first. Most work is done at once, and sets no
+/// timer.
+pub(super) async fn within<T, F: Future>(end: impl FnOnce() -> F, work: impl Future<Output = T>) -> Option<T> {
     let mut work = pin!(work);
     match poll_fn(|cx| Poll::Ready(work.as_mut().poll(cx))).await {
         Poll::Ready(done) => Some(done),
-        Poll::Pending => Box::pin(timeout_at(deadline(), work)).await.ok(),
+        Poll::Pending => tokio::select! {
+            biased;
+            done = work => Some(done),
+            _ = Box::pin(end()) => None,
+        },
+    }
+}
+
+/// The length that a `compressed` message says it has.
+fn stated_length(compressed: &[u8]) -> usize {
+    compressed.last_chunk().map_or(0, |length| u32::from_le_bytes(*length) as usize)
+}
+
+fn decompress(compressed: &[u8]) -> Result<Bytes, Status> {
+    let (length, mut message) = (stated_length(compressed), Vec::new());
+    // The decoder checks the length, if it gets that far.
+    match GzDecoder::new(compressed).take(length as u64 + 1).read_to_end(&mut message) {
+        Ok(read) if read == length => Ok(message.into()),
+        Ok(_) => Err(unreadable("gzip: it has another length than it says".into())),
+        Err(error) => Err(unreadable(format!("gzip: {error}"))),
     }
 }
 
 impl Source {
     async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         match self {
-            Source::Grpc(body) => poll_fn(|_| body.poll_next()).await,
+            Source::Grpc { body, .. } => poll_fn(|_| body.poll_next()).await,
             Source::Gateway(body, _) => {
                 let frame = poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await.transpose();
-                let frame = frame.map_err(|error| unreadable(error.to_string()))?;
-                Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
+                Ok(frame.map_err(unreadable)?.map(|frame| frame.into_data().unwrap_or_default()))
             }
         }
     }
 }
 
 impl Inbox {
-    /// The first message must be whole at `due`.
-    pub(super) fn new(source: Source, due: Instant) -> Inbox {
-        Inbox { source, buffer: BytesMut::new(), share: None, due: Some(due) }
+    /// The first message must be whole within `time`.
+    pub(super) fn new(source: Source, (limits, share): (RequestLimits, Arc<Share>), time: Duration) -> Inbox {
+        Inbox { source, limits, buffer: BytesMut::new(), share, upload: None, time: Some(time), due: None }
+    }
+
+    /// The largest message, in bytes of protobuf. In JSON it may have twice as many.
+    fn message_max(&self) -> usize {
+        self.limits.bytes + OVERHEAD_BYTES
     }
 
     /// The next message, or `None` at the end. None is lost if the future is dropped.
     pub(super) async fn receive<M: Message>(&mut self) -> Result<Option<M>, Status> {
-        if let Some(share) = &mut self.share {
-            share.split(share.num_permits().saturating_sub(self.buffer.len()));
-        }
         loop {
+            let needed = self.needed()?;
+            if needed <= SMALL_BYTES {
+                self.upload = None;
+            } else if self.upload.as_ref().is_none_or(|upload| upload.bytes < needed) {
+                (self.upload, self.due) = (None, None);
+                self.upload = Some(Box::pin(self.share.upload(needed)).await);
+                self.buffer.reserve((PREFIX + needed).saturating_sub(self.buffer.len()));
+            }
             if let Some(message) = self.take()? {
-                self.due = None;
+                (self.time, self.due) = (None, None);
                 return Ok(Some(message));
             }
             if self.is_empty() {
                 // An idle stream keeps no memory.
                 self.buffer = BytesMut::new();
             } else {
-                self.due.get_or_insert_with(|| Instant::now() + ARRIVAL_TIME);
+                self.time.get_or_insert(ARRIVAL_TIME);
             }
             let Some(data) = self.next_in_time().await? else {
                 return if self.is_empty() { Ok(None) } else { Err(unreadable("it broke off".into())) };
             };
             RECEIVED_BYTES.increment(data.len() as u64);
-            let count = u32::try_from(data.len()).unwrap_or(u32::MAX);
-            let share = FREE_BYTES.try_acquire_many(count).map_err(|_| TOO_MANY_REQUESTS)?;
-            match &mut self.share {
-                Some(held) => held.merge(share),
-                None => self.share = Some(share),
-            }
             self.buffer.extend_from_slice(&data);
         }
     }
 
     async fn next_in_time(&mut self) -> Result<Option<Bytes>, Status> {
-        let Some(due) = self.due else { return self.source.next().await };
-        let late = Code::Unavailable.of("the request did not arrive in time, and was not carried out");
-        within(|| due, self.source.next()).await.ok_or(late)?
+        let Inbox { source, buffer, upload, time, due, .. } = self;
+        let Some(time) = *time else { return source.next().await };
+        let end = move || async move {
+            let in_the_way = upload.as_ref().map(|upload| upload.is_in_the_way(buffer.len()));
+            tokio::select! {
+                () = sleep_until(*due.get_or_insert_with(|| Instant::now() + time)) => {}
+                Some(()) = OptionFuture::from(in_the_way) => {}
+            }
+        };
+        within(end, source.next()).await.ok_or(LATE)?
     }
 
     fn is_empty(&self) -> bool {
         self.buffer.is_empty()
     }
 
+    /// Whether the next message of gRPC is compressed, and its length.
+    fn prefix(&self) -> Option<(bool, usize)> {
+        let [is_compressed, length @ ..] = self.buffer.first_chunk::<PREFIX>()?;
+        Some((*is_compressed != 0, u32::from_be_bytes(*length) as usize))
+    }
+
+    /// The memory that the next message needs, as far as that is known.
+    fn needed(&self) -> Result<usize, Status> {
+        match (&self.source, self.prefix()) {
+            (Source::Gateway(..), _) if self.buffer.len() <= SMALL_BYTES => Ok(0),
+            (Source::Gateway(body, _), _) => {
+                let all = body.size_hint().exact().map(|rest| (rest as usize).saturating_add(self.buffer.len()));
+                Ok(all.unwrap_or(usize::MAX).min(2 * self.message_max()))
+            }
+            (Source::Grpc { .. }, None) => Ok(0),
+            (Source::Grpc { takes_gzip: false, .. }, Some((true, _))) => {
+                Err(Code::Unimplemented.of("grpc: messages may be compressed only with gzip"))
+            }
+            (Source::Grpc { .. }, Some((is_compressed, length))) => {
+                let whole = self.buffer[PREFIX..].get(..length).filter(|_| is_compressed);
+                check_length(length.max(whole.map_or(0, stated_length)), self.message_max())
+            }
+        }
+    }
+
     fn take<M: Message>(&mut self) -> Result<Option<M>, Status> {
+        let (prefix, most, fields) = (self.prefix(), self.message_max(), encoding::fields_max(self.limits));
         match &mut self.source {
-            Source::Grpc(_) => {
-                let Some([is_compressed, length @ ..]) = self.buffer.first_chunk::<PREFIX>() else { return Ok(None) };
-                let length = u32::from_be_bytes(*length) as usize;
-                check_length(length, MESSAGE_MAX)?;
-                if *is_compressed != 0 {
-                    return Err(Code::Unimplemented.of("grpc: compressed messages are not supported"));
-                }
-                if self.buffer.len() < PREFIX + length {
+            Source::Grpc { .. } => {
+                let Some((is_compressed, length)) = prefix.filter(|(_, length)| self.buffer.len() >= PREFIX + length)
+                else {
                     return Ok(None);
-                }
+                };
                 self.buffer.advance(PREFIX);
-                encoding::from_protobuf(self.buffer.split_to(length).freeze()).map(Some).map_err(unreadable)
+                let message = self.buffer.split_to(length).freeze();
+                if self.buffer.is_empty() {
+                    // The message alone keeps the memory.
+                    self.buffer = BytesMut::new();
+                }
+                let message = if is_compressed { decompress(&message)? } else { message };
+                encoding::from_protobuf(message, fields).map(Some).map_err(unreadable)
             }
             Source::Gateway(_, scanner) => {
                 // The scanner has seen nothing yet if the buffer begins with white space.
                 self.buffer.advance(self.buffer.len() - self.buffer.trim_ascii_start().len());
-                let length = scanner.length(&self.buffer).map_err(unreadable)?;
-                check_length(length.unwrap_or(self.buffer.len()), JSON_MAX)?;
+                let length = scanner.length(&self.buffer, fields).map_err(unreadable)?;
+                check_length(length.unwrap_or(self.buffer.len()), 2 * most)?;
                 let Some(length) = length else { return Ok(None) };
                 let message: M = encoding::from_json(&self.buffer.split_to(length)).map_err(unreadable)?;
-                check_length(message.encoded_len(), MESSAGE_MAX).map(|()| Some(message))
+                check_length(message.encoded_len(), most).map(|_| Some(message))
             }
         }
     }
 
     /// The request of a call that has one. In JSON, it may be left out, and anything may follow.
     pub(super) async fn only<M: Message>(&mut self) -> Result<M, Status> {
-        let (due, message) = (self.due, self.receive().await?);
+        let (time, message) = (self.time, self.receive().await?);
         if let Source::Gateway(..) = self.source {
+            self.buffer = BytesMut::new();
             return Ok(message.unwrap_or_default());
         }
-        self.due = due;
+        self.time = time;
         while let Some(more) = self.next_in_time().await? {
             if !more.is_empty() {
                 return Err(unreadable("the call takes one message".into()));
@@ -162,10 +228,16 @@ impl Inbox {
         message.filter(|_| self.is_empty()).ok_or_else(|| unreadable("the call takes one message".into()))
     }
 
+    /// Gives back the memory of a request that is done. Its client may be slow to take the answer.
+    pub(super) fn release(&mut self) {
+        self.upload = None;
+    }
+
     /// Reads and drops the rest. Most clients of HTTP/1.1 read a response only after they have sent
     /// their whole request.
     pub(super) async fn drain(mut self, time: Duration) {
-        (self.buffer, self.share, self.due) = (BytesMut::new(), None, Some(Instant::now() + time));
-        while self.due.is_some_and(|due| Instant::now() < due) && matches!(self.next_in_time().await, Ok(Some(_))) {}
+        let end = Instant::now() + time;
+        (self.buffer, self.upload, self.time, self.due) = (BytesMut::new(), None, Some(time), Some(end));
+        while Instant::now() < end && matches!(self.next_in_time().await, Ok(Some(_))) {}
     }
 }

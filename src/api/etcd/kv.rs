@@ -1,31 +1,19 @@
 //! The service KV: ranges, puts, deletions, transactions and compaction.
 
+use super::answers::Done;
 use super::call::Call;
 use super::messages::{
-    Compare, DeleteRangeRequest, DeleteRangeResponse, Header, HeaderResponse, KeyValue, PutRequest, PutResponse,
-    RangeRequest, RangeResponse, RequestOp, ResponseOp, RevisionRequest, TxnRequest, TxnResponse,
+    Compare, DeleteRangeRequest, HeaderResponse, KeyValue, PutRequest, RangeRequest, RequestOp, RevisionRequest,
+    TxnRequest,
 };
 use super::status::{Code, KEY_NOT_FOUND, LEASE_NOT_FOUND, Status};
-use crate::service::{AtRevision, Consistency};
-use bytes::Bytes;
+use crate::api::body::shared;
+use crate::service::{AtRevision, Consistency, Stored};
 use paxos_model::mvcc::limits::KEY_BYTES_MAX;
 use paxos_model::mvcc::{
-    self, Delete, KeyRange, Operation, OperationResponse, Put, Range, Record, Relation, Revision, SortOrder,
-    SortTarget, Target, Txn,
+    self, Delete, KeyRange, Operation, OperationResponse, Put, Range, Record, Relation, SortOrder, SortTarget, Target,
+    Txn,
 };
-
-/// Shares the memory of `bytes`.
-pub(super) fn shared(bytes: mvcc::Bytes) -> Bytes {
-    struct Owner(mvcc::Bytes);
-
-    impl AsRef<[u8]> for Owner {
-        fn as_ref(&self) -> &[u8] {
-            &self.0
-        }
-    }
-
-    if bytes.is_empty() { Bytes::new() } else { Bytes::from_owner(Owner(bytes)) }
-}
 
 impl From<Record> for KeyValue {
     fn from(Record { key, value, create_revision, mod_revision, version, lease, .. }: Record) -> KeyValue {
@@ -107,84 +95,59 @@ fn to_txn(request: TxnRequest, in_place_of_empty: &mut Option<Operation>) -> Res
     })
 }
 
-/// Within a transaction, a header has nothing but a revision.
-fn inner_header(revision: Revision) -> Option<Header> {
-    Some(Header { revision, ..Header::default() })
+fn done<T>(call: &Call, done: AtRevision<(T, Stored)>, as_operation: impl FnOnce(T) -> OperationResponse) -> Done {
+    let (header, (response, stored)) = (call.header(done.revision).unwrap_or_default(), done.value);
+    Done { header, response: as_operation(response), stored }
 }
 
-fn of_range(mvcc::RangeResponse { revision, records, more, count }: mvcc::RangeResponse) -> RangeResponse {
-    RangeResponse { header: inner_header(revision), kvs: records.into_iter().map(Into::into).collect(), more, count }
-}
-
-fn of_operation(response: OperationResponse) -> ResponseOp {
-    let mut operation = ResponseOp::default();
-    match response {
-        OperationResponse::Range(range) => operation.response_range = Some(of_range(range).into()),
-        OperationResponse::Put { revision, previous } => {
-            let put = PutResponse { header: inner_header(revision), prev_kv: previous.map(|record| (*record).into()) };
-            operation.response_put = Some(put.into());
-        }
-        OperationResponse::Delete { revision, deleted, previous } => {
-            let prev_kvs = previous.into_iter().map(Into::into).collect();
-            let delete = DeleteRangeResponse { header: inner_header(revision), deleted, prev_kvs };
-            operation.response_delete_range = Some(delete.into());
-        }
-        OperationResponse::Txn(txn) => operation.response_txn = Some(of_txn(txn).into()),
-        _ => {}
+pub(super) async fn range(call: &Call, request: RangeRequest) -> Result<Done, Status> {
+    // `etcdctl endpoint health` reads this key.
+    if *request.key != *b"health" || !request.range_end.is_empty() {
+        call.check_connection()?;
     }
-    operation
-}
-
-fn of_txn(mvcc::TxnResponse { succeeded, responses }: mvcc::TxnResponse) -> TxnResponse {
-    TxnResponse { header: inner_header(0), succeeded, responses: responses.into_iter().map(of_operation).collect() }
-}
-
-pub(super) async fn range(call: &Call, request: RangeRequest) -> Result<RangeResponse, Status> {
     let found =
         call.service().store.range(&call.context(), to_range(&request)?, consistency(request.serializable)).await?;
-    Ok(RangeResponse { header: call.header(found.revision), ..of_range(found.value) })
-}
-
-pub(super) async fn transact(call: &Call, txn: Txn) -> Result<AtRevision<mvcc::TxnResponse>, Status> {
-    Ok(call.service().store.transact(&call.context(), txn, Consistency::Linearizable, None).await?)
+    Ok(done(call, found, OperationResponse::Range))
 }
 
 /// Does one write as a transaction.
-async fn write(call: &Call, operation: Operation) -> Result<(Option<Header>, ResponseOp), Status> {
-    let mut done = transact(call, Txn::of(vec![operation])).await?;
-    Ok((call.header(done.revision), done.value.responses.pop().map(of_operation).unwrap_or_default()))
+async fn write(call: &Call, operation: Operation) -> Result<Done, Status> {
+    let txn = Txn::of(vec![operation]);
+    let written = call.service().store.transact(&call.context(), txn, Consistency::Linearizable, None).await?;
+    Ok(done(call, written, |mut txn| txn.responses.pop().unwrap_or(OperationResponse::Txn(txn))))
 }
 
-pub(super) async fn put(call: &Call, request: PutRequest) -> Result<PutResponse, Status> {
+pub(super) async fn put(call: &Call, request: PutRequest) -> Result<Done, Status> {
     let lease = request.lease;
     match write(call, to_put(request)).await {
-        Ok((header, done)) => Ok(PutResponse { header, ..*done.response_put.unwrap_or_default() }),
         // If both are missing, etcd names the key in a transaction, and here the lease.
         Err(error) if error == KEY_NOT_FOUND && lease != 0 => {
             let found = Box::pin(call.service().store.lease(&call.context(), lease, false, Consistency::Local)).await;
             Err(if found.is_ok_and(|found| found.value.is_none()) { LEASE_NOT_FOUND } else { error })
         }
-        Err(error) => Err(error),
+        done => done,
     }
 }
 
-pub(super) async fn delete_range(call: &Call, request: DeleteRangeRequest) -> Result<DeleteRangeResponse, Status> {
-    let (header, done) = write(call, to_delete(&request)).await?;
-    Ok(DeleteRangeResponse { header, ..*done.response_delete_range.unwrap_or_default() })
+pub(super) async fn delete_range(call: &Call, request: DeleteRangeRequest) -> Result<Done, Status> {
+    write(call, to_delete(&request)).await
 }
 
-pub(super) async fn txn(call: &Call, request: TxnRequest) -> Result<TxnResponse, Status> {
+pub(super) async fn txn(call: &Call, request: TxnRequest) -> Result<Done, Status> {
     let operations = || request.success.iter().chain(&request.failure);
     let is_serializable = |operation: &RequestOp| operation.request_range.as_ref().is_some_and(|it| it.serializable);
     let consistency = consistency(operations().next().is_some() && operations().all(is_serializable));
     let mut in_place_of_empty = None;
     let txn = to_txn(request, &mut in_place_of_empty)?;
     if in_place_of_empty.is_some() {
-        let other = mvcc::Request::Txn(txn).validate().err().filter(|error| *error != mvcc::Error::KeyTooLong);
+        let other = mvcc::Request::Txn(txn)
+            .validate_within(call.service().request_limits())
+            .err()
+            .filter(|error| *error != mvcc::Error::KeyTooLong);
         return Err(other.map_or(KEY_NOT_FOUND, Status::from));
     }
-    let done = call.service().store.transact(&call.context(), txn, consistency, None).await?;
-    Ok(TxnResponse { header: call.header(done.revision), ..of_txn(done.value) })
+    let answer = call.service().store.transact(&call.context(), txn, consistency, None).await?;
+    Ok(done(call, answer, OperationResponse::Txn))
 }
 
 pub(super) async fn compact(call: &Call, request: RevisionRequest) -> Result<HeaderResponse, Status> {

@@ -1,8 +1,8 @@
 //! The service Lease.
 
+use super::answers::WithKeys;
 use super::call::Call;
 use super::inbox::Inbox;
-use super::kv::shared;
 use super::messages::{
     Empty, HeaderResponse, LeaseGrantRequest, LeaseId, LeaseLeasesResponse, LeaseResponse, LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,
@@ -58,16 +58,17 @@ async fn renew(call: &Call, mut ids: Vec<i64>, outbox: &Outbox, refusal: &mut Op
         }
         renewed => renewed?,
     };
-    for (id, ttl) in ids.into_iter().zip(renewed.value) {
-        outbox.send(LeaseResponse { header: call.header(renewed.revision), id, ttl: ttl.unwrap_or(0) }).await?;
-    }
-    Ok(())
+    let (form, header) = (outbox.form(), call.header(renewed.revision));
+    let answer = |(id, ttl): (i64, Option<i64>)| {
+        form.encode(&LeaseResponse { header: header.clone(), id, ttl: ttl.unwrap_or(0) })
+    };
+    outbox.send_each(Vec::from_iter(ids.into_iter().zip(renewed.value).map(answer))).await
 }
 
 pub(super) async fn time_to_live(
     call: &Call,
     LeaseTimeToLiveRequest { id, keys }: LeaseTimeToLiveRequest,
-) -> Result<LeaseTimeToLiveResponse, Status> {
+) -> Result<WithKeys, Status> {
     let found = call.service().store.lease(&call.context(), id, keys, Consistency::Linearizable).await?;
     let mut response =
         LeaseTimeToLiveResponse { header: call.header(found.revision), id, ttl: -1, ..Default::default() };
@@ -75,9 +76,9 @@ pub(super) async fn time_to_live(
         // A timer that has just begun has counted nothing yet, and some of the TTL has passed.
         response.ttl = (lease.remaining as i64).min(lease.ttl - 1);
         response.granted_ttl = lease.ttl;
-        response.keys = lease.keys.into_iter().map(shared).collect();
+        return Ok(WithKeys(response, lease.keys));
     }
-    Ok(response)
+    Ok(WithKeys(response, Vec::new()))
 }
 
 pub(super) async fn list(call: &Call, _: Empty) -> Result<LeaseLeasesResponse, Status> {

@@ -5,8 +5,8 @@ use super::call::{Call, member_id};
 use super::cluster::members;
 use super::inbox::Inbox;
 use super::messages::{
-    AlarmMember, AlarmRequest, AlarmResponse, Empty, HashResponse, HealthResponse, MoveLeaderRequest, RevisionRequest,
-    SnapshotResponse, StatusResponse,
+    AlarmMember, AlarmRequest, AlarmResponse, Empty, HashResponse, HealthRequest, HealthResponse, MoveLeaderRequest,
+    RevisionRequest, SnapshotResponse, StatusResponse,
 };
 use super::outbox::Outbox;
 use super::status::{Code, Status};
@@ -25,8 +25,8 @@ pub(super) async fn status(call: &Call, _: Empty) -> Result<StatusResponse, Stat
     let (service, own) = (call.service(), call.service().monitor.number());
     let summary = service.monitor.summary(&call.context()).await?;
     let members = members(call, Consistency::Local).await?;
-    let (replica, size) = (summary.replica, summary.store_bytes.unwrap_or(0) as i64);
-    let alarm = replica.full.then(|| format!("memberID:{} alarm:NOSPACE ", member_id(own)));
+    let (replica, size) = (summary.replica, summary.store_bytes as i64);
+    let alarm = service.monitor.is_full().then(|| format!("memberID:{} alarm:NOSPACE ", member_id(own)));
     let no_leader = replica.leader.is_none().then(|| "etcdserver: no leader".to_owned());
     Ok(StatusResponse {
         header: call.header(summary.revision),
@@ -43,8 +43,12 @@ pub(super) async fn status(call: &Call, _: Empty) -> Result<StatusResponse, Stat
 }
 
 /// gRPC's own check of health. As in etcd, it says only that the process serves.
-pub(super) async fn health(_: &Call, _: Empty) -> Result<HealthResponse, Status> {
-    Ok(HealthResponse { status: SERVING })
+pub(super) async fn health(_: &Call, request: HealthRequest) -> Result<HealthResponse, Status> {
+    if request.service.is_empty() {
+        Ok(HealthResponse { status: SERVING })
+    } else {
+        Err(Code::NotFound.of("unknown service"))
+    }
 }
 
 /// A node has an alarm for as long as it is full. So there is none to raise, and none to disarm.
@@ -54,7 +58,7 @@ pub(super) async fn alarm(call: &Call, request: AlarmRequest) -> Result<AlarmRes
         return Err(Code::Unimplemented.of("alarms begin and end by themselves: `kv status` shows a full node"));
     }
     let alarm = AlarmMember { member_id: member_id(call.service().monitor.number()), alarm: NO_SPACE };
-    let alarms = (summary.replica.full && request.action == 0).then_some(alarm).into_iter().collect();
+    let alarms = (call.service().monitor.is_full() && request.action == 0).then_some(alarm).into_iter().collect();
     Ok(AlarmResponse { header: call.header(summary.revision), alarms })
 }
 

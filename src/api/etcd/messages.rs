@@ -1,4 +1,5 @@
 //! The messages of etcd's API, under etcd's names. Their tags and names are facts of the protocol.
+//! Those with records or keys of any number are in `answers.rs`.
 
 use super::encoding::{self, messages};
 use bytes::Bytes;
@@ -19,13 +20,10 @@ messages! {
         10 min_mod_revision: int64, 11 max_mod_revision: int64,
         12 min_create_revision: int64, 13 max_create_revision: int64,
     }
-    RangeResponse { 1 header: Header, 2 kvs: list(KeyValue), 3 more: bool, 4 count: int64 }
     PutRequest {
         1 key: bytes, 2 value: bytes, 3 lease: int64, 4 prev_kv: bool, 5 ignore_value: bool, 6 ignore_lease: bool,
     }
-    PutResponse { 1 header: Header, 2 prev_kv: KeyValue }
     DeleteRangeRequest { 1 key: bytes, 2 range_end: bytes, 3 prev_kv: bool }
-    DeleteRangeResponse { 1 header: Header, 2 deleted: int64, 3 prev_kvs: list(KeyValue) }
     Compare {
         1 result: one_of(EQUAL GREATER LESS NOT_EQUAL), 2 target: one_of(VERSION CREATE MOD VALUE LEASE), 3 key: bytes,
         4 version: int64, 5 create_revision: int64, 6 mod_revision: int64, 7 value: bytes, 8 lease: int64,
@@ -35,12 +33,7 @@ messages! {
         1 request_range: boxed(RangeRequest), 2 request_put: boxed(PutRequest),
         3 request_delete_range: boxed(DeleteRangeRequest), 4 request_txn: boxed(TxnRequest),
     }
-    ResponseOp {
-        1 response_range: boxed(RangeResponse), 2 response_put: boxed(PutResponse),
-        3 response_delete_range: boxed(DeleteRangeResponse), 4 response_txn: boxed(TxnResponse),
-    }
     TxnRequest { 1 compare: list(Compare), 2 success: list(RequestOp), 3 failure: list(RequestOp) }
-    TxnResponse { 1 header: Header, 2 succeeded: bool, 3 responses: list(ResponseOp) }
     RevisionRequest { 1 revision: int64 }
 
     WatchRequest {
@@ -53,16 +46,15 @@ messages! {
     WatchCancelRequest { 1 watch_id: int64 }
     WatchResponse {
         1 header: Header, 2 watch_id: int64, 3 created: bool, 4 canceled: bool, 5 compact_revision: int64,
-        6 cancel_reason: string, 7 fragment: bool, 11 events: list(Event),
+        6 cancel_reason: string, 7 fragment: bool,
     }
-    Event { 1 kind "type": one_of(PUT DELETE), 2 kv: KeyValue, 3 prev_kv: KeyValue }
 
     LeaseGrantRequest { 1 ttl "TTL": int64, 2 id "ID": int64 }
     LeaseId { 1 id "ID": int64 }
     LeaseResponse { 1 header: Header, 2 id "ID": int64, 3 ttl "TTL": int64 }
     LeaseTimeToLiveRequest { 1 id "ID": int64, 2 keys: bool }
     LeaseTimeToLiveResponse {
-        1 header: Header, 2 id "ID": int64, 3 ttl "TTL": int64, 4 granted_ttl "grantedTTL": int64, 5 keys: list(bytes),
+        1 header: Header, 2 id "ID": int64, 3 ttl "TTL": int64, 4 granted_ttl "grantedTTL": int64,
     }
     LeaseLeasesResponse { 1 header: Header, 2 leases: list(LeaseId) }
 
@@ -96,6 +88,7 @@ messages! {
     AlarmResponse { 1 header: Header, 2 alarms: list(AlarmMember) }
     HashResponse { 1 header: Header, 2 hash: uint32, 3 compact_revision: int64 }
     MoveLeaderRequest { 1 target_id "targetID": uint64 }
+    HealthRequest { 1 service: string }
     HealthResponse { 1 status: one_of(UNKNOWN SERVING) }
     SnapshotResponse { 2 remaining_bytes: uint64, 3 blob: bytes }
 

@@ -28,6 +28,15 @@ pub(super) enum Shape {
     Endless,
 }
 
+impl Method {
+    /// Whether it is for health, members or the operator. Those wait for no other call, and are
+    /// served beyond `connections_max`.
+    pub(super) fn goes_first(&self) -> bool {
+        let services = ["/etcdserverpb.Cluster/", "/etcdserverpb.Maintenance/", "/etcdserverpb.Auth/", "/grpc.health."];
+        self.shape == Shape::Unary && services.iter().any(|service| self.path.starts_with(service))
+    }
+}
+
 type Handler = for<'a> fn(&'a Call, &'a mut Inbox, &'a Outbox) -> BoxFuture<'a, Result<(), Status>>;
 
 macro_rules! methods {
@@ -38,7 +47,11 @@ macro_rules! methods {
 
 macro_rules! handler {
     (Unary $handler:path) => {
-        |call, inbox, outbox| Box::pin(async move { outbox.send($handler(call, inbox.only().await?).await?).await })
+        |call, inbox, outbox| Box::pin(async move {
+            let answer = $handler(call, inbox.only().await?).await?;
+            inbox.release();
+            outbox.send(answer).await
+        })
     };
     (Waiting $handler:path) => {
         handler!(Unary $handler)

@@ -4,15 +4,15 @@
 //! messages, and find its handler in [`methods::METHODS`]. A handler, in the file of its service,
 //! translates to the [`Service`](crate::service::Service) and back, and knows neither encoding.
 //!
-//! gRPC is spoken directly on `h2`, with `prost` for the messages. `tonic` would buffer without a
-//! budget for the whole node, and can't give up on a client that grants no window.
+//! gRPC is spoken directly on `h2`, with `prost` for the messages. `tonic` would keep each answer
+//! whole in memory, and can't give up on a client that grants no window.
 
+mod answers;
 mod auth;
 mod call;
 mod cluster;
 mod concurrency;
 mod encoding;
-mod events;
 pub(super) mod gateway;
 pub(super) mod grpc;
 mod inbox;
@@ -24,12 +24,13 @@ mod methods;
 mod outbox;
 mod paced_socket;
 mod request_body;
+mod response_stream;
 mod status;
 #[cfg(test)]
 mod tests;
 mod watch;
 
-pub(super) use call::Api;
+pub(super) use inbox::AnyBody;
 
 /// The version of etcd whose behaviour this is. Clients choose features by it: Kubernetes relies
 /// on the progress of watches from 3.5.13 on.

@@ -10,7 +10,7 @@
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
@@ -21,12 +21,21 @@ const READ_AHEAD_BYTES: usize = 256 << 10;
 
 /// Counts the bytes that `h2` has read since the calls last ran.
 #[derive(Default)]
-pub(super) struct Burst(AtomicUsize);
+pub(super) struct Burst {
+    read: AtomicUsize,
+    /// Whether the last write or flush had to wait.
+    waits: AtomicBool,
+}
 
 impl Burst {
+    /// Whether `h2` has written all that it has, if it was just polled.
+    pub(super) fn is_written(&self) -> bool {
+        !self.waits.load(Ordering::Relaxed)
+    }
+
     /// Begins the next burst. The task must run its calls before it polls the connection again.
     pub(super) fn restart(&self, cx: &Context<'_>) {
-        if self.0.swap(0, Ordering::Relaxed) >= BURST_BYTES {
+        if self.read.swap(0, Ordering::Relaxed) >= BURST_BYTES {
             cx.waker().wake_by_ref();
         }
     }
@@ -58,19 +67,20 @@ impl<'a, S> PacedSocket<'a, S> {
             self.read_ahead = self.read_ahead.saturating_sub(*count);
         }
         self.is_blocked = written.is_pending();
+        self.burst.waits.store(self.is_blocked, Ordering::Relaxed);
     }
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for PacedSocket<'_, S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         // `Burst::restart` or the next write wakes the task.
-        if self.burst.0.load(Ordering::Relaxed) >= BURST_BYTES || self.is_too_far_ahead() {
+        if self.burst.read.load(Ordering::Relaxed) >= BURST_BYTES || self.is_too_far_ahead() {
             return Poll::Pending;
         }
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.socket).poll_read(cx, buffer))?;
         let count = buffer.filled().len() - before;
-        self.burst.0.fetch_add(count, Ordering::Relaxed);
+        self.burst.read.fetch_add(count, Ordering::Relaxed);
         if self.is_blocked {
             self.read_ahead += count;
         }
@@ -100,7 +110,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for PacedSocket<'_, S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_flush(cx)
+        let flushed = Pin::new(&mut self.socket).poll_flush(cx);
+        self.burst.waits.store(flushed.is_pending(), Ordering::Relaxed);
+        flushed
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -2,16 +2,18 @@
 //!
 //! A call may be busy while its client sends on. The frames that arrive meanwhile are copied out of
 //! `h2`, where each costs far more than its payload. The client gets its window back only when the
-//! call takes the bytes, so the windows bound this buffer.
+//! call takes the bytes, so the window bounds this buffer. It counts towards the connection's share.
 
-use super::status::{CLIENT_GONE, Status};
+use super::status::{CLIENT_GONE, Status, TOO_MANY_REQUESTS};
+use crate::api::shares::Held;
 use bytes::{Bytes, BytesMut};
 use h2::RecvStream;
+use hyper::body::{Body, Frame, SizeHint};
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 
 /// Small frames are joined to chunks of up to this many bytes.
 const CHUNK_BYTES: usize = 16 << 10;
@@ -24,12 +26,33 @@ struct Received {
     chunks: VecDeque<BytesMut>,
     /// How the stream has ended after `chunks`.
     end: Option<Result<(), Status>>,
+    /// For the stream and its `chunks`.
+    held: Held,
+    /// The bytes that are still to be taken, if the client has said how many it sends.
+    left: Option<u64>,
+    /// Of a task that takes the bytes as a [`Body`].
+    reader: Option<Waker>,
 }
 
 impl Received {
+    fn poll_next(&mut self) -> Poll<Result<Option<Bytes>, Status>> {
+        let Some(chunk) = self.chunks.pop_front() else {
+            return self.end.clone().map_or(Poll::Pending, |end| Poll::Ready(end.map(|()| None)));
+        };
+        self.held.shrink(chunk.len());
+        self.left = self.left.map(|left| left.saturating_sub(chunk.len() as u64));
+        // This fails only if the client is gone, which the end of the stream reports.
+        let _ = self.stream.flow_control().release_capacity(chunk.len());
+        Poll::Ready(Ok(Some(chunk.freeze())))
+    }
+
     fn take_frames(&mut self, cx: &mut Context<'_>) {
         while self.end.is_none() {
             match self.stream.poll_data(cx) {
+                Poll::Ready(Some(Ok(data))) if !self.held.grow(data.len()) => {
+                    self.held.shrink(self.chunks.drain(..).map(|chunk| chunk.len()).sum());
+                    self.end = Some(Err(TOO_MANY_REQUESTS));
+                }
                 Poll::Ready(Some(Ok(data))) => match self.chunks.back_mut() {
                     Some(last) if last.len() + data.len() <= CHUNK_BYTES => last.extend_from_slice(&data),
                     _ => self.chunks.push_back(data[..].into()),
@@ -38,13 +61,25 @@ impl Received {
                 Poll::Ready(None) => self.end = Some(Ok(())),
                 Poll::Pending => break,
             }
+            self.reader.take().into_iter().for_each(Waker::wake);
+        }
+        // The call is over, but `h2` would queue what the client sends until it has been told.
+        while self.end == Some(Err(TOO_MANY_REQUESTS)) && matches!(self.stream.poll_data(cx), Poll::Ready(Some(Ok(_))))
+        {
         }
     }
 }
 
 impl RequestBody {
-    pub(super) fn new(stream: RecvStream) -> RequestBody {
-        RequestBody(Arc::new(Mutex::new(Received { stream, chunks: VecDeque::new(), end: None })))
+    pub(super) fn new(stream: RecvStream, held: Held, length: Option<u64>) -> RequestBody {
+        RequestBody(Arc::new(Mutex::new(Received {
+            stream,
+            chunks: VecDeque::new(),
+            end: None,
+            held,
+            left: length,
+            reader: None,
+        })))
     }
 
     fn lock(&self) -> MutexGuard<'_, Received> {
@@ -62,12 +97,22 @@ impl RequestBody {
 
     /// The next bytes, or `None` at the end. Only a call in [`Self::receive_during`] is woken.
     pub(super) fn poll_next(&self) -> Poll<Result<Option<Bytes>, Status>> {
+        self.lock().poll_next()
+    }
+}
+
+impl Body for RequestBody {
+    type Data = Bytes;
+    type Error = String;
+
+    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, String>>> {
         let mut received = self.lock();
-        let Some(chunk) = received.chunks.pop_front() else {
-            return received.end.clone().map_or(Poll::Pending, |end| Poll::Ready(end.map(|()| None)));
-        };
-        // This fails only if the client is gone, which the end of the stream reports.
-        let _ = received.stream.flow_control().release_capacity(chunk.len());
-        Poll::Ready(Ok(Some(chunk.freeze())))
+        received.reader = Some(cx.waker().clone());
+        let next = std::task::ready!(received.poll_next());
+        Poll::Ready(next.map_err(|error| error.message.into()).transpose().map(|data| data.map(Frame::data)))
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.lock().left.map(SizeHint::with_exact).unwrap_or_default()
     }
 }

@@ -33,6 +33,8 @@ pub(super) struct Status {
 pub(super) const NO_LEADER: Status = Code::Unavailable.of("etcdserver: no leader");
 pub(super) const STOPPED: Status = Code::Unavailable.of("etcdserver: server stopped");
 pub(super) const TOO_MANY_REQUESTS: Status = Code::ResourceExhausted.of("etcdserver: too many requests");
+/// Stands for [`TOO_MANY_REQUESTS`] in a stream. Only after this code do clients resume a watch.
+pub(super) const OVERLOADED: Status = Code::Unavailable.of("etcdserver: too many requests");
 pub(super) const OUTCOME_UNKNOWN: Status = Code::Unavailable.of("etcdserver: request timed out");
 pub(super) const DEADLINE_EXCEEDED: Status = Code::DeadlineExceeded.of("context deadline exceeded");
 pub(super) const KEY_NOT_FOUND: Status = Code::InvalidArgument.of("etcdserver: key not found");

@@ -1,7 +1,7 @@
 //! The decoding, on random and on damaged input, and the table of calls.
 
 use super::call::parse_timeout;
-use super::encoding::{Field, JsonScanner, Message, from_json, from_protobuf};
+use super::encoding::{FIELDS_MAX, Field, JsonScanner, Message, from_json, from_protobuf};
 use super::messages::{Compare, PutRequest, RangeRequest, RequestOp, TxnRequest, WatchRequest};
 use super::methods::METHODS;
 use super::status::{Code, Status};
@@ -60,7 +60,7 @@ fn damaged(mut bytes: Vec<u8>, random: &mut StdRng) -> Vec<u8> {
 fn read_json<M: Message>(json: &[u8], piece: usize) -> Result<Option<M>, String> {
     let mut scanner = JsonScanner::default();
     for end in (0..json.len()).step_by(piece).chain([json.len()]) {
-        if let Some(length) = scanner.length(&json[..end])? {
+        if let Some(length) = scanner.length(&json[..end], FIELDS_MAX)? {
             return from_json(&json[..length]).map(Some);
         }
     }
@@ -76,13 +76,16 @@ fn messages_come_back_as_they_were_and_damaged_ones_are_read_as_the_libraries_do
         let random = &mut StdRng::seed_from_u64(seed);
         let txn = random_txn(random, 0);
         let (protobuf, json) = (txn.encode_to_vec(), json_of(&txn));
-        assert_eq!(from_protobuf(protobuf.clone().into()).as_ref(), Ok(&txn), "seed {seed}");
+        assert_eq!(from_protobuf(protobuf.clone().into(), FIELDS_MAX).as_ref(), Ok(&txn), "seed {seed}");
         assert_eq!(read_json(&json, 7), Ok(Some(txn)), "seed {seed}");
 
         let protobuf = Bytes::from(damaged(protobuf, random));
-        let read = from_protobuf::<TxnRequest>(protobuf.clone()).ok();
+        let read = from_protobuf::<TxnRequest>(protobuf.clone(), FIELDS_MAX).ok();
         assert_eq!(read, TxnRequest::decode(protobuf.clone()).ok(), "seed {seed}");
-        assert_eq!(from_protobuf::<WatchRequest>(protobuf.clone()).ok(), WatchRequest::decode(protobuf).ok());
+        assert_eq!(
+            from_protobuf::<WatchRequest>(protobuf.clone(), FIELDS_MAX).ok(),
+            WatchRequest::decode(protobuf).ok()
+        );
         taken[0] += u64::from(read.is_some());
 
         let json = damaged(json, random);
@@ -101,10 +104,16 @@ fn json_is_taken_in_each_of_its_spellings() {
     for json in [
         r#"{"range_end": "/w==", "limit": "10", "sort_order": "DESCEND"}"#,
         r#"{"rangeEnd": "_w", "limit": 10, "sortOrder": 2, "key": null, "other": [{"}": "\""}]} anything"#,
-        r#"{"range_end": "/w\n==", "limit": 1e1, "sort_order": 2, "sort_target": "UP", "rangeend": "YQ=="}"#,
+        r#"{"range_end": "/w\n==", "limit": 1e1, "sort_order": 2, "rangeend": "YQ=="}"#,
     ] {
         assert_eq!(read(json), Ok(Some(range.clone())), "{json}");
     }
+    assert_eq!(
+        read(r#"{"sort_target": "UP"}"#),
+        Err("sort_target: must be one of KEY, VERSION, CREATE, MOD, VALUE".into())
+    );
+    let watch = read_json::<WatchRequest>(br#"{"create_request": {"filters": ["NOPE", "NODELETE"]}}"#, 1);
+    assert_eq!(watch.unwrap().unwrap().create_request.unwrap().filters, [1]);
     for json in [r#"{"limit": 1.5}"#, r#"{"limit": "9223372036854775808"}"#, r#"{"key": "!"}"#, "[]", r#"{"key": 5}"#] {
         assert!(read(json).is_err(), "{json}");
     }

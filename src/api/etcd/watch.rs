@@ -3,34 +3,35 @@
 //! The store decides what each watch is shown, and what its progress is. The revision in the header
 //! of events or of progress is one up to which all events were sent.
 
+use super::answers::{DELETE, Events, PUT, event_len, kind};
 use super::call::Call;
-use super::events::{DELETE, Events, PUT, events_len, fitting, kind, write_events};
-use super::inbox::{Inbox, MESSAGE_MAX};
+use super::inbox::Inbox;
 use super::kv::key_range;
 use super::messages::{WatchCreateRequest, WatchRequest, WatchResponse};
 use super::outbox::Outbox;
-use super::status::{COMPACTED, Code, Status, TOO_MANY_REQUESTS};
+use super::status::{COMPACTED, Code, OVERLOADED, Status};
 use crate::api::listener::IDLE_TIMEOUT;
-use crate::service::{Error, Polled, WatchGroup};
-use paxos_model::mvcc::{self, Batch, Revision};
+use crate::api::shares::Held;
+use crate::service::{self, Error, Paged, Polled, WatchGroup};
+use paxos_model::mvcc::{self, Event, Revision};
 use std::collections::BTreeMap;
 use std::pin::pin;
-use tokio::sync::SemaphorePermit;
+use tokio::task::yield_now;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 
 /// The ID in an answer that is about no watch, or about all.
 const NO_ID: i64 = -1;
-/// A watch counts once more for each such part of its keys, in bytes.
-const KEY_BYTES_EACH: usize = 256;
+/// About what a watch takes of memory beside its keys, in bytes.
+const WATCH_BYTES: usize = 1 << 10;
 /// The most bytes of events in a fragment.
-const FRAGMENT_BYTES: usize = MESSAGE_MAX / 2;
-/// The most bytes of events that are sent at once to watches that share them.
-const SHARED_BYTES: usize = 64 << 10;
+const FRAGMENT_BYTES: usize = 1 << 20;
+/// The most events in a fragment.
+const FRAGMENT_EVENTS: usize = 4096;
 /// How many batches each watch may need to catch up before a request for progress is dropped.
 const CATCH_UP_MAX: usize = 16;
 const NEVER_USED: Status = Code::Unavailable.of("the stream has had no watch");
 
-struct Watch<'a> {
+struct Watch {
     id: i64,
     /// Whether the client has chosen the ID.
     is_named: bool,
@@ -40,7 +41,21 @@ struct Watch<'a> {
     takes_fragments: bool,
     /// Whether it has had no event since the last time for progress.
     is_quiet: bool,
-    _permit: SemaphorePermit<'a>,
+    _held: Held,
+}
+
+/// The events of the kinds that a watch wants.
+#[derive(Clone)]
+struct Wanted(service::Events, [bool; 2]);
+
+impl Paged for Wanted {
+    type Item = Event;
+
+    fn next_page(&mut self) -> Option<Vec<Event>> {
+        let mut page = self.0.next_page()?;
+        page.retain(|event| self.1[kind(event) as usize]);
+        Some(page)
+    }
 }
 
 struct Stream<'a> {
@@ -48,7 +63,7 @@ struct Stream<'a> {
     outbox: &'a Outbox,
     group: WatchGroup,
     /// By their numbers in `group`.
-    watches: BTreeMap<u64, Watch<'a>>,
+    watches: BTreeMap<u64, Watch>,
     /// The numbers by ID.
     numbers: BTreeMap<i64, u64>,
     next_id: i64,
@@ -71,8 +86,9 @@ pub(super) async fn watch(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Re
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut has_requests, mut needs_ticks) = (true, false);
     let mut unused = pin!(sleep(IDLE_TIMEOUT));
-    // Watches go on after the last request, and a stream after its last watch.
-    loop {
+    // Watches go on after the last request, and a stream after its last watch. Java's client ends a
+    // stream by ending both, and waits for the node to end it, too.
+    while has_requests || !stream.watches.is_empty() || !matches!(outbox, Outbox::Grpc(_)) {
         tokio::select! {
             request = inbox.receive::<WatchRequest>(), if has_requests => match request? {
                 Some(WatchRequest { create_request: Some(create), .. }) => {
@@ -92,6 +108,7 @@ pub(super) async fn watch(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Re
             () = &mut unused, if !stream.has_had_watch => return Err(NEVER_USED),
         }
     }
+    Ok(())
 }
 
 /// Why a watch is canceled, as Go clients expect it, or else the error that ends its stream.
@@ -117,8 +134,7 @@ impl Stream<'_> {
 
     async fn create(&mut self, request: WatchCreateRequest) -> Result<(), Status> {
         let keys = key_range(if request.key.is_empty() { &[0] } else { &request.key }, &request.range_end);
-        let weight = 1 + (keys.key.len() + keys.end.len()) / KEY_BYTES_EACH;
-        let permit = self.call.api.watches.try_acquire_many(weight as u32).ok();
+        let held = self.call.share.hold(WATCH_BYTES + 2 * (keys.key.len() + keys.end.len())).ok_or(OVERLOADED)?;
         let mistake = match () {
             () if request.start_revision < 0 => Some(COMPACTED.message),
             () if !keys.contains(&keys.key) => Some("mvcc: watcher range is empty".into()),
@@ -128,18 +144,14 @@ impl Stream<'_> {
             () => None,
         };
         let context = self.call.context();
-        let added = match (mistake, permit) {
-            (None, Some(permit)) => {
-                self.group.add(&context, keys, request.start_revision, request.prev_kv).await.map(|it| (it, permit))
-            }
-            (mistake, _) => match self.call.service().monitor.revision(&context).await {
-                Ok(revision) => {
-                    return self.refuse(revision, mistake.unwrap_or(TOO_MANY_REQUESTS.message).into()).await;
-                }
+        let added = match mistake {
+            None => self.group.add(&context, keys, request.start_revision, request.prev_kv).await,
+            Some(mistake) => match self.call.service().monitor.revision(&context).await {
+                Ok(revision) => return self.refuse(revision, mistake.into()).await,
                 Err(error) => Err(error),
             },
         };
-        let (added, permit) = match added {
+        let added = match added {
             Ok(added) => added,
             Err(error) => return self.refuse(0, reason(self.call, error)?).await,
         };
@@ -157,7 +169,7 @@ impl Stream<'_> {
             wants_progress: request.progress_notify,
             takes_fragments: request.fragment,
             is_quiet: true,
-            _permit: permit,
+            _held: held,
         };
         self.has_had_watch = true;
         self.numbers.insert(id, added.value);
@@ -177,50 +189,72 @@ impl Stream<'_> {
         self.outbox.send(WatchResponse { canceled: true, ..self.response(id, revision) }).await
     }
 
-    /// [`Stream::deliver`] for several watches. The events are encoded once if all get the same.
-    async fn deliver_to_all(&mut self, numbers: Vec<u64>, batch: Result<Batch, Error>) -> Result<(), Status> {
+    /// [`Stream::deliver`] for several watches. If all get the same, their messages share frames.
+    async fn deliver_to_all(
+        &mut self,
+        numbers: Vec<u64>,
+        events: Result<service::Events, Error>,
+    ) -> Result<(), Status> {
         let wants_all = |number| self.watches.get(number).is_some_and(|watch| watch.wants == [true; 2]);
-        let may_share = numbers.len() > 1 && matches!(self.outbox, Outbox::Grpc(_)) && numbers.iter().all(wants_all);
-        let batch = match batch {
-            Ok(batch) if may_share && (1..=SHARED_BYTES).contains(&events_len(&batch.events)) => batch,
-            batch => {
-                for polled in numbers.iter().copied().zip(std::iter::repeat_n(batch, numbers.len())) {
+        let is_whole = |it: &service::Events| {
+            it.batch.rest.is_none() && it.batch.events.iter().map(event_len).sum::<usize>() <= FRAGMENT_BYTES
+        };
+        let batch = match events {
+            Ok(events) if numbers.iter().all(wants_all) && is_whole(&events) => events.batch,
+            events => {
+                for polled in numbers.iter().copied().zip(std::iter::repeat_n(events, numbers.len())) {
                     self.deliver(polled).await?;
                 }
                 return Ok(());
             }
         };
-        let (mut events, mut heads, head) = (Vec::new(), Vec::new(), self.response(NO_ID, batch.cursor.next - 1));
-        write_events(&batch.events, &mut events);
+        let (form, mut ids) = (self.outbox.form(), Vec::new());
         for number in &numbers {
             if let Some(watch) = self.watches.get_mut(number) {
                 watch.is_quiet = false;
-                heads.push(WatchResponse { watch_id: watch.id, ..head.clone() });
+                ids.push(watch.id);
             }
         }
-        for heads in heads.chunks(SHARED_BYTES / events.len()) {
-            self.outbox.send_each(heads, &events).await?;
-        }
-        Ok(())
+        let (events, head) = (Events::of(form, batch.events), self.response(NO_ID, batch.cursor.next - 1));
+        let message = move |watch_id| events.message(form, &WatchResponse { watch_id, ..head.clone() });
+        self.outbox.send_each(ids.into_iter().map(message)).await
     }
 
     /// Sends the events of a batch, or says why its watch has ended.
-    async fn deliver(&mut self, (number, batch): Polled) -> Result<(), Status> {
-        let Some(watch) = self.watches.get_mut(&number) else { return Ok(()) };
-        let (id, takes_fragments) = (watch.id, watch.takes_fragments);
-        let batch = match batch {
-            Ok(batch) => batch,
+    async fn deliver(&mut self, (number, events): Polled) -> Result<(), Status> {
+        let Some(&Watch { id, wants, takes_fragments, .. }) = self.watches.get(&number) else { return Ok(()) };
+        let mut wanted = match events {
+            Ok(events) => Wanted(events, wants),
             Err(error) => return self.end(number, error).await,
         };
-        let mut events = batch.events;
-        events.retain(|event| watch.wants[kind(event) as usize]);
-        watch.is_quiet &= events.is_empty();
-        while !events.is_empty() {
-            let rest = events.split_off(if takes_fragments { fitting(&events, FRAGMENT_BYTES) } else { events.len() });
-            let head = WatchResponse { fragment: !rest.is_empty(), ..self.response(id, batch.cursor.next - 1) };
-            self.outbox.send(Events { head, events: std::mem::replace(&mut events, rest) }).await?;
-        }
-        Ok(())
+        let (form, head) = (self.outbox.form(), self.response(id, wanted.0.batch.cursor.next - 1));
+        let last = if wanted.0.batch.rest.is_some() && !takes_fragments {
+            Events::of_pages(wanted).await.map(|events| events.message(form, &head))
+        } else {
+            let (mut events, mut bytes) = (Vec::new(), 0);
+            while let Some(page) = wanted.next_page() {
+                for event in page {
+                    bytes += event_len(&event);
+                    if takes_fragments
+                        && !events.is_empty()
+                        && (bytes > FRAGMENT_BYTES || events.len() == FRAGMENT_EVENTS)
+                    {
+                        let fragment = Events::of(form, std::mem::take(&mut events));
+                        self.outbox
+                            .send_each([fragment.message(form, &WatchResponse { fragment: true, ..head.clone() })])
+                            .await?;
+                        bytes = event_len(&event);
+                    }
+                    events.push(event);
+                }
+                if wanted.0.batch.rest.is_some() {
+                    yield_now().await;
+                }
+            }
+            (!events.is_empty()).then(|| Events::of(form, events).message(form, &head))
+        };
+        self.watches.entry(number).and_modify(|watch| watch.is_quiet &= last.is_none());
+        self.outbox.send_each(last).await
     }
 
     async fn end(&mut self, number: u64, error: Error) -> Result<(), Status> {
@@ -241,11 +275,11 @@ impl Stream<'_> {
 
     /// Reports the progress of each watch that wants it and has been quiet.
     async fn report_quiet(&mut self) -> Result<(), Status> {
-        let is_due = |watch: &mut Watch<'_>| std::mem::replace(&mut watch.is_quiet, true) && watch.wants_progress;
+        let is_due = |watch: &mut Watch| std::mem::replace(&mut watch.is_quiet, true) && watch.wants_progress;
         let due = self.watches.iter_mut().filter_map(|(number, watch)| is_due(watch).then_some((*number, watch.id)));
         for (number, id) in due.collect::<Vec<_>>() {
             let Some(batch) = self.group.poll(number) else { continue };
-            match batch.as_ref().ok().filter(|batch| batch.events.is_empty()).and_then(|batch| batch.progress) {
+            match batch.as_ref().ok().filter(|it| it.batch.events.is_empty()).and_then(|it| it.batch.progress) {
                 Some(revision) => self.outbox.send(self.response(id, revision)).await?,
                 None => self.deliver((number, batch)).await?,
             }

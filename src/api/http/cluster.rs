@@ -2,15 +2,15 @@
 
 use super::request::HttpRequest;
 use super::response::{Handled, HttpResponse, json_of};
-use crate::service::{ClusterSettings, HISTORY_MIB, Service};
+use crate::service::{ClusterSettings, Service};
 use paxos_runtime::node::cluster_settings;
 use paxos_runtime::util::strict_json::Once;
 use serde_json::json;
 
-fn to_response(ClusterSettings { node, level, in_force, history_mib, file }: &ClusterSettings) -> HttpResponse {
+fn to_response(ClusterSettings { node, level, in_force, of_store, file }: &ClusterSettings) -> HttpResponse {
     let members: Vec<usize> = in_force.latest().members.keys().map(|member| usize::from(*member)).collect();
     let mut settings = cluster_settings::fields(in_force);
-    settings.extend(history_mib.map(|mib| (HISTORY_MIB.into(), mib.into())));
+    settings.extend(of_store.iter().map(|(name, value)| ((*name).into(), (*value).into())));
     let body = json!({
         "node": node,
         "level": level,

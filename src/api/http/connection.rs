@@ -1,17 +1,19 @@
 //! HTTP/1.1 on one connection of a client, and how that connection ends. One that turns out to be
-//! HTTP/2 goes to etcd's API.
+//! HTTP/2 goes to etcd's API, which hands back the requests that are not gRPC.
 //!
 //! A connection beyond `connections_max` gets one response. That is an error, except on the
-//! monitoring routes marked `beyond_limit` in [`super::ROUTES`].
+//! operator's routes.
 
 use super::errors::{ErrorCode, HttpError};
 use super::malformed::{self, HEAD_MAX, Muted};
 use super::response::{HttpResponse, is_endless};
 use super::routes::{is_served_beyond_limit, outcome};
 use crate::api::etcd::gateway::{self, Client};
-use crate::api::etcd::{Api, grpc};
+use crate::api::etcd::{AnyBody, grpc};
 use crate::api::listener::{Connection, Rewound, YOUNG, stopped};
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::server::conn::http1::{self, Parts};
 use hyper::service::{Service, service_fn};
@@ -45,7 +47,7 @@ enum End {
 /// Serves a connection until it closes.
 pub(super) async fn serve(
     routes: impl Filter<Extract = (HttpResponse,), Error = Rejection> + Clone + Send + Sync + Unpin + 'static,
-    etcd: Arc<Api>,
+    etcd: Arc<crate::service::Service>,
     connection: Connection,
 ) {
     let Connection { mut stream, address, certificate, activity, beyond, lacks_tls, idle_timeout, mut stop } =
@@ -53,15 +55,35 @@ pub(super) async fn serve(
     let activity = &*activity;
     let client = Client {
         address,
-        certificate: certificate.clone(),
+        certificate,
         is_encrypted: matches!(stream, Secured::Encrypted(_)),
         reconnects: false,
+        share: Arc::default(),
+        beyond: beyond.map(|most| too_many(most).message.into()),
+    };
+    let routes = TowerToHyperService::new(warp::service(routes));
+    let route = |mut request: Request<AnyBody>| -> BoxFuture<'_, HttpResponse> {
+        // The target of a `CONNECT` has no path, and warp panics without one.
+        if request.uri().path_and_query().is_none() {
+            *request.uri_mut() = Uri::from_static("*");
+        }
+        let path = request.uri().path();
+        if !lacks_tls && gateway::below_prefix(path).is_some() {
+            return gateway::answer(etcd.clone(), client.clone(), activity, request).boxed();
+        }
+        let refused = lacks_tls.then(not_encrypted).or(beyond.filter(|_| !is_served_beyond_limit(path)).map(too_many));
+        if let Some(error) = refused {
+            return std::future::ready(error.into_response()).boxed();
+        }
+        request.extensions_mut().insert(client.clone());
+        routes.call(request).map(|Ok(response)| response).boxed()
     };
     let for_grpc = |idle_timeout, refusal: Option<HttpError>| grpc::Accepted {
         client: client.clone(),
         activity,
         idle_timeout,
         refusal: refusal.map(|error| error.message),
+        route: &route,
     };
     if lacks_tls {
         // No request of HTTP/1.1 is shorter.
@@ -69,7 +91,7 @@ pub(super) async fn serve(
         let _ = timeout(LAST_ERROR_TIMEOUT, stream.read_exact(&mut read)).await;
         if read == grpc::PREFACE {
             let accepted = for_grpc(LAST_ERROR_TIMEOUT, Some(not_encrypted()));
-            let served = Box::pin(grpc::serve(etcd, Rewound { read: read.into(), stream }, accepted));
+            let served = Box::pin(grpc::serve(etcd.clone(), Rewound { read: read.into(), stream }, accepted));
             let _ = timeout(2 * LAST_ERROR_TIMEOUT, served).await;
         } else {
             let _ = timeout(LAST_ERROR_TIMEOUT, close_with(stream, &not_encrypted())).await;
@@ -78,40 +100,18 @@ pub(super) async fn serve(
     }
     // Whether the latest response is a watch.
     let is_watching = &AtomicBool::new(false);
-    let service = TowerToHyperService::new(warp::service(routes));
-    // The future is boxed because `poll_without_shutdown` needs one that is `Unpin`.
-    let service = service_fn(|mut request: Request<Incoming>| {
-        // The target of a `CONNECT` has no path, and warp panics without one.
-        if request.uri().path_and_query().is_none() {
-            *request.uri_mut() = Uri::from_static("*");
-        }
-        request.extensions_mut().insert(address);
-        if let Some(certificate) = &certificate {
-            request.extensions_mut().insert(certificate.clone());
-        }
-        let refused = beyond.filter(|_| !is_served_beyond_limit(request.uri().path()));
+    let service = service_fn(|request: Request<Incoming>| {
         is_watching.store(false, Relaxed);
         activity.begin_answer(matches!(*request.method(), Method::GET | Method::HEAD));
-        let response = match (refused.map(too_many), gateway::below_prefix(request.uri().path()).is_some()) {
-            (None, false) => Ok(service.call(request).left_future()),
-            (None, true) => {
-                Ok(gateway::answer(etcd.clone(), client.clone(), activity, request).map(Ok).boxed().right_future())
-            }
-            (Some(error), false) => Err(error.into_response()),
-            (Some(error), true) => Err(gateway::refusal(&error.message)),
-        };
-        Box::pin(async move {
-            let response = match response {
-                Ok(response) => response.await,
-                Err(refusal) => Ok(refusal),
-            };
+        let response = route(request.map(|body| BodyExt::boxed(body.map_err(|error| error.to_string()))));
+        response.map(|response| {
             // A watch is being answered for as long as it lasts, so its pauses don't count as idle.
-            if response.as_ref().is_ok_and(is_endless) {
+            if is_endless(&response) {
                 is_watching.store(true, Relaxed);
             } else {
                 activity.end_answer();
             }
-            response
+            Ok::<_, std::convert::Infallible>(response)
         })
     });
     let mut connection = http1::Builder::new()
@@ -147,8 +147,8 @@ pub(super) async fn serve(
     let (mut stream, held_back) = io.into_inner().into_parts();
     let error = match end {
         End::Http(Err(_)) if read_buf.starts_with(grpc::PREFACE) => {
-            let accepted = for_grpc(idle_timeout, beyond.map(too_many));
-            return Box::pin(grpc::serve(etcd, Rewound { read: read_buf, stream }, accepted)).await;
+            let accepted = for_grpc(idle_timeout, None);
+            return Box::pin(grpc::serve(etcd.clone(), Rewound { read: read_buf, stream }, accepted)).await;
         }
         End::Http(Ok(())) | End::Stops => None,
         End::Http(Err(error)) => {

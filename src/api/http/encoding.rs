@@ -34,7 +34,3 @@ impl Encoding {
         }
     }
 }
-
-pub(super) fn base64(bytes: &[u8]) -> String {
-    STANDARD.encode(bytes)
-}

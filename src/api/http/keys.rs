@@ -1,15 +1,16 @@
 //! `/kvstore/`: keys and their entries.
 
 use super::conditions;
-use super::encoding::{Encoding, base64};
+use super::encoding::Encoding;
 use super::errors::{ErrorCode, HttpError};
-use super::records::{Form, check_text, signed};
+use super::records::{check_text, signed, write_field, write_keys};
 use super::request::HttpRequest;
 use super::response::{self, Handled, HttpResponse};
+use crate::api::body::{Body, CHUNK_BYTES};
 use crate::service::{Answered, Error, Found, IdempotencyKey, Key, Service, Write};
 use paxos_model::mvcc::{Bytes, Record, Revision, WithLease};
-use serde::ser::{Serialize, SerializeMap, Serializer};
 use warp::http::HeaderValue;
+use warp::http::header::CONTENT_LENGTH;
 
 /// A record as `/kvstore/` shows it.
 struct Entry<'a> {
@@ -18,27 +19,27 @@ struct Entry<'a> {
     shows_lease: bool,
 }
 
-impl Serialize for Entry<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let (Entry { record, encoding, shows_lease }, mut fields) = (self, serializer.serialize_map(None)?);
-        for (name, other_name, bytes) in [("key", "key_base64", &record.key), ("val", "val_base64", &record.value)] {
-            match Form::of(*encoding, bytes) {
-                Form::Text(text) => fields.serialize_entry(name, text)?,
-                Form::Base64 => fields.serialize_entry(name, &base64(bytes))?,
-                Form::NotText => fields.serialize_entry(other_name, &base64(bytes))?,
-            }
-        }
-        fields.serialize_entry("ver", &record.ver)?;
-        if *shows_lease {
-            fields.serialize_entry("lease", &record.lease)?;
-        }
-        fields.end()
-    }
-}
-
 impl Entry<'_> {
+    fn body(&self) -> Body {
+        let (Entry { record, encoding, shows_lease }, mut body) = (self, Body::from(Vec::with_capacity(128)));
+        body.text("{");
+        write_field(*encoding, "key", &record.key, &mut body);
+        body.text(",");
+        write_field(*encoding, "val", &record.value, &mut body);
+        body.text(&format!(r#","ver":{}"#, record.ver));
+        body.text(&if *shows_lease { format!(r#","lease":{}}}"#, record.lease) } else { "}".into() });
+        body
+    }
+
     fn response(&self, status: u16) -> HttpResponse {
-        response::with_tag(response::json_of(status, self), (!self.record.value.is_empty()).then_some(self.record.ver))
+        let mut response = response::json_body(status, self.body());
+        if hyper::body::Body::size_hint(response.body()).exact().is_none() {
+            // Clients of the releases may rely on the length.
+            let mut body = self.body();
+            let lengths = std::iter::from_fn(|| (!body.is_empty()).then(|| body.next_chunk(CHUNK_BYTES).len()));
+            response.headers_mut().insert(CONTENT_LENGTH, lengths.sum::<usize>().into());
+        }
+        response::with_tag(response, (!self.record.value.is_empty()).then_some(self.record.ver))
     }
 }
 
@@ -51,26 +52,11 @@ pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> H
     request.allow_parameters(&["prefix", "start", "limit", "consistency", "encoding"])?;
     let (prefix, start, encoding) = (request.bytes("prefix")?, request.bytes("start")?, Encoding::of(request)?);
     let limit = request.number("limit")?.unwrap_or(u64::MAX);
-    let (mut body, mut not_text) = (vec![b'['], None);
-    let append = |key: &Bytes| {
-        if body.len() > 1 {
-            body.push(b',');
-        }
-        let written = match Form::of(encoding, key) {
-            Form::Text(key) => serde_json::to_writer(&mut body, key),
-            Form::Base64 => serde_json::to_writer(&mut body, &base64(key)),
-            Form::NotText => {
-                not_text = Some(key.clone());
-                return;
-            }
-        };
-        written.expect("every key can be written as JSON");
-    };
-    let revision =
-        service.store.list(&request.context(), (&prefix, &start), limit, request.consistency()?, append).await?;
-    check_text(encoding, &not_text)?;
-    body.push(b']');
-    Ok(at(revision, response::json_body(body)))
+    let (keys, revision) =
+        service.store.list(&request.context(), (&prefix, &start), limit, request.consistency()?).await?;
+    let mut body = Body::default();
+    write_keys(encoding, keys, &mut body).await?;
+    Ok(at(revision, response::json_body(200, body)))
 }
 
 /// `GET /kvstore/{key}`: the entry of a key. With `wait_ver_gt=N`, the answer waits until the key's

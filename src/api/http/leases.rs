@@ -1,13 +1,14 @@
 //! `/leases`: leases, with which keys are deleted unless somebody keeps renewing them.
 
-use super::encoding::{Encoding, base64};
+use super::encoding::Encoding;
 use super::errors::{ErrorCode, HttpError};
 use super::keys::idempotency_key;
-use super::records::{Form, answer, answer_read, check_text, signed};
+use super::records::{answer, answer_with, signed, write_keys};
 use super::request::HttpRequest;
 use super::response::Handled;
-use crate::service::{Error, Service};
-use paxos_model::mvcc::{self, Bytes, LeaseId};
+use crate::api::body::Body;
+use crate::service::{Error, Listed, Service};
+use paxos_model::mvcc::{self, LeaseId};
 use paxos_runtime::util::strict_json::Object;
 use serde::Deserialize;
 use serde_json::json;
@@ -69,19 +70,14 @@ pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) ->
     let (id, wants_keys, encoding) = (parse_id(rest)?, request.flag("keys")?, Encoding::of(request)?);
     let mut found = service.store.lease(&request.context(), id, wants_keys, request.consistency()?).await?;
     let lease = found.value.take().ok_or_else(not_found)?;
-    answer_read(request, lease.keys.iter().map(|key| key.len()).sum(), move || {
-        check_text(encoding, &lease.keys)?;
-        let mut body = json!({"lease": id, "ttl": lease.ttl, "remaining": lease.remaining});
-        let shown = |key: &Bytes| match Form::of(encoding, key) {
-            Form::Text(text) => text.to_owned(),
-            Form::Base64 | Form::NotText => base64(key),
-        };
-        if wants_keys {
-            body["keys"] = lease.keys.iter().map(shown).collect();
-        }
-        Ok(answer(&found, &body))
-    })
-    .await
+    let mut body =
+        Body::from(format!(r#"{{"lease":{id},"remaining":{},"ttl":{}"#, lease.remaining, lease.ttl).into_bytes());
+    if wants_keys {
+        body.text(r#","keys":"#);
+        write_keys(encoding, Listed::from(lease.keys), &mut body).await?;
+    }
+    body.text("}");
+    Ok(answer_with(&found, body))
 }
 
 /// `GET /leases`: the IDs of all leases.

@@ -15,7 +15,7 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// The longest head of a request, in bytes.
-pub(super) const HEAD_MAX: usize = 128 << 10;
+pub(in crate::api) const HEAD_MAX: usize = 128 << 10;
 /// The longest target of a request, in bytes. This is hyper's limit.
 const TARGET_MAX: usize = 65_534;
 /// The most headers of a request. This is hyper's limit.

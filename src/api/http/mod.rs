@@ -4,7 +4,7 @@
 //! request within limits. `routes.rs` finds its handler in [`ROUTES`]. The handler, in the file of
 //! its topic, parses the request, calls the [`Service`], and writes the response. `errors.rs` gives
 //! each error of the service its status and code. etcd's API shares the port: `connection.rs` hands
-//! it the requests of its gateway, and connections of HTTP/2.
+//! it the requests of its gateway, and connections of HTTP/2, whose other requests come back here.
 //!
 //! # When a PUT is answered
 //!
@@ -47,13 +47,15 @@ mod watches;
 pub use crate::service::{About, Service};
 pub(super) use browsers::refuse_foreign_page;
 pub use errors::{ErrorCode, StoreCode};
+pub(super) use malformed::HEAD_MAX;
 pub use paxos_runtime::cluster::Member;
-pub(super) use response::{HttpResponse, endless, stream};
+pub(super) use response::{HttpResponse, endless, json_body, stream};
 pub(super) use routes::counted;
 pub use routes::{ROUTES, Route};
 
-use super::{etcd, listener};
+use super::listener;
 use paxos_runtime::addresses::Listeners;
+use std::sync::Arc;
 
 /// Serves clients until the node is to stop. Then it accepts no more connections, and returns when
 /// the open requests are answered.
@@ -61,7 +63,7 @@ pub async fn serve(mut service: Service, listeners: impl Into<Listeners>, connec
     // Each watch keeps a connection, and other requests need some, too.
     service.watches.limit_connections(connections_max - connections_max / 4);
     let routes = routes::routes(service.clone());
-    let etcd = etcd::Api::new(service.clone());
+    let etcd = Arc::new(service.clone());
     let api = move |connection| connection::serve(routes.clone(), etcd.clone(), connection);
     tokio::select! {
         () = listener::serve(listeners.into(), connections_max, service.tls(), service.stop().clone(), api) => {}

@@ -110,6 +110,7 @@ fn status_body(status: NodeStatus) -> Value {
         "takes_certificates": status.takes_certificates,
         "too_full_to_vote": status.is_too_full_to_vote,
         "file_system": status.file_system,
+        "memory": status.memory,
         "sizes": {
             "log_slots": replica.log_slots,
             "sessions": replica.sessions,

@@ -3,13 +3,14 @@
 use super::encoding::Encoding;
 use super::errors::{ErrorCode, HttpError};
 use super::keys::idempotency_key;
-use super::records::{Shown, answer, answer_read, check_text, key_range, signed};
+use super::records::{answer, answer_with, check_records, key_range, signed, write_records};
 use super::request::HttpRequest;
 use super::response::Handled;
-use crate::service::Service;
-use paxos_model::mvcc::{Range, RangeResponse, Record, Revision, SortOrder, SortTarget};
+use crate::api::body::Body;
+use crate::service::{Records, Service};
+use paxos_model::mvcc::{Range, RangeResponse, SortOrder, SortTarget};
 use paxos_runtime::util::strict_json::{Object, present};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::json;
 
 /// The parameters of `/range`.
@@ -107,20 +108,12 @@ impl Get {
     }
 }
 
-/// What a range has found.
-#[derive(Serialize)]
-pub(super) struct Found<'a> {
-    revision: Revision,
-    count: i64,
-    more: bool,
-    records: Vec<Shown<'a>>,
-}
-
-impl Found<'_> {
-    pub(super) fn new(encoding: Encoding, range: &RangeResponse) -> Found<'_> {
-        let RangeResponse { revision, records, more, count } = range;
-        Found { revision: *revision, count: *count, more: *more, records: Shown::all(encoding, records) }
-    }
+/// Writes what a range has found.
+pub(super) fn write_found(encoding: Encoding, range: &RangeResponse, records: Records, to: &mut Body) {
+    let RangeResponse { revision, count, more, .. } = range;
+    to.text(&format!(r#"{{"revision":{revision},"count":{count},"more":{more},"records":"#));
+    write_records(encoding, records, to);
+    to.text("}");
 }
 
 /// `GET /range`: the records of a range of keys.
@@ -129,12 +122,12 @@ pub(super) async fn range(service: &Service, request: &HttpRequest, _: &str) -> 
     let encoding = Encoding::of(request)?;
     let range = Get::of_parameters(request)?.parse(encoding);
     let range = range.map_err(|why| HttpError::new(ErrorCode::BadParameter, why))?;
-    let found = service.store.range(&request.context(), range, request.consistency()?).await?;
-    answer_read(request, found.value.records.iter().map(Record::size).sum(), move || {
-        check_text(encoding, found.value.records.iter().flat_map(|record| [&record.key, &record.value]))?;
-        Ok(answer(&found, &Found::new(encoding, &found.value)))
-    })
-    .await
+    let mut found = service.store.range(&request.context(), range, request.consistency()?).await?;
+    let ((range, stored), mut body) = (&mut found.value, Body::default());
+    let records = stored.next_or(std::mem::take(&mut range.records));
+    check_records(encoding, &records).await?;
+    write_found(encoding, range, records, &mut body);
+    Ok(answer_with(&found, body))
 }
 
 /// `POST /compact`: makes the revisions below one unreadable.

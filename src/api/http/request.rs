@@ -5,8 +5,11 @@
 
 use super::encoding::Encoding;
 use super::errors::{ErrorCode, HttpError};
-use crate::service::{Caller, Consistency, Context, Credentials, InSession, Key};
+use crate::api::etcd::gateway::Client;
+use crate::api::shares::{SMALL_BYTES, Share, Upload};
+use crate::service::{Caller, Consistency, Context, Credentials, InSession, Key, Service};
 use bytes::Buf;
+use futures_util::future::OptionFuture;
 use futures_util::{Stream, StreamExt};
 use paxos_model::kv::VERSION_MAX;
 use paxos_model::mvcc::Bytes;
@@ -18,10 +21,8 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 use warp::http::header::{AUTHORIZATION, CONTENT_LENGTH, EXPECT};
 use warp::http::{HeaderMap, HeaderName, Method};
@@ -29,13 +30,8 @@ use warp::path::FullPath;
 use warp::{Filter, Rejection};
 
 /// The longest body, in bytes: the longest value with every byte escaped, and the JSON around it.
+/// It grows with `max_request_bytes`.
 const BODY_MAX: usize = 6 * VALUE_MAX + 4096;
-/// A body that is too long is read up to this many bytes and discarded, since most clients read the
-/// response only after they have sent the whole body.
-const BODY_READ_MAX: usize = 4 * BODY_MAX;
-/// The memory budget for all request bodies together, in bytes, including bodies that are still
-/// arriving. A body keeps its memory until its request is answered.
-pub(super) const BODIES_BYTES_MAX: usize = 256 << 20;
 
 /// The header that names the client's session, as `slot.position`.
 pub(super) const SESSION: &str = "paxos-session";
@@ -81,11 +77,11 @@ pub(super) struct HttpRequest {
     body: Result<Body, HttpError>,
 }
 
-/// A body with its share of [`BODIES_BYTES_MAX`], which is given back when the body is dropped.
+/// A body with its memory, which it keeps until its request is answered.
 #[derive(Debug, Default)]
 struct Body {
     bytes: Vec<u8>,
-    share: Option<OwnedSemaphorePermit>,
+    upload: Option<Upload>,
 }
 
 /// The body of a `PUT`.
@@ -101,25 +97,21 @@ struct PutBody {
 }
 
 /// A warp filter that reads any request. The request's timeout is its parameter `timeout_ms`, or
-/// else `default_timeout_ms`. Its body counts against `free_bytes`, the memory budget shared by all
-/// request bodies.
-pub(super) fn read_request(
-    default_timeout_ms: u32,
-    free_bytes: Arc<Semaphore>,
-) -> impl Filter<Extract = (HttpRequest,), Error = Rejection> + Clone {
+/// else the default of `service`.
+pub(super) fn read_request(service: Arc<Service>) -> impl Filter<Extract = (HttpRequest,), Error = Rejection> + Clone {
+    let default_timeout_ms = service.default_timeout_ms;
+    let body_max = move || service.request_limits().map_or(0, |limits| 4 * limits.bytes + 4096).max(BODY_MAX);
     let query = warp::query::raw().or(warp::any().map(String::new)).unify();
     warp::method()
         .and(warp::path::full())
         .and(query)
         .and(warp::header::headers_cloned())
         .and(warp::body::stream())
-        .and(
-            warp::ext::optional()
-                .and(warp::ext::optional())
-                .map(move |certificate, from| (certificate, from, free_bytes.clone())),
-        )
+        .and(warp::ext::optional().map(move |client| (client, body_max())))
         .then(move |method, path: FullPath, query: String, headers: HeaderMap, body, more| async move {
-            let (certificate, from, free_bytes): (Option<ClientCertificate>, Option<SocketAddr>, Arc<Semaphore>) = more;
+            let (client, body_max): (Option<Client>, usize) = more;
+            let (certificate, from, share) =
+                client.map(|it| (it.certificate, Some(it.address), it.share)).unwrap_or_default();
             let received = Instant::now();
             let path = path.as_str().to_owned();
             let has_key = || query.split('&').any(|pair| pair.split('=').next() == Some(KEY));
@@ -129,14 +121,11 @@ pub(super) fn read_request(
                 query.as_ref().map_err(Clone::clone).and_then(|query| parse_timeout_ms(query, default_timeout_ms));
             let timeout_ms = timeout.as_ref().map_or(default_timeout_ms, |ms| *ms);
             let deadline = received + Duration::from_millis(timeout_ms.into());
-            let late = || {
-                let message = "the body did not arrive in time; the request was not carried out";
-                HttpError::new(ErrorCode::RequestTimeout, message)
-            };
-            let body = if waits_in_vain(&headers) {
-                Err(too_long())
+            let length = headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+            let body = if length.is_some_and(|length| length > body_max) && waits_to_send(&headers) {
+                Err(too_long(body_max))
             } else {
-                timeout_at(deadline, read_body(body, &free_bytes)).await.unwrap_or_else(|_| Err(late()))
+                timeout_at(deadline, read_body(body, (length, body_max), &share)).await.unwrap_or_else(|_| Err(late()))
             };
             let query = timeout.and(query);
             metrics::counter!("paxos_http_received_bytes_total")
@@ -203,62 +192,57 @@ fn parse_timeout_ms(query: &BTreeMap<String, String>, default: u32) -> Result<u3
     })
 }
 
-/// Whether the client has announced a body that is too long, and is waiting for `100 Continue`
-/// before it sends that body. Such a request is refused at once: the body will not arrive without
-/// that response.
-fn waits_in_vain(headers: &HeaderMap) -> bool {
-    let text = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
-    text(EXPECT).is_some_and(|expected| expected.eq_ignore_ascii_case("100-continue"))
-        && text(CONTENT_LENGTH).and_then(|length| length.parse().ok()).is_some_and(|length: usize| length > BODY_MAX)
+/// Whether the client waits for `100 Continue` before it sends its body. If that is too long, the
+/// request is refused at once: the body will not arrive without that response.
+fn waits_to_send(headers: &HeaderMap) -> bool {
+    headers.get(EXPECT).is_some_and(|expected| expected.as_bytes().eq_ignore_ascii_case(b"100-continue"))
 }
 
-fn too_long() -> HttpError {
-    HttpError::new(ErrorCode::TooLarge, format!("the body is longer than {BODY_MAX} bytes"))
+fn too_long(most: usize) -> HttpError {
+    HttpError::new(
+        ErrorCode::TooLarge,
+        format!("the body is longer than {most} bytes, unless max_request_bytes is raised"),
+    )
 }
 
-/// Reads a body into memory. Each byte takes one permit from `free_bytes`, the memory budget shared
-/// by all request bodies. Fails if the body is too long or the budget is used up. The rest of the
-/// body is then still read and discarded, up to [`BODY_READ_MAX`] bytes in all: closing a
-/// connection with unread data could reset it before the client has read the error.
+fn late() -> HttpError {
+    HttpError::new(ErrorCode::RequestTimeout, "the body did not arrive in time; the request was not carried out")
+}
+
+/// Reads a body of at most `most` bytes into memory, for which a large one waits. One that is too
+/// long is still read and discarded, up to four times as far: closing a connection with unread data
+/// could reset it before the client has read the error.
 async fn read_body<B: Buf, E: Display>(
     arriving: impl Stream<Item = Result<B, E>>,
-    free_bytes: &Arc<Semaphore>,
+    (announced, most): (Option<usize>, usize),
+    share: &Share,
 ) -> Result<Body, HttpError> {
     let mut arriving = std::pin::pin!(arriving);
-    let mut kept = Some(Body::default());
-    let mut length = 0;
-    while let Some(chunk) = arriving.next().await {
+    let (mut body, mut length) = (Body::default(), 0);
+    loop {
+        let in_the_way = body.upload.as_ref().map(|upload| Box::pin(upload.is_in_the_way(length)));
+        let chunk = tokio::select! {
+            biased;
+            chunk = arriving.next() => chunk,
+            Some(()) = OptionFuture::from(in_the_way) => return Err(late()),
+        };
+        let Some(chunk) = chunk else { break };
         let mut chunk =
             chunk.map_err(|error| HttpError::new(ErrorCode::Malformed, format!("the body broke off: {error}")))?;
         length += chunk.remaining();
-        if length > BODY_READ_MAX {
+        if length > 4 * most {
             break;
         }
-        kept = kept.filter(|_| length <= BODY_MAX).and_then(|mut body| {
-            let count = u32::try_from(chunk.remaining()).ok()?;
-            let share = free_bytes.clone().try_acquire_many_owned(count).ok()?;
-            match &mut body.share {
-                Some(earlier) => earlier.merge(share),
-                none => *none = Some(share),
-            }
-            while chunk.has_remaining() {
-                let part = chunk.chunk();
-                body.bytes.extend_from_slice(part);
-                let taken = part.len();
-                chunk.advance(taken);
-            }
-            Some(body)
-        });
+        if length.max(announced.unwrap_or(0)) > most {
+            body = Body::default();
+            continue;
+        }
+        if length > SMALL_BYTES && body.upload.is_none() {
+            body.upload = Some(Box::pin(share.upload(announced.unwrap_or(most))).await);
+        }
+        bytes::BufMut::put(&mut body.bytes, &mut chunk);
     }
-    if length > BODY_MAX {
-        return Err(too_long());
-    }
-    kept.ok_or_else(|| {
-        let message = format!(
-            "the node has {BODIES_BYTES_MAX} bytes for the bodies of requests, and they are in use; the request was not carried out"
-        );
-        HttpError::new(ErrorCode::Busy, message)
-    })
+    if length > most { Err(too_long(most)) } else { Ok(body) }
 }
 
 /// Decodes percent-encoded text. Each `%` must begin an escape, and the result must be UTF-8. On
@@ -475,18 +459,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn all_bodies_together_are_bounded_and_give_their_memory_back() {
-        let free = Arc::new(Semaphore::new(1000));
-        let first = read_body(chunks(&[300, 300]), &free).await.expect("there is room");
-        assert_eq!((first.bytes.len(), free.available_permits()), (600, 400));
-        assert_eq!(read_body(chunks(&[300, 300]), &free).await.expect_err("there is none").code, ErrorCode::Busy);
-        assert_eq!(free.available_permits(), 400, "what it had taken is given back");
-        let second = read_body(chunks(&[400]), &free).await.expect("there is room");
-        assert_eq!(read_body(chunks(&[]), &free).await.expect("it takes none").bytes.len(), 0);
-        drop((first, second));
-        assert_eq!(free.available_permits(), 1000);
+    async fn only_a_large_body_takes_memory_of_the_uploads_and_a_longer_one_is_refused() {
+        let (share, most) = (Share::default(), 20_000);
+        let small = read_body(chunks(&[300, 300]), (None, most), &share).await.expect("it fits");
+        assert!(small.bytes.len() == 600 && small.upload.is_none());
+        let large = read_body(chunks(&[1000; 20]), (None, most), &share).await.expect("it fits");
+        assert_eq!((large.bytes.len(), large.upload.map(|upload| upload.bytes)), (most, Some(most)));
+        let longer = read_body(chunks(&[1000; 21]), (None, most), &share).await;
+        assert_eq!(longer.expect_err("it is too long").code, ErrorCode::TooLarge);
         let broken = stream::iter([Ok(&[7; 10][..]), Err("gone")]);
-        assert_eq!(read_body(broken, &free).await.expect_err("it broke off").code, ErrorCode::Malformed);
-        assert_eq!(free.available_permits(), 1000);
+        assert_eq!(read_body(broken, (None, most), &share).await.expect_err("it broke off").code, ErrorCode::Malformed);
     }
 }

@@ -2,19 +2,17 @@
 //! console are text. Responses forbid caching, since the next answer to a request may differ.
 
 use super::errors::{HttpError, entity_tag};
-use crate::api::budget::{self, BYTES_MAX};
-use crate::service::Error;
+use crate::api::body::{self, Body, CHUNK_BYTES};
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt};
+use futures_util::{Stream, stream::iter};
 use paxos_model::kv::Entry;
 use paxos_model::mvcc::Revision;
 use serde::Serialize;
 use warp::http::header::{CACHE_CONTROL, CONTENT_TYPE, ETAG};
 use warp::http::{HeaderName, HeaderValue, Response, StatusCode};
 
-/// Bodies of up to this many bytes do not count towards the [`budget`]. Their total is
-/// bounded anyway: a connection sends one body at a time, and the number of connections is limited.
-const SMALL_BODY_BYTES: usize = 64 << 10;
+/// How many chunks of a body are made before it is sent, in the hope that it then has a length.
+const WHOLE_CHUNKS: usize = 8;
 
 pub(in crate::api) type HttpResponse = warp::reply::Response;
 /// What a handler returns.
@@ -66,9 +64,21 @@ pub(super) fn with_tag(mut response: HttpResponse, ver: Option<u64>) -> HttpResp
     response
 }
 
-/// A 200 whose body is already JSON.
-pub(super) fn json_body(body: Vec<u8>) -> HttpResponse {
-    response(200, "application/json", body)
+/// A response whose `body` is JSON. A large one is sent in chunks, as the client takes them.
+pub(in crate::api) fn json_body(status: u16, mut body: Body) -> HttpResponse {
+    let mut first = Vec::new();
+    for _ in 0..WHOLE_CHUNKS {
+        if !body.is_empty() && first.len() < 2 * CHUNK_BYTES {
+            first.extend_from_slice(&body.next_chunk(CHUNK_BYTES));
+        }
+    }
+    if body.is_empty() {
+        return response(status, "application/json", first);
+    }
+    let mut response = stream(body::chunks(iter([first.into(), body])));
+    *response.status_mut() = StatusCode::from_u16(status).expect("a status");
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response
 }
 
 /// A 200 with metrics in the text format of Prometheus.
@@ -92,8 +102,10 @@ pub(in crate::api) fn stream<B: Into<Bytes>>(
 struct Endless;
 
 /// A [`stream`] without an end of its own.
-pub(in crate::api) fn endless(chunks: impl Stream<Item = Bytes> + Send + Sync + 'static) -> HttpResponse {
-    let mut response = stream(chunks.map(Ok));
+pub(in crate::api) fn endless(
+    chunks: impl Stream<Item = Result<Bytes, String>> + Send + Sync + 'static,
+) -> HttpResponse {
+    let mut response = stream(chunks);
     // nginx would hold lines back until its buffer is full.
     response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
     response.extensions_mut().insert(Endless);
@@ -120,25 +132,5 @@ impl HttpError {
 pub(super) fn response(status: u16, content_type: &'static str, body: Vec<u8>) -> HttpResponse {
     let builder =
         Response::builder().status(status).header(CONTENT_TYPE, content_type).header(CACHE_CONTROL, no_store());
-    let response = match budget::within(body.len(), SMALL_BODY_BYTES, || body) {
-        Some(body) => builder.body(body.into()),
-        None => builder.extension(NoRoom).body(Bytes::new().into()),
-    };
-    response.expect("status and headers are valid")
-}
-
-/// Marks a response without its body, for which there was no memory.
-#[derive(Clone)]
-struct NoRoom;
-
-/// Replaces `response` by an error if its body did not fit into the memory budget, as the marker
-/// [`NoRoom`] shows. A read gets 503. A write gets 504 (outcome unknown), since its result cannot
-/// be sent.
-pub(super) fn or_no_room(response: HttpResponse, is_read: bool) -> HttpResponse {
-    if response.extensions().get::<NoRoom>().is_none() {
-        return response;
-    }
-    let reason = format!("the node keeps {BYTES_MAX} bytes of answers that clients have not read yet, and no more");
-    let error = if is_read { Error::read_failed(&reason) } else { Error::write_unknown(&reason) };
-    HttpError::from(error).into_response()
+    builder.body(body.into()).expect("status and headers are valid")
 }

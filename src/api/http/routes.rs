@@ -10,7 +10,7 @@ use super::browsers::refuse_foreign_page;
 use super::conditions::refuse_unsupported;
 use super::errors::{ErrorCode, HttpError};
 use super::request::{self, HttpRequest};
-use super::response::{self, Handled, HttpResponse};
+use super::response::{Handled, HttpResponse};
 use super::{
     backup, cluster, console, keys, leases, members, operator, ranges, sessions, transactions, users, watches,
 };
@@ -20,7 +20,6 @@ use hyper::body::Body;
 use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::sync::Arc;
-use tokio::sync::Semaphore;
 use warp::http::Method;
 use warp::{Filter, Rejection};
 
@@ -34,8 +33,6 @@ pub struct Route {
     /// The label `kind` of the metrics.
     pub kind: &'static str,
     access: Access,
-    /// Whether the path is served even on a connection beyond `connections_max`.
-    is_served_beyond_limit: bool,
     handler: Handler,
 }
 
@@ -67,12 +64,12 @@ pub const ROUTES: &[Route] = &[
     route("/compact", &["POST"], "operator", Access::User, boxed!(ranges::compact)),
     route("/session", &["POST"], "session", Access::OpenSession, boxed!(sessions::open)),
     route("/session/{id}", &["DELETE"], "session", Access::EndSession, boxed!(sessions::end)),
-    route("/healthz", &["GET"], "operator", Access::Public, boxed!(operator::healthz)).beyond_limit(),
-    route("/readyz", &["GET"], "operator", Access::Public, boxed!(operator::readyz)).beyond_limit(),
-    route("/livez", &["GET"], "operator", Access::Public, boxed!(operator::livez)).beyond_limit(),
-    route("/health", &["GET"], "operator", Access::Public, boxed!(operator::health)).beyond_limit(),
+    route("/healthz", &["GET"], "operator", Access::Public, boxed!(operator::healthz)),
+    route("/readyz", &["GET"], "operator", Access::Public, boxed!(operator::readyz)),
+    route("/livez", &["GET"], "operator", Access::Public, boxed!(operator::livez)),
+    route("/health", &["GET"], "operator", Access::Public, boxed!(operator::health)),
     route("/version", &["GET"], "operator", Access::Public, boxed!(operator::version)),
-    route("/metrics", &["GET"], "operator", Access::Health, boxed!(operator::metrics)).beyond_limit(),
+    route("/metrics", &["GET"], "operator", Access::Health, boxed!(operator::metrics)),
     route("/status", &["GET"], "operator", Access::Health, boxed!(operator::status)),
     route("/config", &["GET"], "operator", Access::Health, boxed!(cluster::config)),
     route("/config", &["PUT"], "operator", Access::Admin, boxed!(cluster::set_config)),
@@ -102,12 +99,13 @@ const fn route(
     access: Access,
     handler: Handler,
 ) -> Route {
-    Route { path, methods, kind, access, is_served_beyond_limit: false, handler }
+    Route { path, methods, kind, access, handler }
 }
 
-/// Whether requests for `path`, with any method, are served beyond `connections_max`.
+/// Whether requests for `path`, with any method, are served beyond `connections_max`. An operator
+/// needs them most when the node is busy, and changes the cluster in a session.
 pub(super) fn is_served_beyond_limit(path: &str) -> bool {
-    ROUTES.iter().any(|route| route.is_served_beyond_limit && route.matches(path).is_some())
+    ROUTES.iter().any(|route| matches!(route.kind, "operator" | "session") && route.matches(path).is_some())
 }
 
 /// The path of the routes that answer for one key.
@@ -122,11 +120,6 @@ const USER_PATH: &str = "/users/{name}";
 const OTHER: &str = "other";
 
 impl Route {
-    /// Exempts this path from `connections_max`: monitoring needs it most when the node is busy.
-    const fn beyond_limit(self) -> Route {
-        Route { is_served_beyond_limit: true, ..self }
-    }
-
     /// Whether `path` is that of this route; if so, the part that the braces stand for.
     fn matches<'a>(&self, path: &'a str) -> Option<&'a str> {
         match self.path.split_once('{') {
@@ -219,9 +212,8 @@ pub(crate) fn counted() -> impl Iterator<Item = (&'static str, &'static str)> {
 
 /// A warp filter that answers every request, and counts it.
 pub(super) fn routes(service: Service) -> impl Filter<Extract = (HttpResponse,), Error = Rejection> + Clone {
-    let free_bytes = Arc::new(Semaphore::new(request::BODIES_BYTES_MAX));
-    let read_request = request::read_request(service.default_timeout_ms, free_bytes);
     let service = Arc::new(service);
+    let read_request = request::read_request(service.clone());
     warp::any().and(read_request).then(move |request: HttpRequest| {
         let service = service.clone();
         async move {
@@ -241,7 +233,6 @@ pub(super) fn routes(service: Service) -> impl Filter<Extract = (HttpResponse,),
             };
             let is_denied = denial(&answer).is_some();
             let response = answer.unwrap_or_else(HttpError::into_response);
-            let response = response::or_no_room(response, request.is_read());
             let outcome = if is_denied { "denied" } else { outcome(response.status().as_u16()) };
             let time = request.received.elapsed();
             if is_traffic(kind, &request) {

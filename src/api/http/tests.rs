@@ -2,7 +2,7 @@
 //! test fakes the node loop.
 
 use super::routes::routes;
-use crate::service::{About, KEYS_PER_PAGE, Service};
+use crate::service::{About, Service};
 use hyper::body::Body;
 use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
@@ -148,7 +148,7 @@ async fn a_deleted_key_that_is_forgotten_meanwhile_does_not_stop_a_restore() {
 /// longer than the other nodes wait.
 #[tokio::test]
 async fn a_long_listing_is_made_without_the_loop_and_equals_that_of_the_state_machine() {
-    const PAGE: u64 = KEYS_PER_PAGE;
+    const PAGE: u64 = 10 * crate::service::PAGE_VISITS as u64;
     let mut machine = Kv::default();
     let keys = (0..5 * PAGE / 2).map(|number| format!("k{number}")).chain(["k1\0".into(), "j".into(), "l".into()]);
     let puts = keys.map(|key| Put { key: key.into(), val: "v".into(), ver: None }).collect();

@@ -3,18 +3,19 @@
 use super::encoding::Encoding;
 use super::errors::{ErrorCode, HttpError};
 use super::keys::idempotency_key;
-use super::ranges::{Found, Get};
-use super::records::{Shown, answer, answer_read, check_text, key_range};
+use super::ranges::{Get, write_found};
+use super::records::{answer_with, check_records, key_range, write_record, write_records};
 use super::request::HttpRequest;
 use super::response::Handled;
-use crate::service::{AtRevision, Consistency, Error, Service};
-use paxos_model::mvcc::limits::{DEPTH_MAX, OPERATIONS_IN_ALL_MAX};
+use crate::api::body::Body;
+use crate::service::{Consistency, Error, Records, Service, Stored};
+use paxos_model::mvcc::limits::DEPTH_MAX;
 use paxos_model::mvcc::{
-    self, Compare, Delete, LeaseId, Operation, OperationResponse, Put, Record, Relation, Revision, Target, Txn,
+    self, Compare, Delete, LeaseId, Operation, OperationResponse, Put, Relation, RequestLimits, Revision, Target, Txn,
     TxnResponse,
 };
 use paxos_runtime::util::strict_json::{Object, present};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -137,7 +138,7 @@ impl OperationBody {
 
 /// Refuses JSON with more objects, or deeper ones, than a transaction can have. Parsed, it would
 /// take many times its size. Each operation is two objects, and the transaction is one.
-fn check_shape(json: &str) -> Result<(), mvcc::Error> {
+fn check_shape(json: &str, limits: RequestLimits) -> Result<(), mvcc::Error> {
     let (mut objects, mut depth, mut is_in_string) = (0, 0_usize, false);
     let mut bytes = json.bytes();
     while let Some(byte) = bytes.next() {
@@ -145,7 +146,7 @@ fn check_shape(json: &str) -> Result<(), mvcc::Error> {
             (b'"', _) => is_in_string = !is_in_string,
             (b'\\', true) => _ = bytes.next(),
             (b'{', false) if depth > 2 * DEPTH_MAX => return Err(mvcc::Error::TooDeep),
-            (b'{', false) if objects > 2 * OPERATIONS_IN_ALL_MAX => return Err(mvcc::Error::TooManyOperations),
+            (b'{', false) if objects > 2 * limits.operations_in_all() => return Err(mvcc::Error::TooManyOperations),
             (b'{', false) => (objects, depth) = (objects + 1, depth + 1),
             (b'}', false) => depth = depth.saturating_sub(1),
             _ => {}
@@ -154,87 +155,74 @@ fn check_shape(json: &str) -> Result<(), mvcc::Error> {
     Ok(())
 }
 
-fn parse(request: &HttpRequest, encoding: Encoding) -> Result<Txn, HttpError> {
+fn parse(request: &HttpRequest, encoding: Encoding, limits: RequestLimits) -> Result<Txn, HttpError> {
     let bad = |why| HttpError::new(ErrorCode::BadBody, why);
     let text = text_file::decode(request.body()?).map_err(|why| bad(format!("the body must be JSON: {why}")))?;
-    check_shape(&text).map_err(Error::from)?;
+    check_shape(&text, limits).map_err(Error::from)?;
     let Object::<TxnBody>(body) = request.json(r#"{"compare": […], "success": […], "failure": […]}"#)?;
     body.parse(encoding).map_err(bad)
 }
 
-#[derive(Serialize)]
-struct TxnAnswer<'a> {
-    /// Only the outermost transaction has it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    revision: Option<Revision>,
-    succeeded: bool,
-    responses: Vec<OperationAnswer<'a>>,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "lowercase")]
-enum OperationAnswer<'a> {
-    Get(Found<'a>),
-    Put {
-        #[serde(skip_serializing_if = "Option::is_none")]
-        previous: Option<Shown<'a>>,
-    },
-    Delete {
-        deleted: i64,
-        #[serde(skip_serializing_if = "Vec::is_empty")]
-        previous: Vec<Shown<'a>>,
-    },
-    Txn(TxnAnswer<'a>),
-}
-
-impl TxnAnswer<'_> {
-    fn new(encoding: Encoding, txn: &TxnResponse) -> Result<TxnAnswer<'_>, Error> {
-        let responses = txn.responses.iter().map(|response| match response {
-            OperationResponse::Range(range) => Ok(OperationAnswer::Get(Found::new(encoding, range))),
-            OperationResponse::Put { previous, .. } => {
-                Ok(OperationAnswer::Put { previous: previous.as_deref().map(|record| Shown::new(encoding, record)) })
+/// Writes the fields of `txn` and its closing brace. Adds the records of its ranges to `found`.
+fn write_txn(
+    encoding: Encoding,
+    (txn, stored): (TxnResponse, &mut Stored),
+    found: &mut Vec<Records>,
+    to: &mut Body,
+) -> Result<(), Error> {
+    to.text(&format!(r#""succeeded":{},"responses":["#, txn.succeeded));
+    for (index, response) in txn.responses.into_iter().enumerate() {
+        to.text(if index == 0 { "{" } else { ",{" });
+        match response {
+            OperationResponse::Range(mut range) => {
+                let records = stored.next_or(std::mem::take(&mut range.records));
+                found.push(records.clone());
+                to.text(r#""get":"#);
+                write_found(encoding, &range, records, to);
+            }
+            OperationResponse::Put { previous: None, .. } => to.text(r#""put":{}"#),
+            OperationResponse::Put { previous: Some(previous), .. } => {
+                to.text(r#""put":{"previous":"#);
+                write_record(encoding, &previous, to);
+                to.text("}");
             }
             OperationResponse::Delete { deleted, previous, .. } => {
-                Ok(OperationAnswer::Delete { deleted: *deleted, previous: Shown::all(encoding, previous) })
+                to.text(&format!(r#""delete":{{"deleted":{deleted}"#));
+                let previous = stored.next_or(previous);
+                if !previous.is_empty() {
+                    to.text(r#","previous":"#);
+                    write_records(encoding, previous, to);
+                }
+                to.text("}");
             }
-            OperationResponse::Txn(nested) => TxnAnswer::new(encoding, nested).map(OperationAnswer::Txn),
-            _ => Err(Error::Internal("a transaction has a response that HTTP cannot show".into())),
-        });
-        Ok(TxnAnswer { revision: None, succeeded: txn.succeeded, responses: responses.collect::<Result<_, _>>()? })
+            OperationResponse::Txn(nested) => {
+                to.text(r#""txn":{"#);
+                write_txn(encoding, (nested, stored), found, to)?;
+            }
+            _ => return Err(Error::Internal("a transaction has a response that HTTP cannot show".into())),
+        }
+        to.text("}");
     }
-}
-
-fn to_response(encoding: Encoding, done: &AtRevision<TxnResponse>) -> Handled {
-    Ok(answer(done, &TxnAnswer { revision: Some(done.revision), ..TxnAnswer::new(encoding, &done.value)? }))
-}
-
-/// The records that the reads of a transaction have found.
-fn found(txn: &TxnResponse) -> Box<dyn Iterator<Item = &Record> + '_> {
-    Box::new(txn.responses.iter().flat_map(|response| match response {
-        OperationResponse::Range(range) => Box::new(range.records.iter()),
-        OperationResponse::Txn(nested) => found(nested),
-        _ => Box::new([].iter()),
-    }))
+    to.text("]}");
+    Ok(())
 }
 
 /// `POST /txn`: performs a transaction.
 pub(super) async fn transact(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&["consistency", "encoding"])?;
     let (encoding, consistency) = (Encoding::of(request)?, request.consistency()?);
-    let txn = parse(request, encoding)?;
+    let txn = parse(request, encoding, service.request_limits().unwrap_or_default())?;
     let is_read = txn.is_read_only();
     if consistency == Consistency::Local && !is_read {
         return Err(HttpError::new(ErrorCode::BadParameter, "a transaction that may write cannot be local"));
     }
-    let done =
+    let mut done =
         service.store.transact(&request.context_in_session()?, txn, consistency, idempotency_key(request)?).await?;
-    if !is_read {
-        return to_response(encoding, &done);
+    let (txn, mut stored) = std::mem::take(&mut done.value);
+    let (mut body, mut found) = (Body::from(format!(r#"{{"revision":{},"#, done.revision).into_bytes()), Vec::new());
+    write_txn(encoding, (txn, &mut stored), &mut found, &mut body)?;
+    for records in found.iter().filter(|_| is_read) {
+        check_records(encoding, records).await?;
     }
-    let bytes = found(&done.value).map(Record::size).sum();
-    answer_read(request, bytes, move || {
-        check_text(encoding, found(&done.value).flat_map(|record| [&record.key, &record.value]))?;
-        to_response(encoding, &done)
-    })
-    .await
+    Ok(answer_with(&done, body))
 }

@@ -10,7 +10,6 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::time::{Sleep, sleep};
 
 /// The idle time before TCP keepalive probes start. They detect a client whose host or network
 /// failed, or whose connection a firewall dropped. They also keep firewall state alive while a
@@ -118,16 +117,18 @@ impl AsyncWrite for ClientSocket {
     }
 }
 
-/// A stream on which a write fails with a timeout if the other side reads nothing for that long.
+type Timeout = Pin<Box<dyn Future<Output = ()> + Send + Sync>>;
+
+/// A stream on which a write fails with a timeout if the other side reads nothing for too long.
 pub(in crate::api) struct WriteTimeout<S> {
     stream: S,
-    timeout: Duration,
+    timeout: fn() -> Timeout,
     /// Runs while a write waits for the other side.
-    stalled: Option<Pin<Box<Sleep>>>,
+    stalled: Option<Timeout>,
 }
 
 impl<S> WriteTimeout<S> {
-    pub(super) fn new(stream: S, timeout: Duration) -> WriteTimeout<S> {
+    pub(super) fn new(stream: S, timeout: fn() -> Timeout) -> WriteTimeout<S> {
         WriteTimeout { stream, timeout, stalled: None }
     }
 
@@ -137,7 +138,7 @@ impl<S> WriteTimeout<S> {
             self.stalled = None;
             return written;
         }
-        let stalled = self.stalled.get_or_insert_with(|| Box::pin(sleep(self.timeout)));
+        let stalled = self.stalled.get_or_insert_with(self.timeout);
         stalled.as_mut().poll(cx).map(|()| Err(io::ErrorKind::TimedOut.into()))
     }
 }
@@ -184,7 +185,7 @@ mod tests {
     #[tokio::test]
     async fn a_client_that_reads_nothing_is_given_up_and_each_read_begins_the_time_anew() {
         let (ours, mut theirs) = duplex(8);
-        let mut stream = WriteTimeout::new(ours, Duration::from_millis(20));
+        let mut stream = WriteTimeout::new(ours, || Box::pin(tokio::time::sleep(Duration::from_millis(20))));
         stream.write_all(&[0; 8]).await.expect("there is room");
         let mut cx = Context::from_waker(Waker::noop());
         assert!(Pin::new(&mut stream).poll_write(&mut cx, &[0]).is_pending() && stream.stalled.is_some());

@@ -1,7 +1,7 @@
 //! Accepts the connections of clients, for every API: it limits them, and does the TLS handshake.
 //!
 //! At the limit, a new client evicts an idle connection (`eviction.rs`). If none is idle, the API
-//! may send the client one response. What is said on a connection is left to the API.
+//! may send the client one response, and serves the operator. What is said on a connection is left to the API.
 
 mod client_socket;
 mod eviction;
@@ -13,14 +13,17 @@ pub(super) use rewound::Rewound;
 use client_socket::{ClientSocket, WriteTimeout};
 use eviction::{OpenConnections, Registered};
 use paxos_runtime::addresses::Listeners;
+use paxos_runtime::memory::{self, Pressure};
 use paxos_runtime::telemetry::log_throttle;
 use paxos_runtime::tls::{ClientCertificate, Secured, Tls, Welcomed, of_io};
+use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 /// How long a connection may be silent before a handshake or a request. It exceeds the 60 s that is
@@ -31,8 +34,10 @@ const BEYOND_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// During shutdown, a new connection gets this long for its handshake and for its first request.
 pub(super) const YOUNG: Duration = Duration::from_millis(300);
 /// The connection is closed if the client reads nothing of its response for this long.
-pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
-/// The most connections beyond `connections_max`. Further ones are closed at once.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The same while the node is short of memory.
+const SHORT_WRITE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The most connections beyond `connections_max`. A further one ends the oldest that has no request.
 const BEYOND_MAX: usize = 64;
 /// The longest time that a connection beyond `connections_max` is open.
 const BEYOND_TIME_MAX: Duration = Duration::from_secs(10);
@@ -70,6 +75,7 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
     let free = Arc::new(Semaphore::new(connections_max));
     let free_beyond = Arc::new(Semaphore::new(BEYOND_MAX));
     let open = OpenConnections::new(Instant::now());
+    let mut beyond_tasks = VecDeque::<(Arc<ConnectionActivity>, JoinHandle<()>)>::new();
     loop {
         let stream = tokio::select! {
             stream = listeners.accept() => stream,
@@ -87,18 +93,30 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
         let api = api.clone();
         if let Ok(permit) = free.clone().try_acquire_owned() {
             tokio::spawn(accepted.serve_within(permit, api));
-        } else if let Ok(beyond) = free_beyond.clone().try_acquire_owned() {
-            let (free, evicts) = (free.clone(), open.evict());
-            tokio::spawn(async move {
+            continue;
+        }
+        beyond_tasks.retain(|(_, task)| !task.is_finished());
+        // Otherwise a fleet of refused clients would keep the operator out.
+        if free_beyond.available_permits() == 0
+            && let Some(oldest) = beyond_tasks.iter().position(|(activity, _)| !activity.is_answering())
+            && let Some((_, task)) = beyond_tasks.remove(oldest)
+        {
+            task.abort();
+            let _ = task.await;
+        }
+        if let Ok(beyond) = free_beyond.clone().try_acquire_owned() {
+            let (free, evicts, activity) = (free.clone(), open.evict(), accepted.registered.activity.clone());
+            let task = tokio::spawn(async move {
                 let permit = if evicts { timeout(EVICTION_TIMEOUT, free.acquire_owned()).await.ok() } else { None };
                 if let Some(Ok(permit)) = permit {
-                    drop(beyond);
-                    return accepted.serve_within(permit, api).await;
+                    return drop(tokio::spawn(accepted.serve_within(permit, api)));
                 }
+                let _beyond = beyond;
                 accepted.registered.withdraw();
                 metrics::counter!("paxos_http_connections_refused_total").increment(1);
                 let _ = timeout(BEYOND_TIME_MAX, accepted.serve(Some(connections_max), api)).await;
             });
+            beyond_tasks.push_back((activity, task));
         } else {
             metrics::counter!("paxos_http_connections_refused_total").increment(1);
         }
@@ -107,6 +125,12 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
     // All permits are free again when the last connection has ended.
     let all = u32::try_from(connections_max).expect("the configuration bounds it");
     let _ = free.acquire_many(all).await;
+}
+
+/// Resolves when a client that has just begun to read nothing is given up.
+pub(super) async fn until_given_up() {
+    sleep(SHORT_WRITE_TIMEOUT).await;
+    let _ = timeout(WRITE_TIMEOUT - SHORT_WRITE_TIMEOUT, memory::until(|pressure| pressure >= Pressure::Short)).await;
 }
 
 /// Resolves when the node is to stop.
@@ -135,7 +159,7 @@ impl Accepted {
         let Accepted { stream, address, tls, mut stop, registered } = self;
         let activity = registered.activity.clone();
         let idle_timeout = if beyond.is_some() { BEYOND_IDLE_TIMEOUT } else { IDLE_TIMEOUT };
-        let stream = WriteTimeout::new(ClientSocket::new(stream, activity.clone()), WRITE_TIMEOUT);
+        let stream = WriteTimeout::new(ClientSocket::new(stream, activity.clone()), || Box::pin(until_given_up()));
         let (stream, lacks_tls) = match &tls {
             None => (Secured::plain(stream), false),
             Some(tls) => {

@@ -13,8 +13,8 @@ use super::restore;
 use super::resume::Origin;
 use super::saved::Saved;
 use paxos::backup::format2::Writer;
-use paxos::model::mvcc::limits::{KEY_BYTES_MAX, KEYS_MAX, LEASES_MAX, REQUEST_BYTES_MAX};
-use paxos::model::mvcc::{LeaseId, Record, Request, Restore, Revision};
+use paxos::model::mvcc::limits::{KEY_BYTES_MAX, LEASES_MAX};
+use paxos::model::mvcc::{LeaseId, Record, RequestLimits, Revision};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::Client;
 use serde_json::json;
@@ -71,8 +71,8 @@ struct Found {
     keys: u64,
     /// The keys that were left out, since their lease has ended after the revision.
     expired: u64,
-    /// The number of keys of each lease, or `None` if it has ended.
-    leases: BTreeMap<LeaseId, Option<usize>>,
+    /// The TTL of each lease, or `None` if it has ended.
+    leases: BTreeMap<LeaseId, Option<i64>>,
 }
 
 /// Writes etcd's leases, and its keys at `revision` or the present one, to a temporary backup.
@@ -120,21 +120,11 @@ impl Copying<'_> {
 
     fn key(&mut self, record: Record) -> Result<(), Exit> {
         let Record { key, value, lease, .. } = &record;
-        if *lease != 0 {
-            let Some(keys) = self.lease(*lease)? else {
-                self.found.expired += 1;
-                return Ok(());
-            };
-            *keys += 1;
-            if *keys > KEYS_MAX {
-                return Err(Exit::new(
-                    2,
-                    format!("the lease {lease} has more than the {KEYS_MAX} keys that one may have"),
-                ));
-            }
+        if *lease != 0 && !self.lease(*lease)? {
+            self.found.expired += 1;
+            return Ok(());
         }
-        let size = |record: Record| Request::Restore(Restore::Records(vec![record])).size();
-        let bytes_max = REQUEST_BYTES_MAX + Record::default().size() - size(Record::default());
+        let bytes_max = RequestLimits::CEILING.bytes;
         if key.len() > KEY_BYTES_MAX || key.len() + value.len() > bytes_max {
             let (name, key, value) = (format!("{key:?}"), key.len(), value.len());
             let limits = format!("A key may have {KEY_BYTES_MAX} bytes, and {bytes_max} together with its value");
@@ -162,18 +152,19 @@ impl Copying<'_> {
         self.writer.finish().map(|()| self.found).map_err(unwritable)
     }
 
-    /// Copies a lease when it is first met. Returns the number of its keys, unless it has ended.
+    /// Copies a lease when it is first met. Returns false if it has ended.
     ///
     /// The lease gets its granted TTL, not the remaining one: its holder renews it at that pace.
-    fn lease(&mut self, lease: LeaseId) -> Result<Option<&mut usize>, Exit> {
-        let keys = match self.found.leases.entry(lease) {
-            Entry::Occupied(known) => known.into_mut(),
+    fn lease(&mut self, lease: LeaseId) -> Result<bool, Exit> {
+        let ttl = match self.found.leases.entry(lease) {
+            Entry::Occupied(known) => *known.get(),
             Entry::Vacant(new) => {
                 let ttl = self.etcd.granted_ttl(lease)?;
-                new.insert(ttl.map(|ttl| self.writer.lease(lease, ttl).map(|()| 0)).transpose().map_err(unwritable)?)
+                ttl.map(|ttl| self.writer.lease(lease, ttl)).transpose().map_err(unwritable)?;
+                *new.insert(ttl)
             }
         };
-        Ok(keys.as_mut())
+        Ok(ttl.is_some())
     }
 }
 

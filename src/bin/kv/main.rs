@@ -39,6 +39,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 pub(crate) fn main() -> ExitCode {
+    process::end_on_signals();
     let cli: Cli = arguments::parse();
     let client = cli.endpoints().and_then(|endpoints| {
         let credentials = cli.credentials(&endpoints)?;

@@ -31,6 +31,8 @@ fn is_ignored(signal: c_int) -> bool {
 /// ignored for the command, too.
 pub(crate) fn signals() -> io::Result<Receiver<c_int>> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
+    // `tokio` would call the handler of `end_on_signals`, too.
+    handle_endings(libc::SIG_DFL);
     let (sender, receiver) = mpsc::sync_channel(64);
     for number in PASSED_ON.into_iter().filter(|number| !is_ignored(*number)).chain([SIGCHLD]) {
         let _entered = runtime.enter();
@@ -104,8 +106,27 @@ impl Process {
     }
 }
 
-const ENDING: [c_int; 3] = [SIGHUP, SIGINT, SIGTERM];
+const ENDING: [c_int; 4] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM];
 static LAST_WORDS: OnceLock<String> = OnceLock::new();
+
+/// Ends the process as `signal` does by default.
+extern "C" fn end(signal: c_int) {
+    // SAFETY: a signal handler may make these calls.
+    unsafe {
+        if libc::getpid() == 1 {
+            libc::_exit(128 + signal);
+        }
+        libc::signal(signal, libc::SIG_DFL);
+        libc::raise(signal);
+    }
+}
+
+/// Lets a signal end this process also if it is the first of a container. The kernel drops those
+/// for which that has no handler.
+pub(crate) fn end_on_signals() {
+    let is_first = std::process::id() == 1;
+    handle_endings(if is_first { end as extern "C" fn(c_int) as libc::sighandler_t } else { libc::SIG_DFL });
+}
 
 /// While it exists, a signal that ends the process first prints a line.
 pub(crate) struct LastWords;
@@ -115,12 +136,9 @@ impl LastWords {
     pub(crate) fn are(line: String) -> LastWords {
         extern "C" fn say(signal: c_int) {
             let line = LAST_WORDS.get().map_or("", String::as_str);
-            // SAFETY: a signal handler may make these calls, and the line is never freed.
-            unsafe {
-                libc::write(2, line.as_ptr().cast(), line.len());
-                libc::signal(signal, libc::SIG_DFL);
-                libc::raise(signal);
-            }
+            // SAFETY: a signal handler may make this call, and the line is never freed.
+            unsafe { libc::write(2, line.as_ptr().cast(), line.len()) };
+            end(signal);
         }
         LAST_WORDS.get_or_init(|| line);
         handle_endings(say as extern "C" fn(c_int) as libc::sighandler_t);
@@ -130,7 +148,7 @@ impl LastWords {
 
 impl Drop for LastWords {
     fn drop(&mut self) {
-        handle_endings(libc::SIG_DFL);
+        end_on_signals();
     }
 }
 

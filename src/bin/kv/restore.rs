@@ -9,7 +9,8 @@ use paxos::backup::Head;
 use paxos::backup::format2::{Line, Reader, State, Users};
 use paxos::join_command::word;
 use paxos::model::mvcc;
-use paxos::model::mvcc::limits::{LEASE_BATCH_MAX, RESTORE_BATCH_MAX};
+use paxos::model::mvcc::RequestLimits;
+use paxos::model::mvcc::limits::{HISTORY_BYTES, LEASE_BATCH_MAX, REQUEST_BYTES_MAX, RESTORE_BATCH_MAX};
 use paxos_client::answer::{self, Failure};
 use paxos_client::nodes::Client;
 use serde_json::{Value, json};
@@ -336,7 +337,17 @@ impl Restore<'_> {
     }
 
     fn write_batch(&mut self, body: &str) -> Result<(), Failure> {
-        let answer = self.send_part(body, |body| answer::is_restored(body) || body["leases"].is_u64())?;
+        let is_done = |body: &Value| answer::is_restored(body) || body["leases"].is_u64();
+        let answer = match self.send_part(body, is_done) {
+            // The old cluster took larger requests. Its setting comes back after the keys.
+            Err(Failure::Usage(why)) if body.len() > REQUEST_BYTES_MAX && why.contains("max_request_bytes") => {
+                let most = RequestLimits::CEILING.bytes;
+                output::note(&format!("max_request_bytes is raised to {most} for a large value"));
+                self.write_settings(&[("max_request_bytes".to_owned(), most as u64)].into())?;
+                self.send_part(body, is_done)?
+            }
+            answer => answer?,
+        };
         self.restored += answer["restored"].as_u64().unwrap_or_default();
         self.present += answer["present"].as_u64().unwrap_or_default();
         (self.progress)(self.restored + self.present);
@@ -348,7 +359,13 @@ impl Restore<'_> {
     fn write_settings(&mut self, settings: &BTreeMap<String, u64>) -> Result<(), Failure> {
         let is_config = |body: &Value| body["settings"].is_object();
         let present = self.client.read(self.client.request("GET", "/config", is_config)).unwrap_or_default();
-        for (name, value) in settings.iter().filter(|(name, value)| present["settings"][name] != **value) {
+        // Below feature level 3 this is the default, and nobody has asked for it.
+        let is_unset = |name: &str, value| {
+            (name, value << 20) == ("history_mib", HISTORY_BYTES) && !settings.contains_key("max_txn_ops")
+        };
+        let differs =
+            |(name, value): &(&String, &u64)| present["settings"][name] != **value && !is_unset(name, **value);
+        for (name, value) in settings.iter().filter(differs) {
             match self.send("PUT", "/config", json!({name: value}), is_config) {
                 Err(Failure::Usage(why)) => output::note(&format!("warning: {name}={value} was not restored: {why}")),
                 done => drop(done?),

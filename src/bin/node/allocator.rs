@@ -1,6 +1,7 @@
-//! The node's allocator, and the return of the memory that it has freed.
+//! The node's allocator, the return of the memory that it has freed, and how much is in use.
 
-use std::ffi::{c_char, c_int, c_void};
+use paxos_runtime::memory::{self, Pressure};
+use std::ffi::{CStr, c_char, c_int, c_void};
 use std::ptr::null_mut;
 use std::time::Duration;
 
@@ -10,6 +11,34 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 #[allow(unsafe_code, reason = "jemalloc has no other interface for this")]
 unsafe extern "C" {
     fn _rjem_mallctl(name: *const c_char, old: *mut c_void, size: *mut usize, new: *mut c_void, bytes: usize) -> c_int;
+}
+
+/// Runs a command of jemalloc, and returns its error. The arena 4096 stands for all.
+fn command(name: &CStr) -> c_int {
+    // SAFETY: the name is a C string, and no value is read or written.
+    #[allow(unsafe_code, reason = "see above")]
+    unsafe {
+        _rjem_mallctl(name.as_ptr(), null_mut(), null_mut(), null_mut(), 0)
+    }
+}
+
+/// Measures the memory of this process, on a thread of its own, for as long as it runs.
+pub(crate) fn measure_memory() -> std::io::Result<()> {
+    let measure = || {
+        while let Some(mut used) = memory::used() {
+            // Pages that the allocator only keeps for later are no reason to do anything.
+            if memory::pressure_at(used) > Pressure::Low {
+                command(c"arena.4096.purge");
+                used = memory::used().unwrap_or(used);
+            }
+            memory::note_usage(used);
+            // No node takes more than a byte in a nanosecond.
+            let until_tight = Duration::from_nanos((memory::limit() / 2).saturating_sub(used));
+            #[allow(clippy::disallowed_methods, reason = "nothing announces that memory has grown")]
+            std::thread::sleep(until_tight.clamp(Duration::from_millis(20), Duration::from_secs(1)));
+        }
+    };
+    std::thread::Builder::new().name("memory".into()).spawn(measure).map(drop)
 }
 
 /// Returns pages to the system that have been free for some seconds. Runs until the task is
@@ -23,10 +52,7 @@ pub(crate) async fn return_memory() {
     seconds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         seconds.tick().await;
-        // SAFETY: the name is a C string, and this command reads and writes no value. The number
-        // stands for all arenas.
-        #[allow(unsafe_code, reason = "see above")]
-        let decay = || unsafe { _rjem_mallctl(c"arena.4096.decay".as_ptr(), null_mut(), null_mut(), null_mut(), 0) };
+        let decay = || command(c"arena.4096.decay");
         // The system may take long to unmap many pages.
         if let Ok(error @ 1..) = tokio::task::spawn_blocking(decay).await {
             return tracing::warn!(error, "the allocator does not return free memory while the node is idle");

@@ -6,7 +6,7 @@
 //! `signals.rs` handles signals. `log.rs` selects the messages to log, `output.rs` writes them, and
 //! `service_manager.rs` reports the node's status to systemd. `started_with.rs` records where a
 //! node's options are, `retired.rs` keeps a recovered node's old disk from starting, and
-//! `allocator.rs` returns free memory.
+//! `allocator.rs` measures and returns memory.
 
 mod allocator;
 #[path = "../shared/arguments.rs"]
@@ -25,12 +25,15 @@ mod signals;
 mod started_with;
 mod token;
 
+use clap::builder::RangedU64ValueParser;
 use clap::error::ErrorKind;
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use paxos::checked_build;
 use paxos::config::{Config, Listen, NodeConfig, WATCH_PROGRESS};
-use paxos::model::mvcc::NEWEST_LEVEL;
+use paxos::model::mvcc::{NEWEST_LEVEL, RequestLimits};
 use paxos::storage::process_limits;
+use paxos_runtime::config::OwnLimits;
+use paxos_runtime::memory;
 use serve::Seat;
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -78,7 +81,24 @@ struct Cli {
     #[arg(long, global = true, value_name = "MS", default_value_t = WATCH_PROGRESS.as_millis() as u64, value_parser = clap::value_parser!(u64).range(10..=86_400_000))]
     watch_progress_ms: u64,
     #[command(flatten)]
+    limits: LimitFlags,
+    #[command(flatten)]
     allowed: Allowed,
+}
+
+#[derive(Args)]
+struct LimitFlags {
+    /// The memory quota of this process, in MiB. Without it, that is three quarters of the limit of
+    /// its cgroup, or else a quarter of the machine.
+    #[arg(long, global = true, value_name = "MIB", value_parser = clap::value_parser!(u64).range(64..=1 << 30))]
+    memory_max_mib: Option<u64>,
+    /// The most entries in each list of a transaction, in place of the cluster's `max_txn_ops`.
+    #[arg(long, global = true, value_name = "N", value_parser = RangedU64ValueParser::<usize>::new().range(1..=RequestLimits::CEILING.operations as u64))]
+    max_txn_ops: Option<usize>,
+    /// The most bytes of keys and values in a request, in place of the cluster's
+    /// `max_request_bytes`.
+    #[arg(long, global = true, value_name = "BYTES", value_parser = RangedU64ValueParser::<usize>::new().range(1..=RequestLimits::CEILING.bytes as u64))]
+    max_request_bytes: Option<usize>,
 }
 
 #[derive(Args)]
@@ -297,7 +317,11 @@ fn run(cli: Cli) -> Result<(), String> {
         tracing::warn!("{}", checked_build::TOLD);
     }
     let progress = Duration::from_millis(cli.watch_progress_ms);
-    let with_flags = |config: Config| config.with_watch_progress(progress).with_small_journal(cli.small_journal);
+    cli.limits.memory_max_mib.into_iter().for_each(|mib| memory::set_quota(mib << 20));
+    let limits = OwnLimits { operations: cli.limits.max_txn_ops, bytes: cli.limits.max_request_bytes };
+    let with_flags = |config: Config| {
+        config.with_watch_progress(progress).with_small_journal(cli.small_journal).with_own_limits(limits)
+    };
     let start = |requires_init| serve::Start { requires_init, may_repair: !cli.no_repair };
     match cli.command {
         Some(Task::Init { config, index, force }) => init::init(&config, index, force, cli.allowed),
@@ -337,7 +361,7 @@ fn run(cli: Cli) -> Result<(), String> {
             ))
         }
         Some(Task::Dev { nodes, data, tls, initial_feature_level }) => {
-            let options = (initial_feature_level, progress);
+            let options = |config: Config| with_flags(config.with_initial_feature_level(initial_feature_level));
             serve::block_on(serve::dev_cluster(nodes, data, tls, options, &cli.trace, cli.allowed))
         }
         Some(Task::Certs(certs)) => certs.run(),

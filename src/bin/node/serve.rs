@@ -21,6 +21,7 @@ use paxos::tls::authority::{Authority, Wanted};
 use paxos::trace::Trace;
 use paxos::transport::pins::Pins;
 use paxos_runtime::cluster::repair::Repair;
+use paxos_runtime::memory;
 use std::future::pending;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -28,9 +29,13 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// The number of file descriptors reserved for peers, the disk and the log. The rest of the
-/// process's limit is for client connections.
+/// The number of file descriptors reserved for peers, the disk, the log, and connections beyond
+/// `connections_max`. The rest of the process's limit is for client connections.
 const OTHER_DESCRIPTORS: u64 = 128;
+/// About what an idle connection takes of memory, in bytes.
+const CONNECTION_BYTES: usize = 32 << 10;
+/// So many connections are taken whatever the memory.
+const CONNECTIONS_MIN: usize = 1024;
 /// How often the service manager is told who leads, if that has changed.
 const STATUS_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a node of this process that has stopped may still hold its ports and its trace.
@@ -44,6 +49,7 @@ pub(crate) fn block_on(work: impl Future<Output = Result<(), String>>) -> Result
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build();
     let runtime = runtime.map_err(|error| format!("cannot start: {error}"))?;
     runtime.spawn(super::allocator::return_memory());
+    super::allocator::measure_memory().map_err(|error| format!("cannot start: {error}"))?;
     let ended = runtime.block_on(work);
     // A thread may still be looking up a peer's name, which cannot be cancelled.
     runtime.shutdown_timeout(Duration::from_secs(1));
@@ -163,7 +169,7 @@ pub(crate) async fn dev_cluster(
     count: usize,
     data: Option<PathBuf>,
     encrypts: bool,
-    (initial_level, watch_progress): (u32, Duration),
+    with_flags: impl Fn(Config) -> Config,
     trace: &TraceFlags,
     allowed: Allowed,
 ) -> Result<(), String> {
@@ -186,8 +192,7 @@ pub(crate) async fn dev_cluster(
         nodes.push(NodeConfig { data, rpc: address(&bound.tcp)?, store: address(&bound.http)?, transport: None });
         sockets.push(bound);
     }
-    let mut config =
-        Config::of_nodes(nodes).with_initial_feature_level(initial_level).with_watch_progress(watch_progress);
+    let mut config = with_flags(Config::of_nodes(nodes));
     limit_connections(&mut config, count)?;
     limit_store(&mut config, count)?;
     let token = if encrypts { Some(secure(&mut config, &root)?) } else { None };
@@ -264,13 +269,19 @@ fn refuse_insecure(config: &Config, seat: Seat, is_wanted: bool) -> Result<(), S
 }
 
 /// Raises the limit of open files as far as the system allows. If the limit is still too low for
-/// `nodes` nodes with `connections_max` connections each, lowers `connections_max`.
+/// `nodes` nodes with `connections_max` connections each, lowers `connections_max`. Its default
+/// also yields to a quarter of the memory quota.
 fn limit_connections(config: &mut Config, nodes: usize) -> Result<(), String> {
     let limit =
         rlimit::increase_nofile_limit(u64::MAX).map_err(|error| format!("cannot raise the limit of files: {error}"))?;
     let each = usize::try_from(limit.saturating_sub(OTHER_DESCRIPTORS)).unwrap_or(usize::MAX) / nodes;
     if each == 0 {
         return Err(format!("this process may have {limit} open files: allow it more (`ulimit -n`)"));
+    }
+    if config.connections_max == Config::default().connections_max {
+        let by_memory = memory::part(4, usize::MAX) / CONNECTION_BYTES / nodes;
+        config.connections_max =
+            config.connections_max.min(by_memory.max(CONNECTIONS_MIN)).min(each.max(CONNECTIONS_MIN));
     }
     if each < config.connections_max {
         tracing::warn!(limit, connections = each, "connections_max is lowered: too few files may be open");

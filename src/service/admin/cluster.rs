@@ -1,10 +1,10 @@
 //! The cluster's settings, its feature level and its leader.
 
 use crate::service::auth::{Audit, Authorizer};
-use crate::service::level::{Gate, history_mib_of, require_settings};
+use crate::service::level::{Gate, require_settings};
 use crate::service::node::Node;
 use crate::service::request::{Context, Error, Rejection, Unavailable, Unknown};
-use crate::service::store::{HISTORY_MIB, Store};
+use crate::service::store::{Store, settings_of};
 use paxos_model::mvcc::{Mvcc, Required};
 use paxos_model::replica::message::{Act, Done};
 use paxos_model::replica::settings::Settings;
@@ -25,8 +25,8 @@ pub(crate) struct ClusterSettings {
     pub(crate) level: u32,
     /// Those in the log; at feature level 0, those of the file.
     pub(crate) in_force: Arc<Settings>,
-    /// The setting that the store keeps itself, if it has a history.
-    pub(crate) history_mib: Option<u64>,
+    /// Those that the store keeps itself.
+    pub(crate) of_store: BTreeMap<&'static str, u64>,
     /// Those in the node's configuration file.
     pub(crate) file: Arc<Settings>,
 }
@@ -63,7 +63,7 @@ impl Cluster {
             node: self.node.about.node,
             level: in_force.level,
             in_force,
-            history_mib: history_mib_of(store),
+            of_store: settings_of(store),
             file,
         }
     }
@@ -80,16 +80,11 @@ impl Cluster {
             let each: Vec<String> = wanted.iter().map(|(name, value)| format!("{name}={value}")).collect();
             self.audit.begin(context.caller, "change settings", each.join(" "))
         };
-        if let Some(mib) = wanted.get(HISTORY_MIB) {
-            // It is another kind of entry in the log, and a request is done whole or not at all.
-            if wanted.len() > 1 {
-                return Err(Error::invalid(format!("{HISTORY_MIB} must be set in a request of its own")));
-            }
-            audit().end(self.store.set_history(context, *mib).await)?;
-            return Ok(ClusterSettings {
-                history_mib: Some(*mib),
-                ..self.with_file(state.settings.clone(), &state.machine)
-            });
+        if let Some(request) = Store::request_to_set(&state.machine, wanted)? {
+            audit().end(self.store.set(context, request).await)?;
+            let mut settings = self.with_file(state.settings.clone(), &state.machine);
+            settings.of_store.iter_mut().for_each(|(name, value)| *value = *wanted.get(*name).unwrap_or(value));
+            return Ok(settings);
         }
         let present = require_settings(state.settings.clone(), "settings can be changed")?;
         let snapshot_every_max = self.node.deployment.versions.snapshot_every_max(self.node.members.all().into_keys());
@@ -97,11 +92,8 @@ impl Cluster {
             // Such an error ends with a list of the other settings.
             let known = cluster_settings::fields(&present);
             let lists = wanted.is_empty() || wanted.keys().any(|name| !known.contains_key(name));
-            Error::invalid(if lists && history_mib_of(&state.machine).is_some() {
-                format!("{why}; the store has {HISTORY_MIB}")
-            } else {
-                why
-            })
+            let more = Vec::from_iter(settings_of(&state.machine).into_keys()).join(", ");
+            Error::invalid(if lists && !more.is_empty() { format!("{why}; the store has {more}") } else { why })
         })?;
         let audited = audit();
         let done = self.node.act(context.deadline, context.operation(), Act::ChangeSettings(changes)).await;

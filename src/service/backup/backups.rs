@@ -5,7 +5,7 @@ use crate::service::auth::{Audit, Authorizer};
 use crate::service::level::{Gate, fits_format_1, require_revisions_in};
 use crate::service::node::Node;
 use crate::service::request::{Context, Error, Unavailable};
-use crate::service::store::{HISTORY_MIB, Store};
+use crate::service::store::{Store, settings_of};
 use paxos_model::identity::History;
 use paxos_model::mvcc::{self, KeyRange, Mvcc, Required};
 use paxos_model::replica::configuration::Configuration;
@@ -164,6 +164,6 @@ fn parts(
 /// The settings that `PUT /config` can change.
 fn settings(state: &Executor<Mvcc>) -> BTreeMap<String, u64> {
     let in_log = state.settings.iter().flat_map(|settings| cluster_settings::fields(settings));
-    let history = (HISTORY_MIB.to_owned(), state.machine.history_bytes_max() >> 20);
-    in_log.filter_map(|(name, value)| Some((name, value.as_u64()?))).chain([history]).collect()
+    let of_store = settings_of(&state.machine).into_iter().map(|(name, value)| (name.to_owned(), value));
+    in_log.filter_map(|(name, value)| Some((name, value.as_u64()?))).chain(of_store).collect()
 }

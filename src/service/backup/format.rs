@@ -16,7 +16,7 @@
 
 use crc32fast::Hasher;
 use paxos_model::kv::{Entry, FLOOR_MAX, Kv, VERSION_MAX};
-use paxos_model::mvcc::{KeyRange, Mvcc, Record};
+use paxos_model::mvcc::{KeyRange, Mvcc, Record, RequestLimits};
 use paxos_model::replica::ballot::Slot;
 use paxos_runtime::{KEY_MAX, VALUE_MAX};
 use serde::de::DeserializeOwned;
@@ -27,8 +27,8 @@ pub mod format2;
 
 /// The format that [`Parts::new`] writes and [`Entries`] reads.
 pub const FORMAT: u64 = 1;
-/// The longest line, in bytes. In the longest key and value every byte may be escaped as six.
-const LINE_MAX: usize = 6 * (KEY_MAX + VALUE_MAX) + 256;
+/// The longest line, in bytes. Escapes or base64 make the largest record three times as long at most.
+const LINE_MAX: usize = 4 * RequestLimits::CEILING.bytes;
 /// A backup is made in parts of about this many bytes.
 const PART_BYTES: usize = 64 << 10;
 

@@ -51,7 +51,7 @@ impl MachineHandle for KvNode {
     }
 
     /// `Kv` has neither leases nor a history.
-    fn maintenance(&self, _: Timers, _: &Config) -> BoxFuture<'static, ()> {
+    fn maintenance(&self, _: Timers, _: &Config, _: u64) -> BoxFuture<'static, ()> {
         async {}.boxed()
     }
 }

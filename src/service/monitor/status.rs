@@ -11,9 +11,10 @@ use crate::service::store::Store;
 use crate::service::watch::Watches;
 use futures_util::future::OptionFuture;
 use metrics_exporter_prometheus::PrometheusHandle;
-use paxos_model::mvcc::{self, Required, Revision};
+use paxos_model::mvcc::{self, Mvcc, Required, Revision};
 use paxos_model::replica::configuration::Configuration;
 use paxos_runtime::cluster::Member;
+use paxos_runtime::memory;
 use paxos_runtime::node::{Consistency, Status, gauges};
 use paxos_runtime::telemetry::metrics;
 use std::collections::BTreeMap;
@@ -40,6 +41,19 @@ pub(crate) struct Revisions {
     pub(crate) is_restoring: bool,
     history_bytes: u64,
     leases: usize,
+    data_bytes: u64,
+    data_limit_bytes: Option<u64>,
+}
+
+/// The memory of a node. `docs/http.md` describes the fields.
+#[derive(Clone, Copy, Debug, Default, serde::Serialize, serde::Deserialize)]
+#[serde(default)]
+pub(crate) struct Memory {
+    pub(crate) full: bool,
+    pub(crate) used_bytes: Option<u64>,
+    pub(crate) quota_bytes: u64,
+    pub(crate) data_bytes: Option<u64>,
+    pub(crate) data_limit_bytes: Option<u64>,
 }
 
 /// The state of a node, as of its latest step.
@@ -67,6 +81,7 @@ pub(crate) struct NodeStatus {
     pub(crate) is_too_full_to_vote: bool,
     /// The file system of its data directory; `None` if that does not tell in time.
     pub(crate) file_system: Option<FileSystem>,
+    pub(crate) memory: Memory,
     /// Whether a client's certificate can stand for a user.
     pub(crate) takes_certificates: bool,
     /// `None` if the store has no revisions, or if the node loop is late.
@@ -136,7 +151,7 @@ impl Monitor {
             )
         });
         let (kind, why) = match (confirmed, refused) {
-            (Ok(_), _) if self.node.vitals().awaits_restore() => {
+            (Ok(_), _) if self.node.vitals().intake().awaits_restore => {
                 (Unavailable::NotReady, mvcc::Error::RestoreUnfinished.to_string())
             }
             (Ok(_), None) if self.store.has_learned_lease_ages(context.deadline).await => return Ok(()),
@@ -185,6 +200,13 @@ impl Monitor {
                 store_limit_bytes: self.node.vitals().space().0.limit,
                 is_too_full_to_vote: self.node.vitals().is_too_full_to_vote(),
                 file_system,
+                memory: Memory {
+                    full: self.node.lacks_memory(),
+                    used_bytes: memory::used(),
+                    quota_bytes: memory::limit(),
+                    data_bytes: revisions.map(|it| it.data_bytes),
+                    data_limit_bytes: revisions.and_then(|it| it.data_limit_bytes),
+                },
                 takes_certificates: self.node.deployment.takes_certificates,
                 revisions,
                 is_loop_late,
@@ -195,12 +217,14 @@ impl Monitor {
     /// The numbers of the store, or `None` if it has no revisions.
     async fn revisions(&self) -> Result<Option<Revisions>, Error> {
         let state = self.gate.state_with_revisions(Instant::now() + LOOP_TIMEOUT).await?;
-        Ok(state.as_ref().map(|state| &state.machine).map(|store| Revisions {
+        Ok(state.as_ref().map(|state| (state, &state.machine)).map(|(state, store)| Revisions {
             present: store.revision(),
             compacted: store.compacted().max(0),
             is_restoring: store.is_restoring(),
             history_bytes: store.history_bytes(),
             leases: store.leases().len(),
+            data_bytes: store.data_bytes(),
+            data_limit_bytes: Mvcc::data_bytes_max(state),
         }))
     }
 
@@ -208,11 +232,16 @@ impl Monitor {
     fn set_store_gauges(&self, revisions: Option<Revisions>) {
         let set = |name, value| ::metrics::gauge!(name, "node" => self.node.about.node.to_string()).set(value);
         set("paxos_store_damaged", f64::from(u8::from(self.node.vitals().read().damage.is_some())));
+        set("paxos_memory_full", f64::from(u8::from(self.node.lacks_memory())));
+        set("paxos_memory_used_bytes", memory::used().map_or(f64::NAN, |bytes| bytes as f64));
+        set("paxos_memory_quota_bytes", memory::limit() as f64);
         set("paxos_watches", self.watches.count() as f64);
         if let Some(revisions) = revisions {
             set("paxos_revision", revisions.present as f64);
             set("paxos_compacted_revision", revisions.compacted as f64);
             set("paxos_history_bytes", revisions.history_bytes as f64);
+            set("paxos_data_bytes", revisions.data_bytes as f64);
+            set("paxos_data_limit_bytes", revisions.data_limit_bytes.map_or(f64::INFINITY, |bytes| bytes as f64));
             set("paxos_leases", revisions.leases as f64);
         }
     }

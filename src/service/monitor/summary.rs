@@ -9,11 +9,14 @@ use paxos_runtime::node::{Consistency, Status};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// No store is smaller. Scripts divide by its size.
+const PAGE_BYTES: u64 = 4096;
+
 pub(crate) struct Summary {
     pub(crate) replica: Status,
     pub(crate) revision: Revision,
-    /// The size of the data directory; `None` if the disk does not tell in time.
-    pub(crate) store_bytes: Option<u64>,
+    /// The size of the data directory, or that of the store if the disk does not tell in time.
+    pub(crate) store_bytes: u64,
     pub(crate) users: Arc<Users>,
 }
 
@@ -28,8 +31,10 @@ impl Monitor {
         self.node.members.all()
     }
 
+    /// Whether this node refuses values, for want of space or of memory.
     pub(crate) fn is_full(&self) -> bool {
-        self.node.status().borrow().full
+        let lacks_space = self.node.status().borrow().full;
+        lacks_space || self.node.lacks_memory()
     }
 
     async fn state_for_users(&self, context: &Context<'_>, consistency: Consistency) -> Result<State, Error> {
@@ -44,7 +49,8 @@ impl Monitor {
 
     pub(crate) async fn summary(&self, context: &Context<'_>) -> Result<Summary, Error> {
         self.gate.authorize(context, &Required::User, Consistency::Local).await?;
-        let store_bytes = bytes_on_disk(&self.node.about.data).await;
+        let store_bytes = bytes_on_disk(&self.node.about.data).await.filter(|bytes| *bytes > 0);
+        let store_bytes = store_bytes.unwrap_or_else(|| self.node.vitals().space().0.used.max(PAGE_BYTES));
         let store = &self.state_for_users(context, Consistency::Local).await?.machine;
         let (replica, users) = (self.node.status().borrow().clone(), self.auth.users_of(&store.permissions()));
         Ok(Summary { replica, revision: store.revision(), store_bytes, users })

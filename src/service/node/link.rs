@@ -5,7 +5,7 @@
 //!
 //! [`Service`]: crate::service::Service
 
-use futures_util::future::{BoxFuture, Either};
+use futures_util::future::{BoxFuture, Either, join};
 use futures_util::stream::{BoxStream, unfold};
 use futures_util::{FutureExt, StreamExt};
 use paxos_model::machine::Value;
@@ -16,7 +16,7 @@ use paxos_model::replica::message::Act;
 use paxos_runtime::RequestOf;
 use paxos_runtime::cluster::leases::{self, Timers};
 use paxos_runtime::cluster::removal::is_credible;
-use paxos_runtime::cluster::{Member, Members};
+use paxos_runtime::cluster::{Member, Members, quotas};
 use paxos_runtime::config::Config;
 use paxos_runtime::machine::{Hosted, PermissionsRecord};
 use paxos_runtime::node::vitals::Vitals;
@@ -42,8 +42,8 @@ pub(crate) trait MachineHandle: Send + Sync {
     fn queue(&self, request: RequestOf<Mvcc>, timeout_ms: u32) -> Result<Queued, Overloaded>;
     /// The present state, and then the latest one after each change. It ends with the loop.
     fn states(&self) -> BoxStream<'static, State>;
-    /// The task that expires leases and frees history.
-    fn maintenance(&self, timers: Timers, config: &Config) -> BoxFuture<'static, ()>;
+    /// The task that expires leases and frees history at the node with this `number`.
+    fn maintenance(&self, timers: Timers, config: &Config, number: u64) -> BoxFuture<'static, ()>;
 }
 
 /// The other methods of [`NodeHandle`].
@@ -104,8 +104,9 @@ impl MachineHandle for NodeHandle<Mvcc> {
         states_of(self)
     }
 
-    fn maintenance(&self, timers: Timers, config: &Config) -> BoxFuture<'static, ()> {
-        leases::run(self.clone(), timers, config.limits(), (config.store_max_mib as u64) << 20).boxed()
+    fn maintenance(&self, timers: Timers, config: &Config, number: u64) -> BoxFuture<'static, ()> {
+        let leases = leases::run(self.clone(), timers, config.limits(), (config.store_max_mib as u64) << 20);
+        join(leases, quotas::run(self.clone(), number, config.own_limits())).map(drop).boxed()
     }
 }
 

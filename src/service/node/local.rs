@@ -1,12 +1,15 @@
 //! The local node: who it is, how it is deployed, and what its loop says about it.
 
 use super::link::Link;
+use super::turns::Turns;
+use paxos_model::mvcc::RequestLimits;
 use paxos_model::replica::Options;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::settings::Settings;
 use paxos_runtime::cluster::{Member, Members};
-use paxos_runtime::config::{Config, TlsMode, WATCH_PROGRESS};
+use paxos_runtime::config::{Config, OwnLimits, TlsMode, WATCH_PROGRESS};
 use paxos_runtime::machine::{Hosted, PermissionsRecord};
+use paxos_runtime::memory::{self, Pressure};
 use paxos_runtime::node::vitals::Vitals;
 use paxos_runtime::node::{Common, Status};
 use paxos_runtime::running::Running;
@@ -58,6 +61,8 @@ pub(crate) struct Deployment {
     pub(crate) is_exposed: bool,
     /// How often a watch that asks for it is told its progress.
     pub(crate) progress_interval: Duration,
+    /// The limits of requests that this node was started with.
+    pub(crate) own_limits: OwnLimits,
 }
 
 /// A node loop alone.
@@ -73,6 +78,7 @@ impl Default for Deployment {
             takes_certificates: false,
             is_exposed: false,
             progress_interval: WATCH_PROGRESS,
+            own_limits: OwnLimits::default(),
         }
     }
 }
@@ -91,6 +97,7 @@ impl Deployment {
             takes_certificates: tls.is_some_and(|tls| tls.clients != TlsMode::Off && tls.client_ca.is_some()),
             is_exposed,
             progress_interval: config.watch_progress(),
+            own_limits: config.own_limits(),
         }
     }
 }
@@ -100,6 +107,7 @@ pub(crate) struct Node {
     pub(super) link: Link,
     /// Notified of each request that is queued for the node loop.
     pub(super) queued: Notify,
+    pub(crate) turns: Turns,
     pub(crate) about: Arc<About>,
     pub(crate) deployment: Deployment,
     /// The members with their addresses.
@@ -111,7 +119,7 @@ pub(crate) struct Node {
 impl Node {
     pub(crate) fn new(link: Link, about: About, deployment: Deployment, stop: watch::Receiver<bool>) -> Node {
         let members = link.handle.members(&about.members);
-        Node { link, queued: Notify::new(), about: Arc::new(about), deployment, members, stop }
+        Node { link, queued: Notify::new(), turns: Turns::default(), about: Arc::new(about), deployment, members, stop }
     }
 
     /// What the node reports about itself.
@@ -133,6 +141,16 @@ impl Node {
 
     pub(crate) fn vitals(&self) -> &Arc<Vitals> {
         &self.link.vitals
+    }
+
+    /// How large a request may be at this node. `None` means the fixed limits of feature level 2.
+    pub(crate) fn request_limits(&self) -> Option<RequestLimits> {
+        self.vitals().intake().limits.map(|settings| self.deployment.own_limits.over(settings))
+    }
+
+    /// Whether this node refuses values for want of memory.
+    pub(crate) fn lacks_memory(&self) -> bool {
+        self.vitals().intake().lacks_memory || memory::pressure() == Pressure::Exhausted
     }
 
     /// The highest feature level that this node supports.

@@ -5,6 +5,7 @@
 mod link;
 mod local;
 mod submit;
+mod turns;
 
 pub(crate) use link::{Link, MachineHandle, Queued, State, of_replica, states_of};
 pub use local::About;

@@ -7,9 +7,11 @@ use super::local::Node;
 use crate::service::request::{Context, Error, Unavailable};
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
-use paxos_model::mvcc::{Answer, Command, Mvcc, Query, Reply};
+use paxos_model::machine::StateMachine;
+use paxos_model::mvcc::{self, Answer, Command, Mvcc, Query, Reply};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::message::{Act, Done, OperationId, Outcome, Request, Uncertainty};
+use paxos_runtime::memory::{self, Pressure};
 use paxos_runtime::node::{BarrierError, ClientAnswer, Consistency};
 use paxos_runtime::{OutcomeOf, RequestOf};
 use std::sync::Arc;
@@ -23,6 +25,9 @@ const GRACE: Duration = Duration::from_millis(250);
 /// The time for one attempt of an operation that the node does for itself.
 pub(crate) const OWN_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How long a value waits for the node to free its log and its history.
+const MEMORY_WAIT: Duration = Duration::from_secs(2);
+
 const INTERRUPTED: &str = "the node was interrupted";
 const LATE: &str = "the node does not answer in time";
 
@@ -35,6 +40,12 @@ fn remaining_ms(deadline: Instant) -> u32 {
 fn store_full() -> Error {
     Unavailable::StoreFull
         .because("this node, or a majority of the nodes, has no space for this value, only for deletes; the request was not carried out")
+}
+
+fn no_memory() -> Error {
+    Unavailable::StoreFull.because(
+        "the memory quota of a node is used up, so there is room only for deletes; the request was not carried out",
+    )
 }
 
 impl Node {
@@ -75,7 +86,7 @@ impl Node {
             }
             Ok(ClientAnswer::Outcome(Outcome::Unknown(uncertainty))) => Err(uncertainty.into()),
             Ok(ClientAnswer::Outcome(outcome @ (Outcome::Done(_) | Outcome::Answer { .. }))) => Ok(outcome),
-            Ok(ClientAnswer::Full) => Err(store_full()),
+            Ok(ClientAnswer::Full) => Err(if self.lacks_memory() { no_memory() } else { store_full() }),
             Ok(ClientAnswer::Interrupted) => Err(no_outcome(INTERRUPTED)),
             Err(_) => Err(no_outcome(LATE)),
         }
@@ -84,6 +95,14 @@ impl Node {
     /// Applies a command through the log, in the caller's session if it has one. Returns once the
     /// command is decided and this node has applied it.
     pub(crate) async fn apply(&self, context: &Context<'_>, command: Command) -> Result<Reply, Error> {
+        let goes_first = matches!(&command, Command::Call(call) if matches!(call.request, mvcc::Request::Renew(_)));
+        let _turn =
+            if goes_first { None } else { Some(self.turns.wait(Mvcc::size(&command), context.deadline).await?) };
+        if memory::pressure() == Pressure::Exhausted && Mvcc::adds_data(&command) {
+            let relieved = memory::until(|pressure| pressure < Pressure::Exhausted);
+            let end = context.deadline.min(Instant::now() + MEMORY_WAIT);
+            Box::pin(timeout_at(end, relieved)).await.map_err(|_| no_memory())?;
+        }
         match self.act(context.deadline, context.operation(), Act::Apply(command)).await? {
             Done::Applied(reply) => Ok(reply),
             other => Err(Error::unexpected(&other)),
@@ -134,6 +153,7 @@ impl Node {
             Consistency::Linearizable => Request::Read(query),
             Consistency::Local => Request::LocalRead(query),
         };
+        let _turn = self.turns.wait(0, deadline).await?;
         match self.submit(deadline, read).await? {
             Outcome::Answer { answer, applied } => Ok((answer, applied)),
             other => Err(Error::unexpected(&other)),
@@ -179,6 +199,7 @@ impl Node {
     /// An applied state that is as new as `consistency` demands. Whoever shows anything of it must
     /// authorize the caller against it.
     pub(crate) async fn confirmed_state(&self, deadline: Instant, consistency: Consistency) -> Result<State, Error> {
+        let _turn = self.turns.wait(0, deadline).await?;
         let confirmed = self.barrier(deadline, consistency).await?;
         self.applied_state(deadline, confirmed).await
     }

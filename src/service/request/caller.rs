@@ -22,7 +22,7 @@ pub(crate) enum Credentials {
 #[derive(Clone)]
 pub(crate) struct Caller {
     credentials: Credentials,
-    /// Where its connection comes from. It only goes into the audit trail.
+    /// Where its connection comes from. It tells connections apart, and goes into the audit trail.
     pub(crate) address: Option<SocketAddr>,
     /// The hash of its token.
     hash: OnceLock<Arc<str>>,

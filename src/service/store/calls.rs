@@ -2,18 +2,21 @@
 //! authorizes it against the state that it is applied to or answered from.
 
 use crate::service::auth::Authorizer;
-use crate::service::level::{Gate, result_of_read};
-use crate::service::node::{Node, State};
+use crate::service::level::Gate;
+use crate::service::node::Node;
 use crate::service::request::{Context, Error, IdempotencyKey, Unavailable};
-use paxos_model::mvcc::{self, Mvcc, Read, Request, Returned};
+use paxos_model::mvcc::{self, Mvcc, Request, Returned};
+use paxos_model::replica::ballot::Slot;
 use paxos_runtime::cluster::leases::Timers;
 use paxos_runtime::node::Consistency;
-use std::sync::{Arc, OnceLock};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
-/// The most reads of many keys that one node runs at a time. Each keeps its result in memory.
+/// The most reads of many keys that one node runs at a time.
 const SCANS_MAX: usize = 4;
 
 /// The operations on keys, leases and sessions.
@@ -27,6 +30,8 @@ pub(crate) struct Store {
     pub(super) first_probed: OnceLock<Instant>,
     /// One permit for each read of many keys that may still begin.
     scans: Arc<Semaphore>,
+    /// The same for each connection that has such reads.
+    scanning: Mutex<BTreeMap<Option<SocketAddr>, Weak<Semaphore>>>,
 }
 
 impl Store {
@@ -38,6 +43,7 @@ impl Store {
             lease_timers,
             first_probed: OnceLock::new(),
             scans: Arc::new(Semaphore::new(SCANS_MAX)),
+            scanning: Mutex::default(),
         }
     }
 
@@ -53,37 +59,19 @@ impl Store {
         self.gate.submit(context, request, idempotency_key.as_ref()).await
     }
 
-    /// Answers `read`. The result of the answer is no error.
-    pub(crate) async fn ask(
-        &self,
-        context: &Context<'_>,
-        read: Read,
-        consistency: Consistency,
-    ) -> Result<Arc<Returned>, Error> {
-        self.gate.admit_to(context, consistency, || read.required()).await?;
-        let is_quick = match &read {
-            Read::Get(_) | Read::Lease { keys: false, .. } => true,
-            // A read at an old revision visits all later records of the key.
-            Read::Range(range) => range.keys.is_one() && range.revision <= 0,
-            _ => false,
-        };
-        if is_quick {
-            return Ok(self.gate.query(context, read, consistency).await?.0);
-        }
-        self.gate.require_revisions(context).await?;
-        let returned =
-            Box::pin(self.scan(context, consistency, move |store, caller| store.read(caller, &read))).await?;
-        result_of_read(Arc::new(returned))
-    }
-
-    /// Runs `read` in a state that is as new as `consistency` demands, on a thread that may block.
+    /// Runs `read` on a thread that may block, in a state in which every slot below `slot` is
+    /// applied. A connection runs one at a time, so it cannot keep the others waiting.
     pub(super) async fn scan<T: Send + 'static>(
         &self,
         context: &Context<'_>,
-        consistency: Consistency,
+        slot: Slot,
         read: impl FnOnce(&Mvcc, &mvcc::Caller) -> T + Send + 'static,
     ) -> Result<T, Error> {
-        let (state, permit) = self.state_to_scan(context, consistency).await?;
+        let own = self.scans_of(context.caller.address);
+        let permits = async { (own.acquire_owned().await, self.scans.clone().acquire_owned().await) };
+        let late = |_| Error::read_failed("other listings took all of its time");
+        let permit = timeout_at(context.deadline, permits).await.map_err(late)?;
+        let state = self.node.applied_state(context.deadline, slot).await?;
         let caller = context.caller.for_store();
         let scan = spawn_blocking(move || {
             let _permit = permit;
@@ -97,18 +85,13 @@ impl Store {
         }
     }
 
-    /// A state that is as new as `consistency` demands, and the permit to read many keys in it. In
-    /// the node loop, such a read would delay heartbeats.
-    pub(super) async fn state_to_scan(
-        &self,
-        context: &Context<'_>,
-        consistency: Consistency,
-    ) -> Result<(State, OwnedSemaphorePermit), Error> {
-        let confirmed = self.node.barrier(context.deadline, consistency).await?;
-        // The permit is taken only now, so that no read holds one while it waits for a quorum.
-        let late = |_| Error::read_failed("other listings took all of its time");
-        let permit = timeout_at(context.deadline, self.scans.clone().acquire_owned()).await.map_err(late)?;
-        let permit = permit.expect("the semaphore is never closed");
-        Ok((self.node.applied_state(context.deadline, confirmed).await?, permit))
+    fn scans_of(&self, connection: Option<SocketAddr>) -> Arc<Semaphore> {
+        let mut all = self.scanning.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|_, own| own.strong_count() > 0);
+        all.get(&connection).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let own = Arc::new(Semaphore::new(1));
+            all.insert(connection, Arc::downgrade(&own));
+            own
+        })
     }
 }

@@ -76,12 +76,12 @@ impl Store {
         consistency: Consistency,
     ) -> Result<AtRevision<Option<LeaseState>>, Error> {
         let read = || self.ask(context, Read::Lease { id, keys }, consistency);
-        let mut returned = read().await?;
+        let mut returned = read().await?.0;
         if consistency == Consistency::Linearizable && matches!(returned.result, Ok(Response::Lease(Some(_), _))) {
             // Half of the time is left for the second read.
             let wait = CATCH_UP.min(context.deadline.saturating_duration_since(Instant::now()) / 2);
             if self.gate.catch_up(&self.lease_timers, Instant::now() + wait).await {
-                returned = read().await?;
+                returned = read().await?.0;
             }
         }
         AtRevision::of(returned, |response| match response {
@@ -113,7 +113,7 @@ impl Store {
         context: &Context<'_>,
         consistency: Consistency,
     ) -> Result<AtRevision<Vec<LeaseId>>, Error> {
-        AtRevision::of(self.ask(context, Read::Leases, consistency).await?, |response| match response {
+        AtRevision::of(self.ask(context, Read::Leases, consistency).await?.0, |response| match response {
             Response::Leases(ids) => Ok(ids),
             other => Err(other),
         })

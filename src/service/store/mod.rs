@@ -1,16 +1,17 @@
 //! The operations on the key-value store: keys, ranges, transactions, leases and sessions.
 
+mod answers;
 mod calls;
 mod checksum;
 mod leases;
 mod ranges;
 mod reads;
 mod sessions;
+mod settings;
 mod transactions;
 mod writes;
 
+pub(crate) use answers::{Listed, PAGE_VISITS, Paged, Records, Stored};
 pub(crate) use calls::Store;
-pub(crate) use ranges::HISTORY_MIB;
 pub(crate) use reads::Found;
-#[cfg(test)]
-pub(crate) use reads::KEYS_PER_PAGE;
+pub(crate) use settings::settings_of;

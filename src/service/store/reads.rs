@@ -1,17 +1,42 @@
 //! Reads a key, or lists keys.
 
+use super::answers::{PAGE_VISITS, Paged};
 use super::calls::Store;
 use crate::service::level::{revision_in, revision_of};
+use crate::service::node::State;
 use crate::service::request::{Context, Error, Key};
 use paxos_model::mvcc::{Bytes, KeyRange, Mvcc, Read, Record, Required, Response, Revision};
 use paxos_model::replica::ballot::Slot;
 use paxos_runtime::node::Consistency;
-use tokio::task::yield_now;
-use tokio::time::Instant;
 
-/// The number of keys that a listing visits before it yields to other tasks. This takes about a
-/// millisecond, or longer if it skips many tombstones.
-pub(crate) const KEYS_PER_PAGE: u64 = 10_000;
+/// Keys that have a value, in order.
+#[derive(Clone)]
+pub(crate) struct Keys {
+    state: State,
+    rest: KeyRange,
+    /// How many may still be listed.
+    limit: u64,
+}
+
+impl Paged for Keys {
+    type Item = Bytes;
+
+    fn next_page(&mut self) -> Option<Vec<Bytes>> {
+        let mut limit = Some(std::mem::take(&mut self.limit)).filter(|limit| *limit > 0)?;
+        let (rest, mut page) = (self.rest.clone(), Vec::new());
+        for (visited, record) in self.state.machine.records(&rest).enumerate() {
+            if limit == 0 || visited == PAGE_VISITS {
+                (self.rest.key, self.limit) = (record.key, limit);
+                break;
+            }
+            if !record.value.is_empty() {
+                page.push(record.key);
+                limit -= 1;
+            }
+        }
+        Some(page)
+    }
+}
 
 /// A key as one applied state has it.
 #[derive(Clone)]
@@ -52,42 +77,23 @@ impl Store {
         }
     }
 
-    /// Lists up to `limit` keys that begin with `prefix` and have a value, in order from `start`
-    /// on, and hands each to `each`. Returns their revision, if the store has revisions.
+    /// Up to `limit` keys that begin with `prefix` and have a value, from `start` on. Also returns
+    /// their revision, if the store has revisions.
     pub(crate) async fn list(
         &self,
         context: &Context<'_>,
         (prefix, start): (&[u8], &[u8]),
-        mut limit: u64,
+        limit: u64,
         consistency: Consistency,
-        mut each: impl FnMut(&Bytes),
-    ) -> Result<Option<Revision>, Error> {
+    ) -> Result<(Keys, Option<Revision>), Error> {
         let mut rest = KeyRange::prefix(prefix);
         let required = Required::Read(rest.clone());
         self.gate.authorize(context, &required, consistency).await?;
-        let (state, _permit) = self.state_to_scan(context, consistency).await?;
-        let machine = &state.machine;
-        self.auth.authorize_against(context, &required, &machine.permissions())?;
-        machine.check_restored()?;
+        let state = self.node.confirmed_state(context.deadline, consistency).await?;
+        self.auth.authorize_against(context, &required, &state.machine.permissions())?;
+        state.machine.check_restored()?;
         rest.key = rest.key.max(start.into());
-        loop {
-            let mut next = None;
-            for (visited, record) in (0..).zip(machine.records(&rest)) {
-                if limit == 0 || visited == KEYS_PER_PAGE {
-                    next = (limit > 0).then_some(record.key);
-                    break;
-                }
-                if !record.value.is_empty() {
-                    each(&record.key);
-                    limit -= 1;
-                }
-            }
-            let Some(next) = next else { return Ok(revision_of(machine)) };
-            rest.key = next;
-            if Instant::now() > context.deadline {
-                return Err(Error::read_failed("the listing was not made in time"));
-            }
-            yield_now().await;
-        }
+        let revision = revision_of(&state.machine);
+        Ok((Keys { state, rest, limit }, revision))
     }
 }

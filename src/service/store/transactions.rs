@@ -1,8 +1,9 @@
 //! Transactions. One that may write goes through the log, and any other takes the path of reads.
 
+use super::answers::{Stored, with_stored};
 use super::calls::Store;
 use crate::service::request::{AtRevision, Context, Error, IdempotencyKey};
-use paxos_model::mvcc::{Read, Request, Response, Txn, TxnResponse};
+use paxos_model::mvcc::{Operation, Read, Request, Response, Txn, TxnResponse};
 use paxos_runtime::node::Consistency;
 
 impl Store {
@@ -14,13 +15,24 @@ impl Store {
         txn: Txn,
         consistency: Consistency,
         idempotency_key: Option<IdempotencyKey<'_>>,
-    ) -> Result<AtRevision<TxnResponse>, Error> {
-        let returned = if txn.is_read_only() {
+    ) -> Result<AtRevision<(TxnResponse, Stored)>, Error> {
+        let answer = if txn.is_read_only() {
             self.ask(context, Read::Txn(txn), consistency).await?
         } else {
-            self.call(context, Request::Txn(txn), idempotency_key).await?
+            let shows_records = txn.all_operations().any(|operation| match operation {
+                Operation::Put(put) => put.previous,
+                Operation::Delete(delete) => delete.previous,
+                other => matches!(other, Operation::Range(_)),
+            });
+            let asked = shows_records.then(|| txn.clone());
+            let returned = self.call(context, Request::Txn(txn), idempotency_key).await?;
+            if let (Ok(Response::Abridged(response)), Some(txn)) = (&returned.result, asked) {
+                let (revision, repeated, value) = (returned.revision, returned.repeated, response.clone());
+                return Box::pin(self.expand(context, txn, AtRevision { revision, repeated, value })).await;
+            }
+            (returned, Stored::default())
         };
-        AtRevision::of(returned, |response| match response {
+        with_stored(answer, |response| match response {
             Response::Txn(txn) => Ok(txn),
             other => Err(other),
         })

@@ -1,10 +1,10 @@
 //! Watches that share one client's stream, and are polled in turn by one task.
 
-use super::streams::{Notifier, Watcher};
+use super::streams::{Events, Notifier, Watcher};
 use super::watches::Watches;
 use crate::service::request::{AtRevision, Context, Error};
 use paxos_model::mvcc::dispatcher::stream_progress;
-use paxos_model::mvcc::{Batch, KeyRange, Revision};
+use paxos_model::mvcc::{KeyRange, Revision};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::task::coop::consume_budget;
@@ -15,7 +15,7 @@ const EVENTS_MAX: usize = 4096;
 const SHARERS_MAX: usize = 128;
 
 /// The number of a watch, and its next events or why it is over.
-pub(crate) type Polled = (u64, Result<Batch, Error>);
+pub(crate) type Polled = (u64, Result<Events, Error>);
 
 /// Its watches end when it is dropped. The API limits their number.
 pub(crate) struct WatchGroup {
@@ -57,31 +57,31 @@ impl WatchGroup {
     }
 
     /// The next batch of a watch, with or without events.
-    pub(crate) fn poll(&mut self, number: u64) -> Option<Result<Batch, Error>> {
+    pub(crate) fn poll(&mut self, number: u64) -> Option<Result<Events, Error>> {
         Some(self.watchers.get_mut(&number)?.poll())
     }
 
     /// The next events or the error of any watch, and the numbers of all watches that get them.
     /// Nothing is lost if the future is dropped.
-    pub(crate) async fn next(&mut self) -> (Vec<u64>, Result<Batch, Error>) {
+    pub(crate) async fn next(&mut self) -> (Vec<u64>, Result<Events, Error>) {
         loop {
             consume_budget().await;
             self.last_polled = self.notifier.next_after(self.last_polled).await;
             let Some(watcher) = self.watchers.get_mut(&self.last_polled) else { continue };
-            let (batch, poll) = match watcher.resume().and_then(|poll| Ok((watcher.run(&poll)?, poll))) {
-                Ok((batch, _)) if batch.events.is_empty() => continue,
+            let (events, poll) = match watcher.resume().and_then(|poll| Ok((watcher.run(&poll)?, poll))) {
+                Ok((events, _)) if events.batch.events.is_empty() => continue,
                 Ok(polled) => polled,
                 Err(error) => return (vec![self.last_polled], Err(error)),
             };
             let mut numbers = vec![self.last_polled];
             while numbers.len() < SHARERS_MAX
                 && let Some(number) = self.notifier.notified_after(self.last_polled)
-                && self.watchers.get_mut(&number).is_some_and(|watcher| watcher.share(&poll, &batch))
+                && self.watchers.get_mut(&number).is_some_and(|watcher| watcher.share(&poll, &events.batch))
             {
                 self.last_polled = number;
                 numbers.push(number);
             }
-            return (numbers, Ok(batch));
+            return (numbers, Ok(events));
         }
     }
 
@@ -104,14 +104,14 @@ impl WatchGroup {
                 continue;
             }
             let polled = poll.and_then(|poll| watcher.run(&poll));
-            events += polled.as_ref().map_or(0, |batch| batch.events.len());
-            progress.push(polled.as_ref().ok().and_then(|batch| batch.progress));
+            events += polled.as_ref().map_or(0, |it| it.batch.events.len());
+            progress.push(polled.as_ref().ok().and_then(|it| it.batch.progress));
             news.extend(has_news(&polled).then_some((*number, polled)));
         }
         (news, stream_progress(progress))
     }
 }
 
-fn has_news(polled: &Result<Batch, Error>) -> bool {
-    !polled.as_ref().is_ok_and(|batch| batch.events.is_empty())
+fn has_news(polled: &Result<Events, Error>) -> bool {
+    !polled.as_ref().is_ok_and(|it| it.batch.events.is_empty())
 }

@@ -7,5 +7,5 @@ mod streams;
 mod watches;
 
 pub(crate) use group::{Polled, WatchGroup};
-pub(crate) use streams::Watcher;
+pub(crate) use streams::{Events, Watcher};
 pub(crate) use watches::Watches;

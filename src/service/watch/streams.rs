@@ -12,8 +12,9 @@
 
 use crate::service::node::State;
 use crate::service::request::{Caller, Error, Unavailable};
+use crate::service::store::{PAGE_VISITS, Paged};
 use paxos_model::mvcc::dispatcher::{Dispatcher, Poll};
-use paxos_model::mvcc::{self, Batch, Cursor, Revision};
+use paxos_model::mvcc::{self, Batch, Cursor, Event, Revision};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
@@ -22,6 +23,27 @@ use tokio::time::{Instant, sleep_until};
 
 /// A batch ends with the revision in which it has reached this many bytes.
 const BATCH_BYTES: usize = 32 << 10;
+
+/// The events of a batch. Those of a very large revision stay in the store until they are read.
+#[derive(Clone)]
+pub(crate) struct Events {
+    /// It has the first page.
+    pub(crate) batch: Batch,
+    /// Has the [`Batch::rest`], if there is one.
+    state: Option<State>,
+}
+
+impl Paged for Events {
+    type Item = Event;
+
+    fn next_page(&mut self) -> Option<Vec<Event>> {
+        if self.batch.events.is_empty() {
+            self.batch.rest?;
+            self.state.as_ref()?.machine.go_on(&mut self.batch, PAGE_VISITS);
+        }
+        Some(std::mem::take(&mut self.batch.events))
+    }
+}
 
 /// The watchers of a node.
 #[derive(Default)]
@@ -209,15 +231,15 @@ impl Watcher {
 
     /// The next events as soon as there are any, or else a batch without events at `until`. An
     /// error ends the watch. No event is lost if the future is dropped.
-    pub(crate) async fn next(&mut self, until: Instant) -> Result<Batch, Error> {
+    pub(crate) async fn next(&mut self, until: Instant) -> Result<Events, Error> {
         let mut stop = self.stop.clone();
         loop {
             if *stop.borrow() || stop.has_changed().is_err() {
                 return Err(Unavailable::Stopping.because("the node stops; resume the watch at another one"));
             }
-            let batch = self.poll()?;
-            if !batch.events.is_empty() || Instant::now() >= until {
-                return Ok(batch);
+            let events = self.poll()?;
+            if !events.batch.events.is_empty() || Instant::now() >= until {
+                return Ok(events);
             }
             consume_budget().await;
             tokio::select! {
@@ -229,7 +251,7 @@ impl Watcher {
     }
 
     /// Polls the newest state.
-    pub(super) fn poll(&mut self) -> Result<Batch, Error> {
+    pub(super) fn poll(&mut self) -> Result<Events, Error> {
         let poll = self.resume()?;
         self.run(&poll)
     }
@@ -240,10 +262,10 @@ impl Watcher {
     }
 
     /// Runs the poll with which it was resumed. It is notified when there is more to poll.
-    pub(super) fn run(&mut self, poll: &Poll) -> Result<Batch, Error> {
+    pub(super) fn run(&mut self, poll: &Poll) -> Result<Events, Error> {
         let batch = poll.run(BATCH_BYTES)?;
         self.pass(poll, &batch);
-        Ok(batch)
+        Ok(Events { state: batch.rest.map(|_| poll.state.clone()), batch })
     }
 
     /// Takes the `batch` of another watcher's `poll` as its own, or returns false. It must have

@@ -110,14 +110,14 @@ impl Watches {
     ) -> Result<AtRevision<Watcher>, Error> {
         let read = Read::Range(Range::of(keys.clone()));
         self.gate.admit_to(context, Consistency::Linearizable, || read.required()).await?;
-        read.validate()?;
+        read.validate_within(self.node.request_limits())?;
         if !keys.contains(&keys.key) {
             return Err(Rejection::InvalidKey.because("the range is empty: its end must be above its first key"));
         }
         let state = self.node.confirmed_state(context.deadline, Consistency::Linearizable).await?;
         let (revision, cursor) = (state.machine.revision(), state.machine.watch(keys, start));
         // A watch that would end at its first poll is refused.
-        match state.machine.poll(&context.caller.for_store(), &cursor, 0) {
+        match state.machine.poll_page(&context.caller.for_store(), &cursor, (0, 0)) {
             Err(mvcc::Error::Compacted(_)) if of_group.is_some() => {}
             polled => drop(polled?),
         }

@@ -31,7 +31,7 @@ fn what_is_no_request_is_refused_without_memory_and_the_connection_goes_on() {
         assert_eq!(stream.next().unwrap_err().0, code);
     }
     assert_eq!(client.with("grpc-timeout", "50m").open(PUT).next().unwrap_err().0, 14, "a request that never comes");
-    assert!(client.with("padding", &"x".repeat(17 << 10)).call(RANGE, message().with(1, "k")).is_err());
+    assert!(client.with("padding", &"x".repeat(129 << 10)).call(RANGE, message().with(1, "k")).is_err());
     assert_eq!(client.keys("k"), ["k"]);
     let grown = cluster.memory_kib(0, "VmHWM") - before;
     assert!(grown < 40 << 10, "{grown} KiB");
@@ -70,7 +70,7 @@ pub(super) fn headers(path: &str) -> Vec<u8> {
 }
 
 #[test]
-fn pings_are_answered_and_streams_beyond_the_limit_are_refused() {
+fn pings_and_any_number_of_streams_are_answered() {
     const HEADERS: u8 = 1;
     const RESET: u8 = 3;
     const PING: u8 = 6;
@@ -92,7 +92,7 @@ fn pings_are_answered_and_streams_beyond_the_limit_are_refused() {
         socket.read_exact(&mut vec![0; u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize]).unwrap();
         counts[head[3] as usize] += 1;
     }
-    assert_eq!((counts[HEADERS as usize], counts[RESET as usize]), (1024, 76));
+    assert_eq!((counts[HEADERS as usize], counts[RESET as usize]), (1100, 0));
     assert_eq!(Client::at(&cluster.stores[0]).put("k", "v"), 2);
 }
 
@@ -100,7 +100,6 @@ fn pings_are_answered_and_streams_beyond_the_limit_are_refused() {
 fn calls_that_are_given_up_leave_nothing_behind() {
     let cluster = one_node();
     let client = Client::at(&cluster.stores[0]);
-    // More than a connection may have open.
     for _ in 0..12 {
         let streams: Vec<_> =
             (0..100).map(|_| client.begin(WATCH, message().with(1, message().with(1, "k")))).collect();

@@ -113,6 +113,15 @@ impl Client {
         Stream { head: Some(head), sent, body: None, buffer: BytesMut::new() }
     }
 
+    /// Sends a request that is no gRPC. Returns the status, and the stream with the body.
+    pub(super) fn plain(&self, method: &str, path: &str, body: &str) -> (u16, Stream) {
+        let request = Request::builder().method(method).uri(format!("http://node{path}")).body(()).unwrap();
+        let (head, mut sent) = wait(self.connection.clone().ready()).unwrap().send_request(request, false).unwrap();
+        sent.send_data(body.to_owned().into(), true).unwrap();
+        let (head, body) = wait(head).unwrap().into_parts();
+        (head.status.as_u16(), Stream { head: None, sent, body: Some(body), buffer: BytesMut::new() })
+    }
+
     /// Begins a call of one request.
     pub(super) fn begin(&self, path: &str, request: Message) -> Stream {
         let mut stream = self.open(path);
@@ -161,6 +170,32 @@ impl Stream {
     /// The node may have answered already, and take no more.
     pub(super) fn send_bytes(&mut self, bytes: Vec<u8>, is_last: bool) {
         let _ = self.sent.send_data(bytes.into(), is_last);
+    }
+
+    fn data(&mut self) -> Option<Bytes> {
+        let body = self.body.get_or_insert_with(|| wait(self.head.take().unwrap()).unwrap().into_body());
+        let data = wait(body.data())?.unwrap();
+        let _ = body.flow_control().release_capacity(data.len());
+        Some(data)
+    }
+
+    /// Reads the answer to its end, and keeps nothing.
+    pub(super) fn count_bytes(&mut self) -> usize {
+        std::iter::from_fn(|| self.data()).map(|data| data.len()).sum()
+    }
+
+    pub(super) fn read_all(&mut self) -> String {
+        String::from_utf8(std::iter::from_fn(|| self.data()).flatten().collect()).unwrap()
+    }
+
+    pub(super) fn read_line(&mut self) -> String {
+        loop {
+            if let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {
+                return String::from_utf8(self.buffer.split_to(end + 1).into()).unwrap();
+            }
+            let data = self.data().expect("the line ends");
+            self.buffer.extend(data);
+        }
     }
 
     /// The next message, or else how the call has ended.

@@ -6,6 +6,8 @@ mod calls;
 mod faults;
 mod gateway;
 mod grpc;
+mod limits;
+mod proxies;
 mod users;
 mod watches;
 

@@ -77,10 +77,10 @@ fn a_token_is_the_password_and_every_call_needs_one() {
 }
 
 #[test]
-fn with_tls_only_clients_of_grpc_get_http_2_and_others_are_told_to_encrypt() {
+fn with_tls_whoever_offers_http_2_gets_it_and_others_are_told_to_encrypt() {
     const SCRIPT: &str = r#"
 import socket, ssl, sys
-for offered in (["h2"], ["h2", "http/1.1"]):
+for offered in (["h2"], ["http/1.1", "h2"]):
     context = ssl.create_default_context(cafile="tls/ca.pem")
     context.set_alpn_protocols(offered)
     host, port = sys.argv[1].split(":")
@@ -94,7 +94,7 @@ for offered in (["h2"], ["h2", "http/1.1"]):
     let ran = Command::new("python3").args(["-c", SCRIPT, &cluster.stores[0]]).current_dir(&cluster.directory).output();
     let ran = ran.unwrap();
     // Frame 4 is SETTINGS.
-    assert_eq!(text(&ran.stdout), "h2 frame 4\nhttp/1.1 frame 4\n", "{}", text(&ran.stderr));
+    assert_eq!(text(&ran.stdout), "h2 frame 4\nh2 frame 4\n", "{}", text(&ran.stderr));
     // The node closes such a connection after a second, which a slow client may miss.
     let ask = || Client::at(&cluster.stores[0]).call(RANGE, message()).err().filter(|(code, _)| *code != -1);
     let refused = paxos_harness::until("an answer", || catch_unwind(AssertUnwindSafe(ask)).ok()?);

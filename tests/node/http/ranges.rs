@@ -118,19 +118,19 @@ fn below_feature_level_2_the_routes_say_what_to_do() {
 
 #[test]
 fn the_table_of_limits_in_the_documentation_is_that_of_the_store() {
-    let page = include_str!("../../../docs/http.md").replace(',', "");
+    let page = include_str!("../../../docs/limits.md").replace(',', "");
     let mib = |bytes: usize| format!("{} MiB", bytes as f64 / f64::from(1 << 20));
     for (what, limit) in [
         ("a key", format!("{} KiB", limits::KEY_BYTES_MAX >> 10)),
-        ("a request", mib(limits::REQUEST_BYTES_MAX)),
+        ("the keys and values of a request", mib(limits::REQUEST_BYTES_MAX)),
+        ("`max_request_bytes`", mib(paxos::model::mvcc::RequestLimits::CEILING.bytes)),
+        ("`max_txn_ops`", paxos::model::mvcc::RequestLimits::CEILING.operations.to_string()),
         ("entries in each list", limits::OPERATIONS_MAX.to_string()),
         ("compares and operations", limits::OPERATIONS_IN_ALL_MAX.to_string()),
         ("depth", limits::DEPTH_MAX.to_string()),
         ("keys that a writing", limits::KEYS_MAX.to_string()),
-        ("records in the answer to a write", mib(limits::REPLY_BYTES_MAX)),
-        ("records in the answer to a read", mib(limits::ANSWER_BYTES_MAX)),
+        ("an answer of gRPC", format!("{} GiB", limits::ANSWER_BYTES_MAX >> 30)),
         ("leases", limits::LEASES_MAX.to_string()),
-        ("keys of a lease", limits::KEYS_MAX.to_string()),
         ("TTL", format!("{} to {} seconds", limits::TTL_MIN, limits::TTL_MAX)),
     ] {
         let says = |line: &str| line.starts_with(&format!("| {what}")) && line.contains(&format!("| {limit} |"));

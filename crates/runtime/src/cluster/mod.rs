@@ -13,6 +13,8 @@ mod members;
 pub mod promote;
 #[doc(hidden)]
 pub mod questions;
+#[doc(hidden)]
+pub mod quotas;
 pub(crate) mod register;
 pub mod removal;
 #[doc(hidden)]

@@ -11,6 +11,7 @@ mod address;
 mod initial_level;
 mod json;
 mod node;
+mod request_limits;
 mod small_journal;
 mod tls;
 mod transport;
@@ -19,6 +20,8 @@ mod watch_progress;
 #[doc(hidden)]
 pub use address::{check as check_address, split};
 pub use node::{Listen, NodeConfig, NodeDetails};
+#[doc(hidden)]
+pub use request_limits::OwnLimits;
 pub use tls::{TlsMode, TlsOptions};
 pub use transport::Kind;
 pub use watch_progress::WATCH_PROGRESS;
@@ -163,9 +166,10 @@ options! {
         check |config| between(1..=TIMEOUT_MS_MAX, config.request_timeout_ms);
 
     /// The most client connections that a node keeps open. At this limit, a new connection evicts
-    /// an unused connection, or is refused if there is none.
-    connections_max: usize = 1024,
-        check |config| between(1..=1 << 16, config.connections_max);
+    /// an unused connection, or is refused if there is none. The binary lowers it to what its file
+    /// descriptors and its memory allow.
+    connections_max: usize = 1 << 20,
+        check |config| between(1..=1 << 20, config.connections_max);
 
     /// A client's session ends after this time without a write; 0 means never.
     session_timeout_ms: u64 = 3_600_000;

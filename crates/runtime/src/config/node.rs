@@ -42,6 +42,8 @@ pub struct NodeDetails {
     pub(super) initial_level: Option<u32>,
     /// See [`Config::watch_progress`].
     pub(super) watch_progress: Option<std::time::Duration>,
+    /// See [`Config::own_limits`].
+    pub(super) own_limits: super::OwnLimits,
     /// See [`Config::with_small_journal`].
     pub(super) has_small_journal: bool,
 }

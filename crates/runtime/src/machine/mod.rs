@@ -41,6 +41,8 @@ pub mod users;
 pub use laws::broken_law;
 
 use paxos_model::machine::StateMachine;
+use paxos_model::mvcc::RequestLimits;
+use paxos_model::replica::executor::Executor;
 use serde::Serialize;
 use sha2::{Digest, Sha256};
 use std::borrow::Cow;
@@ -54,6 +56,20 @@ const KEY_BYTES_MAX: usize = 480;
 
 /// The version and the text of a machine's record of permissions. The text is empty if it has none.
 pub type PermissionsRecord = (u64, Arc<str>);
+
+/// What an applied state says about the requests that its node may take.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Intake {
+    /// The state is only a part of a backup, and serves no client.
+    pub awaits_restore: bool,
+    /// It has as much data as the memory quota of a voter allows.
+    pub lacks_memory: bool,
+    /// The cluster's limits of a request, if they can be set.
+    pub limits: Option<RequestLimits>,
+    /// The size of the largest command that any node takes; 0 if the least credit covers it.
+    pub command_bytes: usize,
+}
 
 /// A state machine that nodes run.
 ///
@@ -107,11 +123,15 @@ pub trait Hosted: StateMachine {
         true
     }
 
-    /// Whether the state is only a part of a backup, and serves no client.
+    /// It is asked for often, so it must be cheap.
     #[doc(hidden)]
-    fn awaits_restore(&self) -> bool {
-        false
+    fn intake(_state: &Executor<Self>) -> Intake {
+        Intake::default()
     }
+
+    /// Lets an `item` of an arriving snapshot share its memory with an equal one of this state.
+    #[doc(hidden)]
+    fn share_memory(&self, _item: &mut Self::Item) {}
 
     /// Whether a client may submit `command`. Commands forwarded by peers are checked too.
     fn is_allowed(command: &Self::Command) -> bool {

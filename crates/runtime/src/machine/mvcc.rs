@@ -4,17 +4,23 @@
 //! the released keys and records until the level is raised.
 
 use super::users::token_of_nodes;
-use super::{Hosted, PermissionsRecord, in_bytes, of_bytes, shortened};
+use super::{Hosted, Intake, PermissionsRecord, in_bytes, of_bytes, shortened};
 use paxos_model::kv::{Kv, Versioned};
 use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::limits::{DEPTH_MAX, KEY_BYTES_MAX, LEASE_BATCH_MAX, REQUEST_BYTES_MAX};
-use paxos_model::mvcc::{AGES_MAX, Command, Item, ItemKey, Maintenance, Mvcc, Position, Query, Users};
+use paxos_model::mvcc::limits::{DEPTH_MAX, KEY_BYTES_MAX, LEASE_BATCH_MAX};
+use paxos_model::mvcc::{
+    AGES_MAX, Command, FRAMING_BYTES_MAX, Item, ItemKey, Maintenance, Mvcc, Position, Query, RequestLimits, TableItem,
+    Users,
+};
+use paxos_model::replica::executor::Executor;
 use std::borrow::Cow;
 
-/// The largest command: a request with its caller.
-pub(crate) const COMMAND_BYTES_MAX: usize = REQUEST_BYTES_MAX + (16 << 10);
+/// What a command has beside the keys and values of its request: the framing and the caller.
+const AROUND_BYTES: usize = FRAMING_BYTES_MAX + (16 << 10);
+/// The largest command.
+pub(crate) const COMMAND_BYTES_MAX: usize = RequestLimits::CEILING.bytes + AROUND_BYTES;
 /// More than any item takes: a record, or all users.
-const ITEM_BYTES_MAX: usize = 2 * REQUEST_BYTES_MAX;
+const ITEM_BYTES_MAX: usize = COMMAND_BYTES_MAX;
 /// The first byte of the keys of feature level 2. No released key has it, since no text does.
 const TABLES: u8 = 0xfe;
 
@@ -35,15 +41,29 @@ impl Hosted for Mvcc {
         Mvcc::adds_data(command)
     }
 
-    fn awaits_restore(&self) -> bool {
-        self.check_restored().is_err()
+    fn intake(state: &Executor<Mvcc>) -> Intake {
+        Intake {
+            awaits_restore: state.machine.check_restored().is_err(),
+            lacks_memory: Mvcc::lacks_memory(state),
+            limits: state.machine.request_limits(),
+            command_bytes: state.machine.request_bytes_max() + AROUND_BYTES,
+        }
+    }
+
+    fn share_memory(&self, item: &mut Item) {
+        if let Item::Table(TableItem::Record(record)) = item
+            && let own = self.get(&record.key)
+            && own == **record
+        {
+            *record = own.into();
+        }
     }
 
     /// Peers refuse a request that is not valid, so a node must not submit one.
     fn is_allowed(command: &Command) -> bool {
         let fits = || Mvcc::size(command) <= COMMAND_BYTES_MAX;
         match command {
-            Command::Call(call) => call.request.validate().is_ok() && fits(),
+            Command::Call(call) => call.request.validate_within(Some(RequestLimits::CEILING)).is_ok() && fits(),
             Command::Maintain(maintenance) => match &**maintenance {
                 Maintenance::Expire(expiries) => expiries.len() <= LEASE_BATCH_MAX,
                 Maintenance::Ages(ages) => ages.len() <= AGES_MAX,

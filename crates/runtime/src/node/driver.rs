@@ -13,7 +13,7 @@ use super::leadership::View;
 use super::output_router::{Envelope, OutputRouter};
 use super::pending_requests::ClientAnswer;
 use super::timers::Timers;
-use crate::machine::Hosted;
+use crate::machine::{Hosted, Intake};
 use crate::storage::{self, Usage};
 use crate::telemetry::log_throttle::dropped;
 use crate::{MessageOf, RequestOf, StoredOf};
@@ -94,6 +94,10 @@ pub struct ReplicaDriver<M: Hosted = Kv> {
     participation: Participation,
     /// See [`ReplicaDriver::take_progress`].
     has_progressed: bool,
+    /// Of the applied state, as it was last published.
+    intake: Intake,
+    /// See [`ReplicaDriver::free_log`].
+    frees_log: bool,
 }
 
 enum Step<M: Hosted> {
@@ -139,6 +143,8 @@ impl<M: Hosted> ReplicaDriver<M> {
             stored: StoredOf::<M>::default(),
             participation: Participation::default(),
             has_progressed: true,
+            intake: Intake::default(),
+            frees_log: false,
         };
         driver.start_replica(&stored, now);
         driver.follow_space(usage);
@@ -243,6 +249,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             Step::Timer(Timer::Flush) => allowance.credit = self.reports.credit(&self.replica, state),
             Step::Timer(Timer::Resend) => {
                 allowance.is_full = self.space.is_full();
+                allowance.takes_snapshot = std::mem::take(&mut self.frees_log);
                 allowance.saves_decisions = self.space.granted.room.is_some_and(|it| it.is_tight);
                 self.router.granted().grant.report.free_at_quorum = self.reports.free(&self.replica, state);
             }
@@ -263,11 +270,26 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.router.vitals.set_space(usage, self.space.granted.room);
     }
 
-    /// Whether `request` brings a value for which this node or a quorum has no space.
+    /// Whether `request` brings a value for which this node or a quorum has no space, or a voter
+    /// has no memory.
     fn lacks_space_for(&self, request: &RequestOf<M>) -> bool {
         let Request::Write { act: Act::Apply(command), .. } = request else { return false };
-        M::brings_values(command)
-            && M::size(command) as u64 >= self.space.free().min(self.reports.free(&self.replica, self.state()))
+        let free = || self.space.free().min(self.reports.free(&self.replica, self.state()));
+        M::brings_values(command) && (self.intake.lacks_memory || M::size(command) as u64 >= free())
+    }
+
+    /// Makes the replica take a snapshot on its next resend tick.
+    #[doc(hidden)]
+    pub fn free_log(&mut self) {
+        self.frees_log = true;
+    }
+
+    fn publish_intake(&mut self) {
+        let intake = M::intake(self.applied());
+        if std::mem::replace(&mut self.intake, intake) != intake {
+            self.router.vitals.set_intake(intake);
+            self.router.granted().entry_bytes = intake.command_bytes;
+        }
     }
 
     fn is_leaving_leader(&self, state: &State<M>) -> bool {
@@ -310,6 +332,9 @@ impl<M: Hosted> ReplicaDriver<M> {
 
     /// Whether the applied state or the [`view`](Self::view) may have changed since the last call.
     pub(super) fn take_progress(&mut self) -> bool {
+        if self.has_progressed {
+            self.publish_intake();
+        }
         std::mem::take(&mut self.has_progressed)
     }
 

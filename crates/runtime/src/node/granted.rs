@@ -12,11 +12,13 @@ pub(super) struct Granted {
     /// `None` for a store that holds no space back.
     pub(super) room: Option<Room>,
     pub(super) grant: Grant,
+    /// The size of the largest entry, which the credit must cover.
+    pub(super) entry_bytes: usize,
 }
 
 impl Default for Granted {
     fn default() -> Self {
-        Granted { room: None, grant: Grant { report: Report::UNLIMITED, ..Grant::default() } }
+        Granted { room: None, grant: Grant { report: Report::UNLIMITED, ..Grant::default() }, entry_bytes: 0 }
     }
 }
 
@@ -31,6 +33,7 @@ impl Granted {
     /// Asks `store` for its space, and tells it what it owes. `stored` is what it holds, if that
     /// has changed.
     pub(super) fn renew<M: Hosted, S: Store<M> + ?Sized>(&mut self, store: &mut S, stored: Option<&Durable<M>>) {
+        store.expect_entries(self.entry_bytes);
         self.room = store.room();
         match (self.room, stored) {
             (Some(room), Some(stored)) => self.grant.renew(stored, room),

@@ -9,7 +9,7 @@ use super::sizes;
 use super::timers::now;
 use super::vitals::Vitals;
 use crate::machine::{Hosted, PermissionsRecord};
-use crate::{MessageOf, RequestOf};
+use crate::{MessageOf, RequestOf, memory};
 use crossbeam_channel::Sender;
 use paxos_model::identity::{Participation, View};
 use paxos_model::kv::Kv;
@@ -131,7 +131,7 @@ impl<M: Hosted> NodeHandle<M> {
     pub(crate) fn deliver_envelope(&self, src: Id, envelope: super::Envelope<M>) -> bool {
         let bytes = sizes::of_message::<M>(&envelope.0);
         let before = self.inbox_bytes.fetch_add(bytes, Ordering::Relaxed);
-        let fits = before == 0 || before + bytes <= INBOX_BYTES;
+        let fits = before == 0 || before + bytes <= memory::part(16, INBOX_BYTES);
         let taken = fits && self.peers.try_send((src, envelope, bytes)).is_ok();
         if !taken {
             self.inbox_bytes.fetch_sub(bytes, Ordering::Relaxed);

@@ -24,6 +24,8 @@ use std::time::{Duration, Instant};
 
 /// A message is repeated for this long at most. After that, the work may never end.
 const REPEATED_MAX: Duration = Duration::from_secs(5);
+/// The same during one step, which waits for no disk, and may delete millions of keys.
+const STEP_MAX: Duration = Duration::from_secs(30);
 
 /// What the node is doing, and what it has last told each peer.
 #[derive(Default)]
@@ -71,8 +73,8 @@ impl<M: Hosted> Keepalive<M> {
         if !is_in_long_turn && !self.writes_snapshot.load(Relaxed) {
             return Vec::new();
         }
-        let last = self.last();
-        let due = last.iter().filter(|(_, (sent, _))| (*sent + pause..*sent + REPEATED_MAX).contains(&now));
+        let (last, most) = (self.last(), if is_in_long_turn { STEP_MAX } else { REPEATED_MAX });
+        let due = last.iter().filter(|(_, (sent, _))| (*sent + pause..*sent + most).contains(&now));
         due.map(|(peer, (_, message))| (vec![*peer], message.clone())).collect()
     }
 }
@@ -104,11 +106,11 @@ mod tests {
         keepalive.begin_turn(1);
         assert_eq!(due(later), [], "the turn has just begun");
         assert_eq!(due(later), [(vec![peer], heartbeat)]);
-        assert_eq!([due(before), due(later + REPEATED_MAX)], [[], []]);
+        assert_eq!([due(before), due(later + STEP_MAX)], [[], []]);
         keepalive.begin_turn(0);
         keepalive.set_writes_snapshot(true);
         keepalive.follow(Some(ballot));
-        assert_eq!(due(later).len(), 1);
+        assert_eq!([due(later).len(), due(later + REPEATED_MAX).len()], [1, 0]);
         keepalive.follow(None);
         assert_eq!(due(later), [], "the node has stepped down");
     }

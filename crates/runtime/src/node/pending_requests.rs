@@ -13,7 +13,7 @@
 
 use super::sizes;
 use crate::machine::Hosted;
-use crate::{OutcomeOf, RequestOf};
+use crate::{OutcomeOf, RequestOf, memory};
 use paxos_model::kv::Kv;
 use paxos_model::replica::message::{Outcome, Refusal};
 use std::collections::{BTreeMap, BTreeSet};
@@ -160,7 +160,7 @@ impl<M: Hosted> PendingRequests<M> {
 
     /// Whether another request may be admitted.
     pub(super) fn admits(&self) -> bool {
-        self.table().admitted_bytes < ADMITTED_BYTES
+        self.table().admitted_bytes < memory::part(64, ADMITTED_BYTES)
     }
 
     /// Admits request `number`, which the loop took out of its queue. Returns the time until its

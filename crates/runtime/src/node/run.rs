@@ -19,18 +19,22 @@ use super::timers::now;
 use super::vitals::{EventKind, OfLoop};
 use crate::StoredOf;
 use crate::machine::{Hosted, PermissionsRecord};
+use crate::memory::{self, Pressure};
 use crate::node::cluster_settings::DifferenceLog;
 use crate::node::differing_state;
 use crate::storage::identity::Identity;
 use crate::storage::{CommitError, OpenError, Store, Usage};
+use crate::telemetry::log_throttle;
 use crate::telemetry::trace::Trace;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, never, select};
 use paxos_model::identity::{Participation, View};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::Configurations;
 use paxos_model::replica::executor::Executor;
+use paxos_model::replica::message::Message;
 use paxos_model::replica::room::{Credit, Room};
 use paxos_model::replica::settings::Settings as CommonSettings;
+use paxos_model::replica::snapshot_items::SnapshotItem;
 use stateright::actor::Id;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -44,6 +48,8 @@ const DRAIN_MAX: usize = 1024;
 /// The loop checks deadlines at least this often. While too many messages wait for the disk, new
 /// requests do not wake the loop, but they must still be answered in time.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// The time between two early snapshots while memory is only tight, as it may be for good.
+const TIGHT_INTERVAL: Duration = Duration::from_millis(150);
 /// How long a node that stops waits for its last commits.
 const STOP_TIME: Duration = Duration::from_secs(5);
 
@@ -165,6 +171,7 @@ pub(crate) fn start_boxed<M: Hosted>(
             contact,
             differences,
             vitals_due: begin,
+            memory_due: begin,
             resend: pause,
         };
         let ended = running.run();
@@ -213,6 +220,10 @@ impl<M: Hosted> Store<M> for Begun<M> {
 
     fn owe(&mut self, credit: Credit) {
         self.0.owe(credit);
+    }
+
+    fn expect_entries(&mut self, bytes: usize) {
+        self.0.expect_entries(bytes);
     }
 
     fn allow_compaction(&mut self, configurations: Configurations) {
@@ -279,6 +290,7 @@ struct ActorThread<M: Hosted> {
     contact: PeerContact,
     differences: DifferenceLog,
     vitals_due: Instant,
+    memory_due: Instant,
     resend: Duration,
 }
 
@@ -303,6 +315,7 @@ impl<M: Hosted> ActorThread<M> {
             // afterwards then leaves a new signal, and is not missed.
             let _ = self.woken.try_recv();
             self.drain();
+            self.follow_memory();
             self.driver.run_timers(now());
             self.order_disk();
             if let Some(slot) = self.publish_status() {
@@ -323,6 +336,17 @@ impl<M: Hosted> ActorThread<M> {
     fn follow_admission(&mut self) {
         self.admitted = self.admission.borrow_and_update().clone();
         self.driver.set_participation(self.admitted.participation);
+    }
+
+    fn follow_memory(&mut self) {
+        let now = now();
+        if now >= self.memory_due {
+            let pressure = memory::pressure();
+            self.memory_due = now + if pressure == Pressure::Tight { TIGHT_INTERVAL } else { CHECK_INTERVAL };
+            if pressure >= Pressure::Tight {
+                self.driver.free_log();
+            }
+        }
     }
 
     /// Whether there is an input that no signal will announce again.
@@ -353,10 +377,22 @@ impl<M: Hosted> ActorThread<M> {
         }
     }
 
-    fn take_delivered(&mut self, (src, envelope, bytes): Delivered<M>) {
+    fn take_delivered(&mut self, (src, mut envelope, bytes): Delivered<M>) {
         self.inbox_bytes.fetch_sub(bytes, Ordering::Relaxed);
         let now = now();
         self.contact.heard(src, now);
+        // The old state stays until the whole snapshot is here.
+        if let Message::Part { pieces, .. } = &mut envelope.0 {
+            if memory::is_at_last_limit() {
+                let why = "give the node more memory, or replace it by an empty one with `kv member replace`";
+                return log_throttle::warn("no memory for a snapshot beside the old state", "snapshot", why);
+            }
+            for (_, piece) in pieces {
+                if let SnapshotItem::Item(item) = piece {
+                    self.driver.applied().machine.share_memory(item);
+                }
+            }
+        }
         self.driver.take_with_report(src, envelope, now);
     }
 
@@ -386,7 +422,6 @@ impl<M: Hosted> ActorThread<M> {
         if self.publish_permissions.borrow().as_ref().is_none_or(|(version, _)| *version != permissions.0) {
             self.publish_permissions.send_replace(Some(permissions));
         }
-        self.router.vitals.set_awaits_restore(self.driver.applied().machine.awaits_restore());
         // The rules of identity must know of votes and new ballots before a peer does.
         let view = self.driver.view();
         self.publish_view.send_if_modified(|known| {

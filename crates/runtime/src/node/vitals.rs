@@ -2,6 +2,7 @@
 //! events. No guarantee depends on it. It can be read while the loop or the disk hangs.
 
 use super::timers::now;
+use crate::machine::Intake;
 use crate::storage::Usage;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::room::Room;
@@ -42,7 +43,7 @@ struct Measured {
     failed_probe: Option<(Instant, String)>,
     /// What the last scrub has found.
     damage: Option<String>,
-    awaits_restore: bool,
+    intake: Intake,
     is_too_full_to_vote: bool,
     space: Option<(Usage, Option<Room>)>,
     round_trips: BTreeMap<(Id, Trip), Samples>,
@@ -183,13 +184,13 @@ impl Vitals {
         (measured.probing, measured.failed_probe) = (None, probed.err().map(|error| (now(), error.to_string())));
     }
 
-    pub(super) fn set_awaits_restore(&self, awaits: bool) {
-        self.lock().awaits_restore = awaits;
+    pub(super) fn set_intake(&self, intake: Intake) {
+        self.lock().intake = intake;
     }
 
-    /// See [`crate::machine::Hosted::awaits_restore`]. It is as new as the answers that have left.
-    pub fn awaits_restore(&self) -> bool {
-        self.lock().awaits_restore
+    /// It is as new as the answers that have left.
+    pub fn intake(&self) -> Intake {
+        self.lock().intake
     }
 
     pub(super) fn set_too_full_to_vote(&self, is_too_full: bool) {

@@ -148,6 +148,10 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
         self.files.owed = credit;
     }
 
+    fn expect_entries(&mut self, bytes: usize) {
+        self.files.lmdb.budget.expect_entries(bytes);
+    }
+
     fn allow_compaction(&mut self, configurations: Configurations) {
         self.storage.allow_compaction(configurations);
     }

@@ -111,6 +111,10 @@ pub trait Store<M: Hosted = Kv>: Send + 'static {
     #[doc(hidden)]
     fn owe(&mut self, _credit: Credit) {}
 
+    /// Asks the store to hold back enough space for an entry of `bytes`.
+    #[doc(hidden)]
+    fn expect_entries(&mut self, _bytes: usize) {}
+
     /// Allows the store to compact its log by itself, by applying decided entries to the stored
     /// snapshot.
     ///

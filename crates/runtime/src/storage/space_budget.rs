@@ -77,6 +77,8 @@ pub(super) struct SpaceBudget {
     has_reserve: bool,
     /// The size of the journal for which the reserve is known to suffice, in bytes.
     reserved_journal: usize,
+    /// The size of the largest entry.
+    entry_bytes: usize,
     commits_without_reserve: u32,
 }
 
@@ -136,6 +138,7 @@ impl SpaceBudget {
             shortage: None,
             has_reserve: false,
             reserved_journal: 0,
+            entry_bytes: CREDIT_MIN,
             commits_without_reserve: 0,
         }
     }
@@ -159,7 +162,7 @@ impl SpaceBudget {
         let live = Usage { used: self.used.saturating_sub(self.history + self.log), ..usage };
         let below_quota = (self.limit + self.limit / 5 * 2).saturating_sub(usage.used);
         // A value that could never get its credit is refused, and does not wait.
-        let largest = if backed < CREDIT_MIN as u64 { backed } else { below_quota.max(self.limit / 2) };
+        let largest = if backed < self.entry_bytes as u64 { backed } else { below_quota.max(self.limit / 2) };
         let fits = live.limit_of_values().saturating_sub(live.used).min(largest);
         let free = if live.is_nearly_full() { 0 } else { fits };
         // Credit goes on beyond the refusals, for the values that were taken just before them.
@@ -289,6 +292,14 @@ impl SpaceBudget {
             self.reserved_journal = bytes;
         }
         self.reserved_journal >= bytes
+    }
+
+    /// Extends the reserve for entries of `bytes`, if the disk has ample room.
+    pub(super) fn expect_entries(&mut self, bytes: usize) {
+        self.entry_bytes = bytes.max(CREDIT_MIN);
+        if bytes > CREDIT_MIN {
+            self.reserve_for_journal(2 * bytes);
+        }
     }
 
     /// Counts a successful commit, and tries to write a missing reserve now and then.

@@ -119,8 +119,8 @@ impl Material {
         };
         let mut of_clients =
             without_resumption(config.with_single_cert(chain.clone(), key.clone_key()).map_err(wrong_key)?);
-        // HTTP/2 is for gRPC, whose clients offer nothing else. Others get the first.
-        of_clients.alpn_protocols = vec![b"http/1.1".to_vec(), b"h2".to_vec()];
+        // A proxy offers both, and can pass gRPC on only over HTTP/2.
+        of_clients.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         let to_peers = if roots.is_empty() {
             None
         } else {

@@ -10,6 +10,7 @@ use crate::machine::mvcc::COMMAND_BYTES_MAX;
 use crate::node::Envelope;
 use crate::storage::identity::StoreId;
 use paxos_model::kv::Kv;
+use paxos_model::replica::acceptor::VOTES_BYTES_MAX;
 use paxos_model::replica::message::MessageOf;
 use paxos_model::replica::room::Report;
 use paxos_model::replica::settings::WINDOW_MAX;
@@ -19,12 +20,12 @@ use serde::{Deserialize, Serialize};
 /// nodes of the first release refuse any other. [`super::versions`] explains how nodes agree on a
 /// later version.
 pub const PROTOCOL: u16 = 3;
-/// The largest message, in bytes. This is enough for the largest possible promise, which reports a
-/// vote for an entry of maximum size in every slot in which an acceptor may vote.
+/// The largest message, in bytes. This is enough for the largest possible promise. That reports a
+/// vote for a full batch in every slot in which an acceptor may vote, and some larger entries.
 pub const MESSAGE_MAX: usize = 104 << 20;
-const _: () = assert!(2 * WINDOW_MAX as usize * (COMMAND_BYTES_MAX + 4096) < MESSAGE_MAX);
-/// The most bytes of entries in a promise that consist of many small parts. Only a single request
-/// of few parts makes an entry larger than 1 MiB.
+const _: () = assert!(2 * WINDOW_MAX as usize * ((1 << 20) + 4096) + VOTES_BYTES_MAX + COMMAND_BYTES_MAX < MESSAGE_MAX);
+/// The most bytes of entries in a promise that consist of many small parts. The parts of a request
+/// that makes an entry larger than 1 MiB count as 80 bytes each.
 const BATCHED_MAX: usize = 72 << 20;
 /// The most elements that all sequences in a message may have together. A valid message stays
 /// within this limit, because log entries are limited by their computed size, and each write in an

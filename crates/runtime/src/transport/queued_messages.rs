@@ -5,6 +5,7 @@
 //! messages, and a slow peer would otherwise have to read many copies before anything new.
 
 use super::codec::MESSAGE_MAX;
+use crate::memory;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -62,7 +63,8 @@ impl QueuedMessages {
         if account.messages.contains(message) {
             return Added::Duplicate;
         }
-        if account.bytes + message.len() > QUEUED_BYTES {
+        // A node with little memory queues less, but any one message.
+        if account.bytes + message.len() > QUEUED_BYTES || account.bytes > memory::part(16, QUEUED_BYTES) {
             return Added::TooMuch;
         }
         account.messages.insert(message.clone());

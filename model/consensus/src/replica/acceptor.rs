@@ -11,10 +11,15 @@
 use super::Handler;
 use super::ballot::{Ballot, Slot};
 use super::message::{Message, Vote};
-use super::operation::Entry;
+use super::operation::{Entry, entry_bytes};
 use crate::coverage::CoveragePoint;
 use crate::machine::StateMachine;
 use stateright::actor::Id;
+
+/// An acceptor whose undecided votes have this many bytes votes for an entry that is larger than a
+/// batch only in its first undecided slot. So a promise, which reports them all, fits in a message.
+#[doc(hidden)]
+pub const VOTES_BYTES_MAX: usize = 24 << 20;
 
 impl<S: StateMachine> Handler<'_, '_, S> {
     /// Phase 1b: answers a `Prepare`.
@@ -54,13 +59,15 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     }
 
     /// Phase 2b: answers an `Accept` with a vote, which it saves first. A repeated `Accept` gets
-    /// the same answer without a save. There is no vote and no answer in three cases:
+    /// the same answer without a save. There is no vote and no answer in four cases:
     ///
     /// - A higher ballot is promised.
     /// - The slot is already decided here. If the leader does not know that yet, its next heartbeat
     ///   is answered with the decided entries.
     /// - The slot is beyond the horizon: too far ahead of this replica's first undecided slot. This
     ///   replica must catch up first, and the leader sends the `Accept` again.
+    /// - The entry is large, and the undecided votes would exceed [`VOTES_BYTES_MAX`]. The leader
+    ///   sends it again, too.
     pub(super) fn on_accept(&mut self, src: Id, ballot: Ballot, slot: Slot, entry: Entry<S::Command>) {
         let durable = &self.state.durable;
         if ballot < durable.promised {
@@ -79,6 +86,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         if voted == Some(ballot) {
             CoveragePoint::AcceptRepeated.hit();
         } else {
+            if slot > durable.decided && self.overfills_promise(&entry) {
+                return;
+            }
             if voted.is_some() {
                 CoveragePoint::VoteReplaced.hit();
             }
@@ -92,6 +102,12 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             self.save();
         }
         self.out.send(src, Message::Accepted { ballot, slot });
+    }
+
+    fn overfills_promise(&self, entry: &Entry<S::Command>) -> bool {
+        let (durable, bytes) = (&self.state.durable, entry_bytes::<S>(entry));
+        let voted = || durable.accepted.keys().map(|slot| entry_bytes::<S>(&durable.log[slot])).sum::<usize>();
+        bytes > self.replica.options.bytes_max && bytes + voted() > VOTES_BYTES_MAX
     }
 
     /// Whether a slot is within the horizon: close enough to the first undecided slot for this

@@ -341,6 +341,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.ask_voters();
         self.compare_states();
         self.resend_requests();
+        self.take_early_snapshot();
         self.save_decisions();
     }
 

@@ -133,6 +133,10 @@ pub struct Allowance {
     /// itself: see [`super::catching_up`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_full: bool,
+    /// Whether the replica takes a snapshot on a resend tick, to free memory. Its log and its last
+    /// snapshot keep the values that were replaced or deleted since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub takes_snapshot: bool,
 }
 
 /// The latest report of each node that was heard lately, this one included.

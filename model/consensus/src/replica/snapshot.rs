@@ -1,7 +1,8 @@
 //! Snapshots: they let a replica truncate its log, and let a replica that is far behind catch up.
 //!
 //! A snapshot is the applied state at one slot. Each replica takes one at every multiple of
-//! [`super::Options::snapshot_every`], so all replicas take the same ones.
+//! [`super::Options::snapshot_every`], so all replicas take the same ones. One that is short of
+//! memory takes others in between.
 //!
 //! A replica that needs entries which the others have truncated receives a snapshot instead, and so
 //! does a node that joins the cluster:
@@ -24,6 +25,7 @@ use super::client_requests::NodeSession;
 use super::executor::{Executor, Verdict};
 use super::message::{Arrived, Message, Outcome, Uncertainty};
 use super::operation::{Done, Entry, OperationId, OperationKey, entry_bytes};
+use super::room::Allowance;
 use super::snapshot_items::{SnapshotItemOf, SnapshotKeyOf};
 use super::{Handler, Role, State};
 use crate::coverage::CoveragePoint;
@@ -108,9 +110,22 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// applied state from the previous snapshot and the log, which are still on disk.
     pub(super) fn take_snapshot(&mut self) {
         let (every, applied) = (self.state.executor.snapshot_every(&self.replica.options), self.state.executor.applied);
-        if every == 0 || !applied.is_multiple_of(every) {
-            return;
+        if every != 0 && applied.is_multiple_of(every) {
+            self.replace_snapshot();
         }
+    }
+
+    /// Runs on each resend tick: see [`super::room::Allowance::takes_snapshot`]. The save makes the
+    /// store let go of the old snapshot, too.
+    pub(super) fn take_early_snapshot(&mut self) {
+        let Allowance { takes_snapshot, is_full, .. } = self.replica.allowance;
+        if takes_snapshot && !is_full && self.state.durable.snapshot.applied < self.state.executor.applied {
+            self.replace_snapshot();
+            self.save();
+        }
+    }
+
+    fn replace_snapshot(&mut self) {
         CoveragePoint::SnapshotTaken.hit();
         let snapshot = self.state.executor.clone();
         self.durable_mut().snapshot = snapshot;

@@ -20,7 +20,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use crc32fast::Hasher;
 use paxos_model::kv::Entry;
-use paxos_model::mvcc::{Account, Bytes, Caller, LeaseId, Mvcc, Permission, Record};
+use paxos_model::mvcc::{Account, Bytes, Caller, LeaseId, Mvcc, Permission, Record, RequestLimits};
 use paxos_model::mvcc::{Request, Required, Restore, Revision};
 use paxos_model::replica::ballot::Slot;
 use serde::{Deserialize, Serialize};
@@ -266,7 +266,7 @@ pub struct Reader<R> {
 }
 
 fn is_valid(part: Restore) -> bool {
-    Request::Restore(part).validate().is_ok()
+    Request::Restore(part).validate_within(Some(RequestLimits::CEILING)).is_ok()
 }
 
 impl<R: BufRead> Reader<R> {

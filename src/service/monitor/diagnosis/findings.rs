@@ -2,6 +2,7 @@
 
 use super::status::{Expiry, Status, Vitals};
 use super::{Member, Overview};
+use crate::service::monitor::status::Memory;
 use Severity::{Critical, Note, Warning};
 use paxos_runtime::node::vitals::{EventKind, LAG_TIME, SLOW_SYNC, in_ms};
 use paxos_runtime::tls::WARN_DAYS;
@@ -85,6 +86,11 @@ const TOO_FULL: Kind = (
     Critical,
     "store_full",
     "Delete keys, also the newest ones, or give it more space. Or use `kv member replace` for a node with an empty disk.",
+);
+const NO_MEMORY: Kind = (
+    Critical,
+    "memory_full",
+    "Delete keys. Or give the voter with the smallest quota more memory, or a higher `--memory-max-mib`.",
 );
 const REFUSED: Kind = (Warning, "store_refused", "Mount the right disk, or run `kv member replace`.");
 const SILENT: Kind = (
@@ -278,6 +284,16 @@ impl Rules<'_> {
                 format!("node {node} is out of space"),
                 "it refuses values, and serves reads and deletes",
             );
+        }
+        if status.memory.full {
+            let mib = |bytes: Option<u64>| bytes.map_or("?".into(), |bytes| (bytes >> 20).to_string());
+            let Memory { used_bytes, quota_bytes, data_bytes, data_limit_bytes, .. } = status.memory;
+            let [used, quota, data, most] = [used_bytes, Some(quota_bytes), data_bytes, data_limit_bytes].map(mib);
+            let why = format!(
+                "it refuses values, and serves reads and deletes. It uses {used} of {quota} MiB, and the data takes \
+                 {data} of the {most} MiB that the smallest voter allows"
+            );
+            self.add(NO_MEMORY, &[node], format!("node {node} is out of memory"), why);
         }
         for peer in &status.refuses {
             if !self.overview.statuses().any(|it| it.node == peer.node && !it.takes_part()) {

@@ -1,5 +1,6 @@
 //! What a diagnosis reads of a node's status. Nodes of a release leave much of it out.
 
+use crate::service::monitor::status::Memory;
 use paxos_runtime::node::vitals::{Contact, Reading};
 use serde::{Deserialize, Serialize};
 
@@ -26,6 +27,7 @@ pub(super) struct Status {
     pub(super) full: bool,
     pub(super) restoring: bool,
     pub(super) too_full_to_vote: bool,
+    pub(super) memory: Memory,
     pub(super) vitals: Option<Vitals>,
 }
 

@@ -257,6 +257,10 @@ impl Store<Mvcc> for Disk {
         self.under_mut().owe(credit);
     }
 
+    fn expect_entries(&mut self, bytes: usize) {
+        self.under_mut().expect_entries(bytes);
+    }
+
     fn allow_compaction(&mut self, configurations: Configurations) {
         self.under_mut().allow_compaction(configurations);
     }

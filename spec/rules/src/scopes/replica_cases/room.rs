@@ -121,7 +121,7 @@ impl Node {
 
 pub(super) fn cases(tally: &Tally) -> Result<(), Broken> {
     let cases = Cases(tally);
-    [grants, reports, proposals, retained, recoveries].into_iter().try_for_each(|each| each(&cases))
+    [grants, reports, proposals, memory, retained, recoveries].into_iter().try_for_each(|each| each(&cases))
 }
 
 fn grants(c: &Cases<'_>) -> Result<(), Broken> {
@@ -228,7 +228,7 @@ fn proposals(c: &Cases<'_>) -> Result<(), Broken> {
     replica.allow(Allowance { credit: Some(1), ..Allowance::default() });
     c.expect("the allowance that a judge sees", replica.allowance().credit, Some(1))?;
     let saves = [(false, false), (true, false), (true, true)].map(|(saves_decisions, is_full)| {
-        Node::of(stored(0, 2)).fire(&Timer::Resend, Allowance { credit: None, saves_decisions, is_full })
+        Node::of(stored(0, 2)).fire(&Timer::Resend, Allowance { saves_decisions, is_full, ..Allowance::default() })
     });
     c.expect("a voter saves on a tick only if it is told to, and is not full", saves, [false, true, false])?;
     let arriving = |applied: Slot| {
@@ -239,6 +239,33 @@ fn proposals(c: &Cases<'_>) -> Result<(), Broken> {
     c.expect("a later log, one after a gap, and an arriving snapshot", skips, [false, true, true])?;
     let skips = [9, 8].map(|slot| has_skipped(&arriving(9), &arriving(slot)));
     c.expect("the stored part of a snapshot, and one of another", skips, [false, true])
+}
+
+/// What bounds the memory of a promise, and frees that of the log.
+fn memory(c: &Cases<'_>) -> Result<(), Broken> {
+    let of_size = |bytes: usize| Entry::Batch([write(1, &"v".repeat(bytes + 1 - one() as usize))].into());
+    let (half, batch) = (of_size(12 << 20), 3 * one() as usize);
+    let votes = |entries: Vec<(Slot, Entry<Command>)>| {
+        let (mut node, ballot) = (Node::of(stored(0, 2)), Ballot { round: 1, node: 1.into() });
+        entries.into_iter().for_each(|(slot, entry)| node.deliver(1, Message::Accept { ballot, slot, entry }));
+        Vec::from_iter(node.state.durable.accepted.keys().copied())
+    };
+    let after_24_mib = |slot, entry| votes(vec![(3, half.clone()), (4, half.clone()), (slot, entry)]);
+    c.expect("large votes up to the limit, and a full batch", after_24_mib(5, of_size(batch)), vec![3, 4, 5])?;
+    c.expect("a larger entry beyond it", after_24_mib(5, of_size(batch + 1)), vec![3, 4])?;
+    c.expect("the same in the first undecided slot", after_24_mib(2, half.clone()), vec![2, 3, 4])?;
+    let snapshots = [(false, false, 0), (true, true, 0), (true, false, 2), (true, false, 0)].map(
+        |(takes_snapshot, is_full, first)| {
+            let mut node = Node::of(stored(first, 2));
+            let saves = node.fire(&Timer::Resend, Allowance { takes_snapshot, is_full, ..Allowance::default() });
+            (saves, node.state.durable.snapshot.applied)
+        },
+    );
+    c.expect(
+        "an early snapshot is saved if it is wanted, fits and is new",
+        snapshots,
+        [(false, 0), (false, 0), (false, 2), (true, 2)],
+    )
 }
 
 fn retained(c: &Cases<'_>) -> Result<(), Broken> {

@@ -146,7 +146,11 @@ impl World {
     /// Judges an `Accept` that a leader sends.
     pub(super) fn judge_proposal(&mut self, ballot: Ballot, slot: Slot, entry: &Entry<Command>) {
         let level_needed = |(_, act): (u64, &Act<Command>)| match act {
-            Act::Apply(Command::Maintain(work)) if matches!(**work, Maintenance::Ages(_)) => Some(3),
+            Act::Apply(Command::Maintain(work))
+                if matches!(**work, Maintenance::Ages(_) | Maintenance::Declare(..)) =>
+            {
+                Some(3)
+            }
             Act::Apply(Command::Call(_) | Command::Maintain(_)) => Some(2),
             _ => None,
         };

@@ -2,7 +2,7 @@
 //! store would be too slow for them.
 
 use super::requests::{call, call_by, delete, first_token, keys, put, put_leased, txn, write};
-use super::{Case, Check, raised};
+use super::{Case, Check, at_level_2, raised};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::{
     ANSWER_BYTES_MAX, KEYS_MAX, LEASE_BATCH_MAX, LEASES_MAX, REMEMBERED_MAX, REPLY_BYTES_MAX, USERS_BYTES_MAX,
@@ -39,9 +39,9 @@ pub(super) fn answers(store: &Mvcc, command: &Command, error: Option<Error>, wha
 
 fn replies() -> Check {
     // Each record has 1 MiB. They share their value, so this needs little memory.
-    let overhead = Record { key: "k000".into(), ..Record::default() }.size();
-    let (mut store, value) = (raised(), Bytes::from(vec![0; (1 << 20) - overhead]));
-    let key = |mib: usize| format!("k{mib:03}");
+    let overhead = Record { key: "k0000".into(), ..Record::default() }.size();
+    let (mut store, value) = (at_level_2(), Bytes::from(vec![0; (1 << 20) - overhead]));
+    let key = |mib: usize| format!("k{mib:04}");
     for mib in 0..ANSWER_BYTES_MAX >> 20 {
         store.apply(&call(Request::Write(Write { value: value.clone(), ..write(&key(mib), "") })));
     }
@@ -66,10 +66,9 @@ fn record(number: usize, lease: i64, ver: u64) -> Record {
     Record { key, value: "x".into(), create_revision: 1, mod_revision: 1, version: 1, lease, ver }
 }
 
-/// A store whose lease 1 has the keys from 1 up to `end`, and whose lease 2 has none. Items are
-/// quicker than writes.
-fn leased_keys(end: usize) -> Mvcc {
-    let mut store = raised();
+/// The empty `store` with lease 1, which has the keys from 1 up to `end`, and lease 2, which has
+/// none. Items are quicker than writes.
+pub(super) fn leased_keys(mut store: Mvcc, end: usize) -> Mvcc {
     store.apply(&call(Request::Restore(Restore::Leases(vec![(1, 5), (2, 5)]))));
     for number in 1..end {
         let place = ItemKey::Record(Position { revision: 1, index: number as u32 });
@@ -79,7 +78,7 @@ fn leased_keys(end: usize) -> Mvcc {
 }
 
 fn many_keys() -> Check {
-    let (mut store, full) = (leased_keys(KEYS_MAX), || Some(Error::LeaseFull));
+    let (mut store, full) = (leased_keys(at_level_2(), KEYS_MAX), || Some(Error::LeaseFull));
     store.apply(&call(Request::Restore(Restore::Begin { revision: 1, clock: 0 })));
     let leased = |number, lease| put_leased(&name(number), "", lease);
     let written = |number| call(Request::Write(Write { lease: WithLease::Existing(1), ..write(&name(number), "x") }));
@@ -129,7 +128,7 @@ fn many_keys() -> Check {
 fn many_versions() -> Check {
     // Each range visits the record that it shows, and all later ones.
     const VERSIONS: usize = KEYS_MAX / 100;
-    let mut store = raised();
+    let mut store = at_level_2();
     (0..=VERSIONS).for_each(|_| drop(store.apply(&txn([put("a", "x")]))));
     let reads = |revision| txn(vec![Operation::Range(Box::new(Range { revision, ..Range::of(keys("a", "")) })); 100]);
     answers(&store, &reads(3), None, "reads of the most records")?;
@@ -137,7 +136,7 @@ fn many_versions() -> Check {
 }
 
 fn sweeps() -> Check {
-    let mut store = leased_keys(3000);
+    let mut store = leased_keys(raised(), 3000);
     store.apply(&call(Request::Revoke(1)));
     store.apply(&Maintenance::Trim(i64::MAX).into());
     ensure!(store.needs_sweep(), "one command visits 6,000 records");
@@ -154,7 +153,7 @@ fn sweeps() -> Check {
     // A write visits twice as many records as it adds, and no more.
     let four = || txn(["a", "b", "c", "d"].map(|key| put(key, "x")));
     for (backlog, is_left) in [(2, false), (3, true)] {
-        let mut store = raised();
+        let mut store = at_level_2();
         for command in [vec![four(); backlog], vec![call(Request::SetHistory(0)), four()]].concat() {
             store.apply(&command);
         }

@@ -13,9 +13,9 @@ use paxos_model::mvcc::limits::{
     REMEMBERED_BYTES_MAX, REQUEST_BYTES_MAX, RESTORE_BATCH_MAX, TTL_MAX, USERS_MAX,
 };
 use paxos_model::mvcc::{
-    Account, Bytes, Call, Caller, Command, Error, Expiry, FirstToken, IdempotencyKey, ItemKey, KeyRange, Maintenance,
-    Mvcc, Operation, Permission, Put, Range, Read, Record, Reply, Request, Restore, Target, TokenChange, Txn,
-    UserChange, Versions, WithLease, Write,
+    Account, Bytes, Call, Caller, Command, Error, Expiry, FirstToken, IdempotencyKey, ItemKey, KeyRange, LEVEL,
+    Maintenance, Mvcc, NEWEST_LEVEL, Operation, Permission, Put, Range, Read, Record, Reply, Request, Restore, Target,
+    TokenChange, Txn, UserChange, Versions, WithLease, Write,
 };
 
 /// The quick ones come first, since the first violation ends the scope.
@@ -46,7 +46,7 @@ pub(super) const CASES: [Case; 21] = [
 /// Nodes that differ in one of these would apply an entry differently.
 fn the_limits() -> Check {
     same!([KEY_BYTES_MAX, REQUEST_BYTES_MAX], [128 << 10, 1536 << 10], "the bytes of a key and a request");
-    same!([limits::REPLY_BYTES_MAX, limits::ANSWER_BYTES_MAX], [4 << 20, 256 << 20], "the bytes of replies");
+    same!([limits::REPLY_BYTES_MAX, limits::ANSWER_BYTES_MAX], [4 << 20, 2 << 30], "the bytes of replies");
     same!([OPERATIONS_MAX, OPERATIONS_IN_ALL_MAX, DEPTH_MAX], [128, 2048, 16], "the limits of a transaction");
     same!([limits::KEYS_MAX, limits::LEASES_MAX], [125_000, 100_000], "the most keys and leases");
     same!([LEASE_BATCH_MAX, RESTORE_BATCH_MAX], [1024, 4096], "the largest batches");
@@ -59,7 +59,11 @@ fn the_limits() -> Check {
 
 /// Applies `commands` to new stores, and compares them after each.
 fn script(commands: &[Command], questions: &Questions) -> Result<Pair, String> {
-    let mut pair = Pair::raised(&Kv::default())?;
+    script_at(NEWEST_LEVEL, commands, questions)
+}
+
+fn script_at(level: u32, commands: &[Command], questions: &Questions) -> Result<Pair, String> {
+    let mut pair = Pair::raised_to(level, &Kv::default())?;
     for command in commands {
         let before = pair.clone();
         snapshot::travels(command, Mvcc::size(command))?;
@@ -69,9 +73,10 @@ fn script(commands: &[Command], questions: &Questions) -> Result<Pair, String> {
     Ok(pair)
 }
 
-/// Both stores take the command of size `most`, and refuse the next larger one with `error`.
+/// At feature level 2, both stores take the command of size `most`, and refuse the next larger one
+/// with `error`.
 fn limit(most: usize, error: Error, command: impl Fn(usize) -> Command) -> Check {
-    let mut pair = Pair::raised(&Kv::default())?;
+    let mut pair = Pair::raised_to(LEVEL, &Kv::default())?;
     pair.apply(&first_token("one", false))?;
     for (size, wanted) in [(most + 1, Some(error)), (most, None)] {
         let command = command(size);
@@ -113,7 +118,20 @@ fn sizes() -> Check {
     limit(LEASE_BATCH_MAX, Error::RequestTooLarge, |count| call(Request::Renew(vec![i64::MIN; count])))?;
     // A call has 96 bytes, an operation 80, and a range 8 beside its keys.
     limit(REQUEST_BYTES_MAX, Error::RequestTooLarge, |bytes| txn([put("a", &text(bytes - 96 - 80 - 1))]))?;
-    let pair = Pair::raised(&Kv::default())?;
+    // The numbers of a record don't count. Its lease does not exist, so it is left out.
+    let record = |bytes| Record {
+        key: "a".into(),
+        value: vec![0; bytes - 96 - 1].into(),
+        create_revision: 1,
+        mod_revision: 1,
+        version: 1,
+        lease: 7,
+        ver: 1,
+    };
+    limit(REQUEST_BYTES_MAX, Error::RequestTooLarge, |bytes| {
+        call(Request::Restore(Restore::Records(vec![record(bytes)])))
+    })?;
+    let pair = Pair::raised_to(LEVEL, &Kv::default())?;
     for beyond in [0, 1] {
         let (key, range) = (text(KEY_BYTES_MAX + beyond), |bytes| keys("a", &text(bytes + beyond - 8 - 1)));
         for (read, error) in [
@@ -355,7 +373,9 @@ fn history() -> Check {
     for most in [185, 186] {
         let [a, b] = ["a", "b"].map(|key| txn([put(key, "x")]));
         let commands = [call(Request::SetHistory(most)), a.clone(), a, b, Maintenance::Sweep.into()];
-        script(&commands, &Questions::default())?;
+        for level in [LEVEL, NEWEST_LEVEL] {
+            script_at(level, &commands, &Questions::default())?;
+        }
     }
     Ok(())
 }

@@ -5,7 +5,7 @@ use super::requests::{
     txn, write,
 };
 use super::{
-    Commands, Pair, Questions, Step, ages, bulk, capacity, cases, locks, owners, random, released, run_cases,
+    Commands, Pair, Questions, Step, ages, bulk, capacity, cases, locks, owners, quotas, random, released, run_cases,
     seeded_runs, several, snapshot, streams, timers, waiting,
 };
 use crate::scopes::standalone::{Alone, Found};
@@ -149,6 +149,12 @@ pub(crate) const SCOPES: &[Alone] = &[
         "The store takes as many keys, leases, users and bytes as its limits say, and no more.",
         "no replicas; fixed cases with up to 125,000 keys and 100,000 leases",
         || run_cases(&capacity::CASES),
+    ),
+    scope(
+        "store-quotas",
+        "Large requests and replies, the memory quota and the history's age hold as feature level 3 says.",
+        "no replicas; fixed cases on both sides of each limit; up to 3 writes or pauses before a trim",
+        || run_cases(&quotas::CASES),
     ),
     scope(
         "store-timers",

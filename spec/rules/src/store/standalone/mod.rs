@@ -33,6 +33,7 @@ mod catalogue;
 mod locks;
 mod owners;
 mod pair;
+mod quotas;
 mod random;
 mod reference;
 mod released;
@@ -50,7 +51,7 @@ pub(super) use reference::Reference;
 
 use crate::scopes::standalone::scope::{Found, time_is_up};
 use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{Command, Mvcc, NEWEST_LEVEL};
+use paxos_model::mvcc::{Command, LEVEL, Mvcc, NEWEST_LEVEL};
 use rustc_hash::FxHashSet;
 use serde::Serialize;
 use serde_json::Value;
@@ -89,6 +90,13 @@ fn differs(what: Arguments<'_>, found: &impl Serialize, wanted: &impl Serialize)
 pub(super) fn raised() -> Mvcc {
     let mut machine = Mvcc::default();
     machine.raise_level(NEWEST_LEVEL);
+    machine
+}
+
+/// An empty machine at feature level 2, whose limits are fixed.
+fn at_level_2() -> Mvcc {
+    let mut machine = Mvcc::default();
+    machine.raise_level(LEVEL);
     machine
 }
 

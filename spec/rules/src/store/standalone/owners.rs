@@ -9,8 +9,8 @@ use super::{Case, Check, Commands, Found, Questions, Step, raised, snapshot};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::LEASES_MAX;
 use paxos_model::mvcc::{
-    Age, Caller, Command, Error, Item, ItemKey, Lease, LeaseId, Maintenance, Mvcc, Record, Reply, Request, Restore,
-    TableItem, TokenChange, Txn, UserChange, WithLease, Write,
+    Age, Caller, Command, Declaration, Error, Item, ItemKey, Lease, LeaseId, Maintenance, Mvcc, Record, Reply, Request,
+    RequestLimits, Restore, TableItem, TokenChange, Txn, UserChange, WithLease, Write,
 };
 
 /// It is 1 in 32 bits.
@@ -102,6 +102,8 @@ pub(super) fn as_specified(level: u32) -> Found {
     ]);
     let ages = |count: u64| Vec::from_iter((0..count).map(|it| Age { serial: (3 - it) << 32, ms: it << 32 }));
     steps.extend([1, 3].map(|count| Command::from(Maintenance::Ages(ages(count)))));
+    let (declaration, limits) = (Declaration { memory_bytes: Some(9), request_bytes: None }, RequestLimits::CEILING);
+    let of_level_3 = [Maintenance::Declare(0, declaration).into(), call_by("r", Request::LimitRequests(limits))];
     // The first lease that the store chooses after a jump to this serial number.
     let (jump, chosen) = (Restore::Begin { revision: 0, clock: SERIAL }, (1 << 40) + SERIAL + 2);
     let implicit = [
@@ -111,7 +113,11 @@ pub(super) fn as_specified(level: u32) -> Found {
         call_by("bob", Request::Renew(vec![chosen])),
         call_by("bob", Request::Revoke(chosen)),
     ];
-    let last = [&implicit[..], &[call_by("r", Request::Revoke(LEASE)), call_by("bob", Request::Renew(vec![LEASE]))]];
+    let last = [
+        &implicit[..],
+        &of_level_3,
+        &[call_by("r", Request::Revoke(LEASE)), call_by("bob", Request::Renew(vec![LEASE]))],
+    ];
     // The serial numbers of the users pass 2^32.
     let record = r#"{"users":{},"secret":"","first_tokens":{"18446744073709551615":"{\"last\":4294967294}"}}"#;
     let before = [

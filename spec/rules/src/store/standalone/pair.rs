@@ -6,8 +6,9 @@ use crate::scopes::fields;
 use paxos_model::kv::Kv;
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{
-    self, Answer, Caller, Command, Cursor, Error, Item, ItemKey, KeyRange, Maintenance, Mvcc, Query, Range, Read,
-    Record, Reply, Request, Required, Response, Returned, Revision, TableItem, Users, Waiting,
+    self, Answer, Caller, Command, Cursor, Error, Item, ItemKey, KeyRange, Listing, Maintenance, Mvcc, Operation,
+    OperationResponse, Query, Range, RangeResponse, Read, Record, Reply, Request, Required, Response, Returned,
+    Revision, TableItem, Txn, TxnResponse, Users, Waiting,
 };
 use serde_json::json;
 
@@ -48,6 +49,40 @@ fn compare_size(returned: &Returned) -> Check {
     Ok(())
 }
 
+fn without_records(mut txn: TxnResponse) -> TxnResponse {
+    for response in &mut txn.responses {
+        match response {
+            OperationResponse::Range(range) => {
+                *range = RangeResponse { revision: range.revision, ..Default::default() }
+            }
+            OperationResponse::Put { previous, .. } => *previous = None,
+            OperationResponse::Delete { previous, .. } => previous.clear(),
+            OperationResponse::Txn(nested) => *nested = without_records(std::mem::take(nested)),
+            _ => {}
+        }
+    }
+    txn
+}
+
+/// All records of the next of `listings`, in pages of `visits`.
+fn all_of(listings: &mut impl Iterator<Item = Listing>, visits: usize) -> Vec<Record> {
+    let mut listing = listings.next().unwrap_or_default();
+    std::iter::from_fn(|| listing.next_page(visits)).flatten().collect()
+}
+
+/// `txn` with the records of its `listings`.
+pub(super) fn filled(mut txn: TxnResponse, listings: &mut impl Iterator<Item = Listing>, visits: usize) -> TxnResponse {
+    for response in &mut txn.responses {
+        match response {
+            OperationResponse::Range(RangeResponse { records, .. })
+            | OperationResponse::Delete { previous: records, .. } => records.extend(all_of(listings, visits)),
+            OperationResponse::Txn(nested) => *nested = filled(std::mem::take(nested), listings, visits),
+            _ => {}
+        }
+    }
+    txn
+}
+
 impl Pair {
     /// Raises `base` to the newest level.
     pub fn raised(base: &Kv) -> Result<Pair, String> {
@@ -59,6 +94,9 @@ impl Pair {
         let (mut machine, mut reference) = (before.clone(), Reference::raised(base));
         (mvcc::LEVEL..=level).for_each(|level| machine.raise_level(level));
         reference.level = level;
+        if level < 3 {
+            reference.history_bytes_max = mvcc::limits::HISTORY_BYTES;
+        }
         reference.adopt(&machine)?;
         snapshot::check(&before, &machine)?;
         let rewritten =
@@ -80,7 +118,8 @@ impl Pair {
         let wanted = self.reference.apply(command);
         fields::note("Command", || command);
         let needs = match command {
-            Command::Maintain(it) if matches!(**it, Maintenance::Ages(_)) => 3,
+            Command::Maintain(it) if matches!(**it, Maintenance::Ages(_) | Maintenance::Declare(..)) => 3,
+            Command::Call(it) if matches!(it.request, Request::LimitRequests(_)) => 3,
             _ => 2 * u32::from(command.released().is_none()),
         };
         same!(Mvcc::command_level(command), needs, "the feature level that the command needs");
@@ -101,6 +140,11 @@ impl Pair {
             }
             let is_kept = [0, 1, 1 << 40].map(|bit| found.is_kept(call.attempt ^ bit));
             same!(is_kept, [false, true, true], "whether this attempt and two others take the reply for a kept one");
+            if let (Request::Txn(txn), Ok(Response::Txn(response)), false) =
+                (&call.request, &found.result, found.repeated)
+            {
+                self.compare_expansion(&call.caller, (txn, found.revision), response)?;
+            }
             if let Request::Renew(ids) = &call.request {
                 let is_allowed = |id: &_| self.reference.authorize(&call.caller, &[Required::Lease(*id)]).is_ok();
                 let wanted = Vec::from_iter(ids.iter().copied().filter(is_allowed));
@@ -130,6 +174,27 @@ impl Pair {
         Ok(reply)
     }
 
+    /// Had the `response` been too large, the history would give back what it lacks.
+    fn compare_expansion(&self, caller: &Caller, done: (&Txn, Revision), response: &TxnResponse) -> Check {
+        let mut found = without_records(response.clone());
+        let stranger = self.machine.expand(&Caller::Token("stranger".into()), done, &mut found.clone());
+        ensure!(
+            stranger.is_err()
+                || !self.machine.users().are_enforced()
+                || done.0.all_operations().all(|it| matches!(it, Operation::Txn(_))),
+            "a stranger is shown a reply"
+        );
+        match self.machine.expand(caller, done, &mut found) {
+            Ok(listings) => same!(filled(found, &mut listings.into_iter(), 1), *response, "the reply from the history"),
+            // The write itself may have compacted a revision that it has read.
+            Err(error) => {
+                let is_gone = |it: &_| matches!(it, Operation::Range(range) if (1..self.machine.compacted()).contains(&range.revision));
+                ensure!(done.0.all_operations().any(is_gone), "the reply cannot be had from the history: {error}");
+            }
+        }
+        Ok(())
+    }
+
     /// Like [`Pair::apply`]. A node that has just restarted from a snapshot must do the same.
     pub(super) fn apply_beside_restart(&mut self, command: &Command) -> Check {
         let mut restarted = snapshot::reloaded(&self.machine);
@@ -157,6 +222,14 @@ impl Pair {
         same!(machine.history_bytes_max(), reference.history_bytes_max, "the limit of the history");
         same!(machine.last_serial(), reference.last_serial, "the last serial number");
         same!(machine.is_restoring(), reference.is_restoring, "whether a restore is unfinished");
+        same!(
+            machine.request_limits(),
+            (reference.level >= 3).then_some(reference.request_limits),
+            "the limits of requests"
+        );
+        for (node, declaration) in &reference.declared {
+            same!(machine.declaration(*node), *declaration, "the declaration of node {node}");
+        }
         same!(machine.floor(), reference.floor, "the floor");
         same!(machine.tombstones(), reference.deleted.len(), "the number of tombstones");
         same!(machine.oldest_remembered(), reference.oldest_remembered(), "the oldest idempotency key");
@@ -210,6 +283,15 @@ impl Pair {
         let (found, wanted) = (self.machine.read(caller, read), self.reference.read(caller, read));
         fields::note("Read", || read);
         compare_size(&found)?;
+        let (mut lazy, listings) = self.machine.read_lazily(caller, read);
+        match &mut lazy.result {
+            Ok(Response::Range(range)) => range.records.extend(all_of(&mut listings.into_iter(), 2)),
+            Ok(Response::Txn(txn)) => *txn = filled(std::mem::take(txn), &mut listings.into_iter(), 1),
+            _ => {}
+        }
+        same!(lazy, found, "in pages, the read {}", brief(read));
+        let few = self.machine.read_few(caller, read, 2);
+        same!(*few.as_ref().unwrap_or(&found), found, "as one of few keys, the read {}", brief(read));
         if found != wanted {
             let (found, wanted) = (self.normal(caller, &found), self.normal(caller, &wanted));
             same!(found, wanted, "the read {} by {}", brief(read), brief(caller));
@@ -222,8 +304,31 @@ impl Pair {
         let mut cursor = self.machine.watch(keys.clone(), start);
         ensure!(cursor.keys == *keys && cursor.wants_previous, "a new watch of {keys} has {cursor:?}");
         self.compare_batch(caller, &cursor, start, budget)?;
+        if budget == usize::MAX {
+            self.compare_pages(caller, &cursor)?;
+        }
         cursor.wants_previous = false;
         self.compare_batch(caller, &cursor, start, budget)
+    }
+
+    /// A batch that ends after one event, and its rest, have what whole revisions have.
+    fn compare_pages(&self, caller: &Caller, cursor: &Cursor) -> Check {
+        let Ok(mut batch) = self.machine.poll_page(caller, cursor, (usize::MAX, 1)) else { return Ok(()) };
+        let mut events = batch.events.clone();
+        ensure!(events.len() <= 1, "a page of one event has {}", events.len());
+        while batch.rest.is_some() {
+            self.machine.go_on(&mut batch, 1);
+            events.append(&mut batch.events);
+        }
+        let (next, revision) = (batch.cursor.next, self.reference.revision);
+        let wanted = self
+            .reference
+            .events(cursor.next)
+            .filter(|(new, _)| new.mod_revision < next && has(&cursor.keys, &new.key));
+        let events = Vec::from_iter(events.iter().map(|event| (&event.record, event.previous.as_ref())));
+        same!(events, Vec::from_iter(wanted), "in pages, the events of {} below revision {next}", cursor.keys);
+        same!(batch.progress, (next == revision + 1).then_some(revision), "the progress after those pages");
+        Ok(())
     }
 
     fn compare_batch(&self, caller: &Caller, cursor: &Cursor, start: Revision, budget: usize) -> Check {
@@ -280,10 +385,19 @@ impl Pair {
         });
         let (bytes, present) = (machine.history_bytes(), reference.keys.values().map(weight).sum::<u64>());
         same!(bytes + present, stored.sum::<u64>(), "the size of all records");
+        let present = Vec::from_iter(machine.items(None).filter_map(|item| match item {
+            (_, Item::Table(TableItem::Record(it))) if reference.keys.get(&it.key) == Some(&it) => Some(weight(&it)),
+            _ => None,
+        }));
+        let memory = present.iter().sum::<u64>() * 5 / 4 + 448 * (present.len() + reference.leases.len()) as u64;
+        same!(machine.data_bytes(), memory, "the memory of the data");
         if !machine.needs_sweep() {
             same!(bytes, reference.history_bytes(reference.compacted), "the size of the history after the sweep");
             let most = reference.history_bytes_max.max(reference.history_bytes(reference.revision));
-            ensure!(bytes <= most, "the sweep ends with a history of {bytes} bytes");
+            ensure!(
+                reference.limited_bytes(reference.compacted) <= most,
+                "the sweep ends with a history of {bytes} bytes"
+            );
         }
         Ok(())
     }

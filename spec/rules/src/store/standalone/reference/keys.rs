@@ -48,18 +48,19 @@ pub(super) fn validate_key(key: &[u8]) -> Result<(), Error> {
     refuse_if(key.len() > KEY_BYTES_MAX, Error::KeyTooLong)
 }
 
-pub(super) fn validate(txn: &Txn) -> Result<(), Error> {
+pub(super) fn validate(txn: &Txn, level: u32) -> Result<(), Error> {
     refuse_if(depth(txn) > DEPTH_MAX, Error::TooDeep)?;
-    refuse_if(compares(txn).len() + operations(txn).len() > OPERATIONS_IN_ALL_MAX, Error::TooManyOperations)?;
-    validate_lists(txn, 0)?;
+    let (most, in_all) = if level < 3 { (OPERATIONS_MAX, OPERATIONS_IN_ALL_MAX) } else { (1 << 16, 3 << 16) };
+    refuse_if(compares(txn).len() + operations(txn).len() > in_all, Error::TooManyOperations)?;
+    validate_lists(txn, 0, most)?;
     let mut all = [txn].into_iter().chain(operations(txn).into_iter().filter_map(nested));
     refuse_if(all.any(|txn| has_duplicate(&txn.success) || has_duplicate(&txn.failure)), Error::DuplicateKey)
 }
 
 /// The parents of `txn` have taken `taken` entries.
-fn validate_lists(txn: &Txn, taken: usize) -> Result<(), Error> {
+fn validate_lists(txn: &Txn, taken: usize, most: usize) -> Result<(), Error> {
     let taken = taken + txn.compares.len().max(txn.success.len()).max(txn.failure.len());
-    refuse_if(taken > OPERATIONS_MAX, Error::TooManyOperations)?;
+    refuse_if(taken > most, Error::TooManyOperations)?;
     for compare in &txn.compares {
         validate_key(&compare.keys.key)?;
     }
@@ -72,7 +73,7 @@ fn validate_lists(txn: &Txn, taken: usize) -> Result<(), Error> {
                 refuse_if(put.ignore_value && !put.value.is_empty(), Error::ValueProvided)?;
                 refuse_if(put.ignore_lease && put.lease != 0, Error::LeaseProvided)?;
             }
-            Operation::Txn(txn) => validate_lists(txn, taken)?,
+            Operation::Txn(txn) => validate_lists(txn, taken, most)?,
             other => unknown(other),
         }
     }

@@ -18,12 +18,11 @@ pub(super) use keys::has;
 use super::Check;
 use paxos_model::kv::{FLOOR_MAX, Kv, StoreKey, VERSION_MAX};
 use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::limits::{
-    HISTORY_BYTES, LEASE_BATCH_MAX, REMEMBERED_BYTES_MAX, REQUEST_BYTES_MAX, TTL_MAX, TTL_MIN,
-};
+use paxos_model::mvcc::limits::{LEASE_BATCH_MAX, REMEMBERED_BYTES_MAX, REQUEST_BYTES_MAX, TTL_MAX, TTL_MIN};
 use paxos_model::mvcc::{
-    Bytes, Call, Caller, Command, Error, IdempotencyKey, KeyRange, Lease, LeaseId, Maintenance, Mvcc, Operation, Read,
-    Record, Reply, Request, Response, Restore, Returned, Revision, TxnResponse, Versions, WithLease, Write,
+    Bytes, Call, Caller, Command, Declaration, Error, IdempotencyKey, KeyRange, Lease, LeaseId, Maintenance, Mvcc,
+    Operation, Read, Record, Reply, Request, RequestLimits, Response, Restore, Returned, Revision, TxnResponse,
+    Versions, WithLease, Write,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -73,6 +72,10 @@ pub(crate) struct Reference {
     pub(super) last_serial: u64,
     done: Vec<Done>,
     pub(super) is_restoring: bool,
+    /// The last revision at level 3 that has added more than half of the limit to the history.
+    spared: Option<Revision>,
+    pub(super) request_limits: RequestLimits,
+    pub(super) declared: BTreeMap<u64, Declaration>,
 }
 
 /// What a record counts towards the size of the history.
@@ -96,7 +99,7 @@ impl Reference {
             level: 3,
             compacted: -1,
             compacted_by_client: -1,
-            history_bytes_max: HISTORY_BYTES,
+            history_bytes_max: u64::MAX,
             ..Reference::default()
         };
         for (place, item) in base.items(None) {
@@ -119,6 +122,9 @@ impl Reference {
 
     /// Gives the pending writes their revision, if there are any.
     fn commit(&mut self) {
+        if self.level >= 3 && self.pending.history_bytes > self.history_bytes_max / 2 {
+            self.spared = Some(self.revision + 1);
+        }
         if !self.pending.events.is_empty() {
             self.begin_revision(self.revision + 1);
         }
@@ -185,6 +191,17 @@ impl Reference {
         self.past.range(start..).map(|(_, past)| past.history_bytes).sum()
     }
 
+    /// The same without the revision that is spared.
+    pub(super) fn limited_bytes(&self, start: Revision) -> u64 {
+        let limited = self.past.range(start..).filter(|(revision, _)| self.spared != Some(**revision));
+        limited.map(|(_, past)| past.history_bytes).sum()
+    }
+
+    /// The larger limit of level 3 is beyond what this store is asked.
+    fn refuse_if_large(&self, bytes: usize) -> Result<(), Error> {
+        refuse_if(self.level < 3 && bytes > REQUEST_BYTES_MAX, Error::RequestTooLarge)
+    }
+
     pub(super) fn keys_of(&self, id: LeaseId) -> Vec<Bytes> {
         self.keys.values().filter(|record| id != 0 && record.lease == id).map(|record| record.key.clone()).collect()
     }
@@ -204,12 +221,12 @@ impl Reference {
             Read::Get(key) => keys::validate_key(key).map(|()| Response::Record(self.get(key))),
             Read::Range(range) => {
                 keys::validate_key(&range.keys.key)?;
-                refuse_if(sizes::range(&range.keys) > REQUEST_BYTES_MAX, Error::RequestTooLarge)?;
+                self.refuse_if_large(sizes::range(&range.keys))?;
                 self.range(range).map(Response::Range)
             }
             Read::Txn(txn) => {
-                keys::validate(txn)?;
-                refuse_if(sizes::txn(txn) > REQUEST_BYTES_MAX, Error::RequestTooLarge)?;
+                keys::validate(txn, self.level)?;
+                self.refuse_if_large(sizes::txn(txn))?;
                 refuse_if(keys::may_write(txn), Error::WriteInRead)?;
                 self.clone().txn(txn).map(Response::Txn)
             }
@@ -229,10 +246,13 @@ impl Reference {
             Command::Call(call) => {
                 let required = users::required(&call.request);
                 let allowed = self.authorize(&call.caller, &required).and_then(|()| match call.request {
-                    Request::Restore(_) | Request::Users { .. } | Request::SetHistory(_) => Ok(()),
+                    Request::Restore(_)
+                    | Request::Users { .. }
+                    | Request::SetHistory(_)
+                    | Request::LimitRequests(_) => Ok(()),
                     _ => self.refuse_while_restoring(),
                 });
-                let result = allowed.and_then(|()| validate(&call.request)).and_then(|()| self.call(call));
+                let result = allowed.and_then(|()| validate(self, &call.request)).and_then(|()| self.call(call));
                 let returned = result.unwrap_or_else(|error| before.returned(Err(error)));
                 Returned {
                     attempt: call.attempt,
@@ -310,6 +330,10 @@ impl Reference {
                 self.revoke(*id);
             }
             Request::SetHistory(bytes) => self.history_bytes_max = *bytes,
+            Request::LimitRequests(limits) => {
+                refuse_if(self.level < 3, Error::LevelTooLow)?;
+                self.request_limits = *limits;
+            }
             other => unknown(other),
         }
         Ok(Response::Done)
@@ -398,6 +422,10 @@ impl Reference {
             Maintenance::Trim(revision) => self.compact(self.revision.min(*revision) + 1),
             Maintenance::Forget(serial) => self.done.retain(|done| done.serial > *serial),
             Maintenance::FirstToken(token) => self.users.first_token(token)?,
+            Maintenance::Declare(node, declaration) => {
+                refuse_if(self.level < 3, Error::LevelTooLow)?;
+                self.declared.insert(*node, *declaration);
+            }
             Maintenance::Ages(_) => {
                 refuse_if(self.level < 3, Error::LevelTooLow)?;
                 self.last_serial += 1;
@@ -413,7 +441,7 @@ impl Reference {
         let compacted = machine.compacted();
         if compacted > self.compacted {
             ensure!(compacted <= self.revision, "the machine has compacted its newest revision");
-            let bytes = self.history_bytes(compacted - 1);
+            let bytes = self.limited_bytes(compacted - 1);
             ensure!(bytes > self.history_bytes_max, "the machine has compacted a history of only {bytes} bytes");
             self.compact(compacted);
         }
@@ -430,17 +458,20 @@ pub(super) fn adds_data(request: &Request) -> bool {
     }
 }
 
-fn validate(request: &Request) -> Result<(), Error> {
+fn validate(store: &Reference, request: &Request) -> Result<(), Error> {
     match request {
         Request::Write(write) => keys::validate_key(&write.key)?,
-        Request::Txn(txn) => keys::validate(txn)?,
+        Request::Txn(txn) => keys::validate(txn, store.level)?,
         Request::Renew(ids) => refuse_if(ids.len() > LEASE_BATCH_MAX, Error::RequestTooLarge)?,
         Request::Users { change, .. } => users::validate(change)?,
         Request::Restore(part) => restore::validate(part)?,
+        Request::LimitRequests(RequestLimits { operations, bytes }) => {
+            refuse_if(!(1..=1 << 16).contains(operations) || !(1..=10 << 20).contains(bytes), Error::RequestTooLarge)?;
+        }
         _ => {}
     }
     // The numbers of one record don't count, so that the largest key and value can be restored.
     let is_records = matches!(request, Request::Restore(Restore::Records(_)));
     let free = if is_records { sizes::record(&Record::default()) } else { 0 };
-    refuse_if(sizes::request(request) - free > REQUEST_BYTES_MAX, Error::RequestTooLarge)
+    store.refuse_if_large(sizes::request(request) - free)
 }

@@ -1,0 +1,56 @@
+//! Keeps the store of feature level 3 within the memory of this node.
+//!
+//! The node declares its limits in the log, and proposes the trims that [`Retention`] finds due.
+
+use super::maintenance::submit;
+use crate::config::OwnLimits;
+use crate::memory::{self, Pressure};
+use crate::node::NodeHandle;
+use crate::telemetry::log_throttle;
+use paxos_model::mvcc::{Declaration, Maintenance, Mvcc, NEWEST_LEVEL, Retention};
+use paxos_model::replica::message::Act;
+use std::time::Duration;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
+
+/// The time between two samples of the revision.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Runs for the node with this `number` until the task is aborted.
+pub async fn run(node: NodeHandle<Mvcc>, number: u64, own: OwnLimits) {
+    let mut common = node.common();
+    if common.wait_for(|it| it.settings.as_ref().is_some_and(|it| it.level >= NEWEST_LEVEL)).await.is_err() {
+        return;
+    }
+    let (begin, mut retention) = (Instant::now(), Retention::default());
+    loop {
+        if let Ok(state) = node.applied_states().next().await
+            && state.machine.ceiling().is_some()
+        {
+            let now_ms = begin.elapsed().as_millis() as u64;
+            retention.observe(now_ms, state.machine.revision());
+            let memory_bytes = memory::enforce(!state.machine.is_upgraded());
+            let declaration = Declaration { memory_bytes, request_bytes: own.bytes };
+            let is_short = memory::pressure() >= Pressure::Short;
+            let quota = Mvcc::memory_quota(&state).map_or(memory::quota(), |least| least.min(memory::quota()));
+            if is_short || Mvcc::lacks_memory(&state) {
+                let detail = "its quota is nearly used: it refuses values if need be, and serves reads and deletes";
+                log_throttle::warn("the node or its cluster is short of memory", "memory", detail);
+            }
+            let leads = node.status().borrow().role == "leader";
+            let due = if state.machine.declaration(number) != declaration {
+                drop(state);
+                Some(Maintenance::Declare(number, declaration))
+            } else if (leads || is_short) && state.machine.history_bytes() > 0 {
+                let retention = retention.clone();
+                spawn_blocking(move || retention.due(now_ms, &state.machine, quota, is_short)).await.ok().flatten()
+            } else {
+                None
+            };
+            if let Some(due) = due {
+                submit(&node, Act::Apply(due.into())).await;
+            }
+        }
+        sleep(PAUSE).await;
+    }
+}

@@ -1,0 +1,165 @@
+//! The memory quota of this process, and how close the process is to it.
+//!
+//! What counts is what the kernel counts: the anonymous pages of the process. The page cache does
+//! not, since the kernel takes it back. A program that wants the quota kept calls [`note_usage`]
+//! often. Queues and buffers are sized by the quota in any case: see [`part`].
+
+#![allow(clippy::disallowed_types, reason = "the kernel says all this in files")]
+
+use rlimit::Resource;
+use std::path::Path;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{LazyLock, OnceLock};
+use tokio::sync::watch;
+
+/// What a node does to stay within its quota. Each step includes those before it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Pressure {
+    /// Nothing.
+    #[default]
+    Low,
+    /// From 5/8 on, it takes snapshots early, which frees its log.
+    Tight,
+    /// From 7/8 on, it trims its history, and drops clients that don't read their answers.
+    Short,
+    /// From 15/16 on, it takes no values.
+    Exhausted,
+}
+
+struct Limits {
+    quota: u64,
+    /// Where the system ends the process, if the quota was not set.
+    all: u64,
+}
+
+static LIMITS: OnceLock<Limits> = OnceLock::new();
+static IS_ENFORCED: AtomicBool = AtomicBool::new(false);
+static PRESSURE: LazyLock<watch::Sender<Pressure>> = LazyLock::new(watch::Sender::default);
+
+fn number_in(file: &Path) -> Option<u64> {
+    std::fs::read_to_string(file).ok()?.trim().parse().ok()
+}
+
+/// The least limit of the control groups that `listed` names, and of those above them.
+fn of_cgroups(root: &Path, listed: &str) -> Option<u64> {
+    let groups = listed.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
+    let groups = groups.filter(|(names, _)| names.is_empty() || names.split(',').any(|name| name == "memory"));
+    let limits = groups.flat_map(|(names, path)| {
+        // A container may see its own group as the root.
+        let folders = Path::new(path.trim_start_matches('/')).ancestors().map(move |it| root.join(names).join(it));
+        folders.flat_map(|folder| ["memory.max", "memory.high", "memory.limit_in_bytes"].map(|name| folder.join(name)))
+    });
+    limits.filter_map(|file| number_in(&file)).min()
+}
+
+fn of_machine() -> Option<u64> {
+    let text = std::fs::read_to_string("/proc/meminfo").ok()?;
+    let kib: u64 = text.strip_prefix("MemTotal:")?.split_whitespace().next()?.parse().ok()?;
+    Some(kib << 10)
+}
+
+fn limits() -> &'static Limits {
+    LIMITS.get_or_init(|| {
+        let machine = of_machine().unwrap_or(16 << 30);
+        let listed = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+        // This limit also counts pages that are mapped and unused.
+        let of_data = Resource::DATA.get().ok().map(|(soft, _)| soft / 3 * 2);
+        match of_cgroups(Path::new("/sys/fs/cgroup"), &listed).into_iter().chain(of_data).min() {
+            // The rest is for the program's code, sockets, and pages on their way to the disk.
+            Some(all) if all < machine => Limits { quota: all / 4 * 3, all },
+            _ => Limits { quota: machine / 4, all: machine },
+        }
+    })
+}
+
+/// Sets the quota, in bytes. Call this before anything else here.
+pub fn set_quota(quota: u64) {
+    LIMITS.get_or_init(|| Limits { quota, all: quota });
+}
+
+/// The quota in bytes: as it was set, or three quarters of the limit of the process, or else a
+/// quarter of the machine.
+pub fn quota() -> u64 {
+    limits().quota
+}
+
+/// The size of a buffer or a queue: the quota divided by `divisor`, and at most `most` bytes.
+pub fn part(divisor: u64, most: usize) -> usize {
+    usize::try_from(quota() / divisor).map_or(most, |part| part.min(most))
+}
+
+/// Says whether the store has had a quota from its beginning. Until then, and for one that has
+/// not, only a quota that was set holds. Returns the quota if it holds.
+pub fn enforce(is_new_store: bool) -> Option<u64> {
+    IS_ENFORCED.store(is_new_store, Relaxed);
+    (limit() == quota()).then(quota)
+}
+
+/// The bytes that the process may use.
+pub fn limit() -> u64 {
+    if IS_ENFORCED.load(Relaxed) { limits().quota } else { limits().all }
+}
+
+/// The bytes that it uses, if the system tells.
+pub fn used() -> Option<u64> {
+    let text = std::fs::read_to_string("/proc/self/statm").ok()?;
+    let mut pages = text.split(' ').skip(1).map_while(|number| number.parse::<u64>().ok());
+    let (resident, of_files) = pages.next().zip(pages.next())?;
+    Some(resident.saturating_sub(of_files) * rustix::param::page_size() as u64)
+}
+
+/// The pressure at which the process is with `used` bytes.
+pub fn pressure_at(used: u64) -> Pressure {
+    match used / (limit() / 16).max(1) {
+        ..10 => Pressure::Low,
+        10..14 => Pressure::Tight,
+        14 => Pressure::Short,
+        15.. => Pressure::Exhausted,
+    }
+}
+
+/// Whether the system is about to end the process, or it is at a quota that was set.
+pub fn is_at_last_limit() -> bool {
+    pressure() == Pressure::Exhausted && used().is_some_and(|used| used / 15 >= limits().all / 16)
+}
+
+/// Notes that the process uses `used` bytes.
+pub fn note_usage(used: u64) {
+    let now = pressure_at(used);
+    PRESSURE.send_if_modified(|before| std::mem::replace(before, now) != now);
+}
+
+/// The pressure as of the last [`note_usage`].
+pub fn pressure() -> Pressure {
+    *PRESSURE.borrow()
+}
+
+/// Resolves once the pressure is as `wanted`.
+pub async fn until(wanted: impl Fn(Pressure) -> bool) {
+    // The sender is never dropped.
+    let _ = PRESSURE.subscribe().wait_for(|pressure| wanted(*pressure)).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_least_limit_of_a_group_and_its_parents_counts_in_both_versions_of_cgroups() {
+        let root = tempfile::tempdir().unwrap();
+        for (file, text) in [
+            ("a/memory.max", "300\n"),
+            ("a/b/memory.max", "max\n"),
+            ("a/c/memory.high", "200\n"),
+            ("memory/memory.limit_in_bytes", "500\n"),
+            ("cpu/memory.max", "1\n"),
+        ] {
+            let file = root.path().join(file);
+            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+            std::fs::write(file, text).unwrap();
+        }
+        let found = ["0::/a/b\n", "0::/a/c\n", "0::/\n", "3:cpu:/\n2:memory:/docker/unseen\n", ""];
+        assert_eq!(found.map(|listed| of_cgroups(root.path(), listed)), [Some(300), Some(200), None, Some(500), None]);
+    }
+}

@@ -1,0 +1,139 @@
+//! How large requests and the data may be, from feature level 3 on.
+//!
+//! Nodes read these limits, and refuse a request before they propose it. Applying an entry depends
+//! only on [`RequestLimits::CEILING`], which is the same everywhere.
+//!
+//! Each node declares its memory quota in the log. So that of the smallest voter holds also while
+//! that node is down, and it can start again with all the data.
+
+use super::limits::{OPERATIONS_IN_ALL_MAX, OPERATIONS_MAX, REQUEST_BYTES_MAX};
+use super::{Mvcc, NEWEST_LEVEL};
+use paxos_consensus::replica::executor::Executor;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The most bytes of a request that don't count, since they are neither keys nor values. So no
+/// request is too large here that etcd takes with the same limits.
+pub const FRAMING_BYTES_MAX: usize = 256 << 10;
+/// The most nodes whose declarations are kept. Those with the lowest numbers are the oldest.
+const DECLARATIONS_MAX: usize = 1024;
+/// The memory of a key in the trees and of a lease, with what deleting it allocates, in bytes.
+const ENTRY_BYTES: u64 = 448;
+
+/// How large a request may be: etcd's `--max-txn-ops` and `--max-request-bytes`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct RequestLimits {
+    /// The most entries in each list of a transaction.
+    pub operations: usize,
+    /// The most bytes of keys and values.
+    pub bytes: usize,
+}
+
+impl Default for RequestLimits {
+    fn default() -> RequestLimits {
+        RequestLimits { operations: OPERATIONS_MAX, bytes: REQUEST_BYTES_MAX }
+    }
+}
+
+impl RequestLimits {
+    /// What the store applies, and so the most that a node may allow.
+    pub const CEILING: RequestLimits = RequestLimits { operations: 1 << 16, bytes: 10 << 20 };
+
+    /// The most compares and operations of a transaction and all that are nested in it.
+    pub fn operations_in_all(self) -> usize {
+        OPERATIONS_IN_ALL_MAX.max(self.operations.saturating_mul(3))
+    }
+
+    /// Whether a node may have these limits.
+    pub fn are_valid(self) -> bool {
+        let RequestLimits { operations, bytes } = RequestLimits::CEILING;
+        (1..=operations).contains(&self.operations) && (1..=bytes).contains(&self.bytes)
+    }
+}
+
+/// What a node says about itself.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Declaration {
+    /// Its memory quota, unless that is not to limit the data.
+    pub memory_bytes: Option<u64>,
+    /// The size of the largest request that it takes, unless it goes by the cluster's setting.
+    pub request_bytes: Option<usize>,
+}
+
+/// What the store keeps of this.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Quotas {
+    pub(super) requests: RequestLimits,
+    pub(super) declared: BTreeMap<u64, Declaration>,
+    pub(super) is_upgraded: bool,
+}
+
+impl Mvcc {
+    /// The limits within which requests are applied: see [`super::Request::validate_within`].
+    #[doc(hidden)]
+    pub fn ceiling(&self) -> Option<RequestLimits> {
+        (self.head.level >= NEWEST_LEVEL).then_some(RequestLimits::CEILING)
+    }
+
+    /// The limits of the nodes that have none of their own. `None` below feature level 3.
+    #[doc(hidden)]
+    pub fn request_limits(&self) -> Option<RequestLimits> {
+        self.ceiling().and(Some(self.quotas.requests))
+    }
+
+    /// The size of the largest request that any node takes.
+    #[doc(hidden)]
+    pub fn request_bytes_max(&self) -> usize {
+        let declared = self.quotas.declared.values().filter_map(|it| it.request_bytes);
+        declared.fold(self.quotas.requests.bytes, usize::max).min(RequestLimits::CEILING.bytes)
+    }
+
+    /// Whether the store was in use before feature level 3, when no quota limited its memory.
+    #[doc(hidden)]
+    pub fn is_upgraded(&self) -> bool {
+        self.quotas.is_upgraded
+    }
+
+    /// What `node` has last declared.
+    #[doc(hidden)]
+    pub fn declaration(&self, node: u64) -> Declaration {
+        self.quotas.declared.get(&node).copied().unwrap_or_default()
+    }
+
+    pub(super) fn declare(&mut self, node: u64, declaration: Declaration) {
+        let declared = &mut Arc::make_mut(&mut self.quotas).declared;
+        declared.insert(node, declaration);
+        if declared.len() > DECLARATIONS_MAX {
+            declared.pop_first();
+        }
+    }
+
+    /// The memory that the present keys and the leases need, in bytes. An allocator rounds a size
+    /// up by a quarter at most. It lacks the keys from before feature level 2.
+    #[doc(hidden)]
+    pub fn data_bytes(&self) -> u64 {
+        let (keys, bytes) = self.keyspace.present;
+        bytes + bytes / 4 + ENTRY_BYTES * (keys + self.leases.len() as u64)
+    }
+
+    /// The least memory quota that a voter has declared.
+    #[doc(hidden)]
+    pub fn memory_quota(state: &Executor<Mvcc>) -> Option<u64> {
+        let voters = state.settings.as_ref()?.latest().voters();
+        voters.filter_map(|node| state.machine.declaration(usize::from(node) as u64).memory_bytes).min()
+    }
+
+    /// The [`Mvcc::data_bytes`] from which values are refused: half of that quota. The history has
+    /// a quarter, and the rest is for the log, requests and answers.
+    #[doc(hidden)]
+    pub fn data_bytes_max(state: &Executor<Mvcc>) -> Option<u64> {
+        Mvcc::memory_quota(state).map(|quota| quota / 2)
+    }
+
+    /// Whether values must be refused.
+    #[doc(hidden)]
+    pub fn lacks_memory(state: &Executor<Mvcc>) -> bool {
+        Mvcc::data_bytes_max(state).is_some_and(|most| state.machine.data_bytes() >= most)
+    }
+}

@@ -1,0 +1,151 @@
+//! The sending half of a stream of HTTP/2. It makes a chunk only when the client has room for it.
+
+use super::inbox::within;
+use super::status::{CLIENT_GONE, Status};
+use crate::api::body::{Body, CHUNK_BYTES};
+use crate::api::listener::until_given_up;
+use bytes::Bytes;
+use h2::server::SendResponse;
+use h2::{Reason, SendStream};
+use hyper::http::{HeaderMap, Response};
+use std::future::poll_fn;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, ready};
+use tokio::sync::Semaphore;
+
+/// How many bytes of all streams of a connection may wait for its socket.
+const BACKLOG_BYTES: usize = 256 << 10;
+
+/// Bounds what `h2` keeps for a connection. A client may grant any window, and read nothing.
+pub(super) struct Backlog {
+    free: Semaphore,
+    taken: AtomicUsize,
+}
+
+impl Default for Backlog {
+    fn default() -> Backlog {
+        Backlog { free: Semaphore::new(BACKLOG_BYTES), taken: AtomicUsize::new(0) }
+    }
+}
+
+impl Backlog {
+    async fn take(&self, bytes: usize) {
+        let permit = match self.free.try_acquire_many(bytes as u32) {
+            Ok(permit) => Ok(permit),
+            Err(_) => Box::pin(self.free.acquire_many(bytes as u32)).await,
+        };
+        permit.expect("the semaphore is never closed").forget();
+        self.taken.fetch_add(bytes, Relaxed);
+    }
+
+    /// Call this when `h2` has written all that it has.
+    pub(super) fn clear(&self) {
+        self.free.add_permits(self.taken.swap(0, Relaxed));
+    }
+}
+
+pub(super) struct ResponseStream {
+    halves: Mutex<Halves>,
+    backlog: Arc<Backlog>,
+}
+
+struct Halves {
+    head: SendResponse<Bytes>,
+    /// Once the head is sent.
+    body: Option<SendStream<Bytes>>,
+}
+
+impl ResponseStream {
+    pub(super) fn new(head: SendResponse<Bytes>, backlog: Arc<Backlog>) -> ResponseStream {
+        ResponseStream { halves: Mutex::new(Halves { head, body: None }), backlog }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Halves> {
+        self.halves.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn with_body<T>(&self, work: impl FnOnce(&mut SendStream<Bytes>) -> T) -> Result<T, Status> {
+        self.lock().body.as_mut().map(work).ok_or(CLIENT_GONE)
+    }
+
+    /// Sends the `head`, unless one was sent.
+    pub(super) fn open(&self, head: impl FnOnce() -> Response<()>) -> Result<(), Status> {
+        let mut halves = self.lock();
+        if halves.body.is_none() {
+            halves.body = Some(halves.head.send_response(head(), false).map_err(|_| CLIENT_GONE)?);
+        }
+        Ok(())
+    }
+
+    /// For how many of the `wanted` bytes the client has room; at least one.
+    fn poll_room(&self, cx: &mut Context<'_>, wanted: usize) -> Poll<Result<usize, Status>> {
+        self.with_body(|stream| {
+            stream.reserve_capacity(wanted);
+            while stream.capacity() == 0 {
+                ready!(stream.poll_capacity(cx)).and_then(Result::ok).ok_or(CLIENT_GONE)?;
+            }
+            Poll::Ready(Ok(stream.capacity().min(wanted)))
+        })?
+    }
+
+    /// Waits until `wanted` bytes, or fewer, may be sent.
+    async fn room(&self, wanted: usize) -> Result<usize, Status> {
+        let room = within(until_given_up, poll_fn(|cx| self.poll_room(cx, wanted))).await;
+        let room = room.ok_or_else(|| self.reset())??;
+        self.backlog.take(room).await;
+        Ok(room)
+    }
+
+    pub(super) async fn send_bytes(&self, mut bytes: Bytes) -> Result<(), Status> {
+        while !bytes.is_empty() {
+            let part = bytes.split_to(self.room(bytes.len().min(2 * CHUNK_BYTES)).await?);
+            self.with_body(|stream| stream.send_data(part, false))?.map_err(|_| CLIENT_GONE)?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn send(&self, mut body: Body) -> Result<(), Status> {
+        // Most answers are small, and have been written.
+        let first = body.next_chunk(1024);
+        self.send_bytes(first).await?;
+        while !body.is_empty() {
+            let room = within(until_given_up, poll_fn(|cx| self.poll_room(cx, CHUNK_BYTES))).await;
+            let room = room.ok_or_else(|| self.reset())??;
+            let chunk = body.next_chunk(room);
+            if chunk.is_empty() {
+                self.with_body(|stream| stream.reserve_capacity(0))?;
+            }
+            self.send_bytes(chunk).await?;
+            Box::pin(body.pause()).await.map_err(|_| self.reset())?;
+        }
+        Ok(())
+    }
+
+    /// Ends the stream in the middle of a message, which no status can follow. After this code,
+    /// clients resume a watch.
+    pub(super) fn reset(&self) -> Status {
+        let _ = self.with_body(|stream| stream.send_reset(Reason::INTERNAL_ERROR));
+        CLIENT_GONE
+    }
+
+    /// Ends the stream with `trailers`. If nothing was sent, `head` makes the head of them.
+    pub(super) fn finish(&self, trailers: Option<HeaderMap>, head: impl FnOnce(HeaderMap) -> Response<()>) {
+        // Each fails only if the client is gone.
+        let _ = match (&mut *self.lock(), trailers) {
+            (Halves { body: Some(body), .. }, Some(trailers)) => body.send_trailers(trailers),
+            (Halves { body: Some(body), .. }, None) => body.send_data(Bytes::new(), true),
+            (halves, trailers) => halves.head.send_response(head(trailers.unwrap_or_default()), true).map(drop),
+        };
+    }
+
+    /// Resolves when the client has given up the stream.
+    pub(super) async fn closed(&self) {
+        let reset = |cx: &mut Context<'_>| match &mut *self.lock() {
+            Halves { body: Some(body), .. } => body.poll_reset(cx),
+            Halves { head, .. } => head.poll_reset(cx),
+        };
+        let _ = poll_fn(reset).await;
+    }
+}

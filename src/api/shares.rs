@@ -1,0 +1,165 @@
+//! What each connection may have of the node's memory, so that none can take it from the others.
+//!
+//! - What lasts is *held*: calls, watches, and bytes that wait in a stream. A connection may hold
+//!   twice as much as is free, so some is always left (Choudhury and Hahne, *Dynamic Queue Length
+//!   Thresholds for Shared-Memory Packet Switches*, 1998). Beyond that, it alone is refused.
+//! - What ends by itself waits in a queue: calls for their *turn*, and large requests for the
+//!   memory of an *upload*.
+
+use paxos_runtime::memory;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, SemaphorePermit, watch};
+use tokio::time::{Instant, sleep_until};
+
+/// Every connection may hold this many bytes, whatever the others do.
+const HELD_MIN: usize = 32 << 10;
+/// A request of up to this many bytes needs no upload.
+pub(super) const SMALL_BYTES: usize = 16 << 10;
+/// While others wait for its memory, an upload may take this long, and [`BYTE_TIME`] for each byte.
+const UPLOAD_TIME: Duration = Duration::from_secs(2);
+const BYTE_TIME: Duration = Duration::from_micros(4);
+
+static HELD: AtomicUsize = AtomicUsize::new(0);
+static UPLOADS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(upload_bytes()));
+/// Has a receiver for each request that waits for `UPLOADS`.
+static WAITING: LazyLock<watch::Sender<()>> = LazyLock::new(watch::Sender::default);
+static BEGINS_TO_WAIT: Notify = Notify::const_new();
+
+/// What all connections may hold together. It is less than the window of one.
+fn held_bytes() -> usize {
+    memory::part(8, 1 << 30)
+}
+
+/// The memory for all uploads. A request is there twice while it is decoded.
+fn upload_bytes() -> usize {
+    memory::part(32, 256 << 20)
+}
+
+/// The share of one connection.
+#[derive(Debug)]
+pub(super) struct Share {
+    held: AtomicUsize,
+    turns: Semaphore,
+    uploads: Arc<Semaphore>,
+}
+
+impl Default for Share {
+    fn default() -> Share {
+        // Each call may have a chunk of its answer under way.
+        let turns = Semaphore::new((held_bytes() / (64 << 10)).clamp(1, 1024));
+        Share { held: AtomicUsize::new(0), turns, uploads: Arc::new(Semaphore::new(upload_bytes() / 2)) }
+    }
+}
+
+/// Memory that a connection holds, until this is dropped.
+pub(super) struct Held {
+    share: Arc<Share>,
+    bytes: usize,
+}
+
+/// The memory for one large request, until this is dropped.
+#[derive(Debug)]
+pub(super) struct Upload {
+    pub(super) bytes: usize,
+    since: Instant,
+    _permits: Option<(OwnedSemaphorePermit, SemaphorePermit<'static>)>,
+}
+
+impl Share {
+    /// `None` if the connection has more than its share.
+    pub(super) fn hold(self: &Arc<Self>, bytes: usize) -> Option<Held> {
+        let mut held = Held { share: self.clone(), bytes: 0 };
+        held.grow(bytes).then_some(held)
+    }
+
+    /// Waits until few enough calls of this connection are under way.
+    pub(super) async fn turn(&self) -> Option<SemaphorePermit<'_>> {
+        match self.turns.try_acquire() {
+            Ok(turn) => Some(turn),
+            Err(_) => Box::pin(self.turns.acquire()).await.ok(),
+        }
+    }
+
+    /// Waits for the memory of a request of `bytes`. It is taken whole, since requests that each
+    /// had a part could wait for each other.
+    pub(super) async fn upload(&self, bytes: usize) -> Upload {
+        let own = self.uploads.clone().acquire_many_owned(bytes.min(upload_bytes() / 2) as u32).await;
+        let count = bytes.min(upload_bytes()) as u32;
+        let all = match UPLOADS.try_acquire_many(count) {
+            Ok(permit) => Ok(permit),
+            Err(_) => {
+                let _waits = WAITING.subscribe();
+                BEGINS_TO_WAIT.notify_waiters();
+                UPLOADS.acquire_many(count).await
+            }
+        };
+        Upload { bytes, since: Instant::now(), _permits: own.ok().zip(all.ok()) }
+    }
+}
+
+impl Upload {
+    /// Resolves when others wait for this memory, and the client has been slow to send `received`
+    /// bytes.
+    pub(super) async fn is_in_the_way(&self, received: usize) {
+        sleep_until(self.since + UPLOAD_TIME + BYTE_TIME * received as u32).await;
+        let begins = BEGINS_TO_WAIT.notified();
+        if WAITING.receiver_count() == 0 {
+            begins.await;
+        }
+    }
+}
+
+impl Held {
+    /// Returns false, and stays as it is, if the connection would have more than its share.
+    pub(super) fn grow(&mut self, bytes: usize) -> bool {
+        let own = self.share.held.fetch_add(bytes, Relaxed) + bytes;
+        let free = held_bytes().saturating_sub(HELD.fetch_add(bytes, Relaxed) + bytes);
+        self.bytes += bytes;
+        let fits = own <= HELD_MIN.max(2 * free);
+        if !fits {
+            self.shrink(bytes);
+        }
+        fits
+    }
+
+    pub(super) fn shrink(&mut self, bytes: usize) {
+        self.bytes -= bytes;
+        self.share.held.fetch_sub(bytes, Relaxed);
+        HELD.fetch_sub(bytes, Relaxed);
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        self.shrink(self.bytes);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+
+    #[test]
+    fn a_connection_that_holds_all_it_may_leaves_a_share_to_each_later_one() {
+        let fill = |share: &Arc<Share>| Vec::from_iter(std::iter::from_fn(|| share.hold(4096)));
+        let all = [(); 20].map(|()| fill(&Arc::default()));
+        let bytes = all.each_ref().map(|held| 4096 * held.len());
+        assert!((bytes[0] * 3 / 2).abs_diff(held_bytes()) < 1 << 20 && bytes[1] > bytes[0] / 4, "{bytes:?}");
+        assert_eq!(bytes[19], HELD_MIN);
+        drop(all);
+        assert!(Arc::<Share>::default().hold(held_bytes() / 2).is_some(), "it is given back");
+    }
+
+    #[tokio::test]
+    async fn the_uploads_of_a_connection_wait_for_each_other_and_leave_memory_to_others() {
+        let (busy, other) = (Share::default(), Share::default());
+        let first = busy.upload(upload_bytes() / 2).await;
+        assert!(busy.upload(1).now_or_never().is_none() && other.upload(1 << 20).now_or_never().is_some());
+        drop(first);
+        assert!(busy.upload(1).now_or_never().is_some());
+    }
+}

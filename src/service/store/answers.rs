@@ -1,0 +1,191 @@
+//! Answers of any size. Their records stay in the store until the client takes them.
+
+use super::calls::Store;
+use crate::service::level::result_of_read;
+use crate::service::request::{AtRevision, Context, Error};
+use paxos_model::mvcc::{self, Listing, Read, Record, Response, Returned, Txn, TxnResponse};
+use paxos_runtime::memory;
+use paxos_runtime::node::Consistency;
+use std::sync::{Arc, LazyLock};
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::timeout_at;
+
+/// A read of up to so many keys is answered in its own task, and waits for no larger one.
+const FEW_VISITS: usize = 1024;
+/// How many keys or records a page visits, which takes some microseconds.
+pub(crate) const PAGE_VISITS: usize = 128;
+
+/// The memory for records that are sorted, in KiB.
+static SORTED_KIB: LazyLock<(Semaphore, usize)> = LazyLock::new(|| {
+    let kib = memory::part(16, 1 << 30) >> 10;
+    (Semaphore::new(kib), kib)
+});
+
+/// Something that is read page by page. A clone goes on from the same place.
+pub(crate) trait Paged: Clone + Send + Sync + 'static {
+    type Item: Send + Sync;
+
+    /// The next items, or `None` at the end. A page may be empty.
+    fn next_page(&mut self) -> Option<Vec<Self::Item>>;
+}
+
+/// The records of a range, or the previous ones of a deletion.
+#[derive(Clone, Default)]
+pub(crate) struct Records {
+    listing: Listing,
+    _memory: Option<Arc<SemaphorePermit<'static>>>,
+}
+
+impl Records {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.listing.left() == 0
+    }
+}
+
+impl Paged for Records {
+    type Item = Record;
+
+    fn next_page(&mut self) -> Option<Vec<Record>> {
+        self.listing.next_page(PAGE_VISITS)
+    }
+}
+
+/// Items that are in memory already.
+#[derive(Clone)]
+pub(crate) struct Listed<T>(Arc<Vec<T>>, usize);
+
+impl<T> From<Vec<T>> for Listed<T> {
+    fn from(items: Vec<T>) -> Listed<T> {
+        Listed(Arc::new(items), 0)
+    }
+}
+
+impl<T: Clone + Send + Sync + 'static> Paged for Listed<T> {
+    type Item = T;
+
+    fn next_page(&mut self) -> Option<Vec<T>> {
+        let page = self.0[self.1..].chunks(PAGE_VISITS).next()?;
+        self.1 += page.len();
+        Some(page.to_vec())
+    }
+}
+
+/// What a response has left in the store: see [`Listing`].
+#[derive(Default)]
+pub(crate) struct Stored(std::vec::IntoIter<Records>);
+
+impl Stored {
+    /// The records of the next range or deletion, whose response has those that are `listed`. Call
+    /// this for each, in the order of the operations.
+    pub(crate) fn next_or(&mut self, listed: Vec<Record>) -> Records {
+        self.0.next().unwrap_or_else(|| Records { listing: listed.into(), _memory: None })
+    }
+
+    fn of(listings: Vec<Listing>, memory: Option<SemaphorePermit<'static>>) -> Stored {
+        let memory = memory.map(Arc::new);
+        Stored(
+            Vec::from_iter(listings.into_iter().map(|listing| Records { listing, _memory: memory.clone() }))
+                .into_iter(),
+        )
+    }
+}
+
+impl Store {
+    /// Answers `read`. The result of the answer is no error.
+    pub(super) async fn ask(
+        &self,
+        context: &Context<'_>,
+        read: Read,
+        consistency: Consistency,
+    ) -> Result<(Arc<Returned>, Stored), Error> {
+        self.gate.admit_to(context, consistency, || read.required()).await?;
+        let is_quick = match &read {
+            Read::Get(_) | Read::Lease { keys: false, .. } => true,
+            // A read at an old revision visits all later records of the key.
+            Read::Range(range) => range.keys.is_one() && range.revision <= 0,
+            _ => false,
+        };
+        if is_quick {
+            return Ok((self.gate.query(context, read, consistency).await?.0, Stored::default()));
+        }
+        Box::pin(self.ask_state(context, read, consistency)).await
+    }
+
+    /// The same outside of the node loop, where it would delay heartbeats.
+    async fn ask_state(
+        &self,
+        context: &Context<'_>,
+        read: Read,
+        consistency: Consistency,
+    ) -> Result<(Arc<Returned>, Stored), Error> {
+        self.gate.require_revisions(context).await?;
+        self.gate.check_limits(context, |limits| read.validate_within(limits)).await?;
+        let state = self.node.confirmed_state(context.deadline, consistency).await?;
+        let slot = state.applied;
+        if matches!(read, Read::Range(_) | Read::Txn(_))
+            && let Some(returned) = state.machine.read_few(&context.caller.for_store(), &read, FEW_VISITS)
+        {
+            return Ok((result_of_read(Arc::new(returned))?, Stored::default()));
+        }
+        drop(state);
+        let (returned, listings) =
+            self.scan(context, slot, move |store, caller| store.read_lazily(caller, &read)).await?;
+        Ok((result_of_read(Arc::new(returned))?, self.sorted(context, listings).await?))
+    }
+
+    /// Sorts those of `listings` that are not in the order of their keys, once there is memory.
+    async fn sorted(&self, context: &Context<'_>, mut listings: Vec<Listing>) -> Result<Stored, Error> {
+        let ((free, all), bytes) = (&*SORTED_KIB, listings.iter().map(Listing::sort_bytes).sum::<usize>());
+        if bytes == 0 {
+            return Ok(Stored::of(listings, None));
+        }
+        if bytes >> 10 > 2 * all {
+            return Err(mvcc::Error::ReplyTooLarge((*all as u64) << 11).into());
+        }
+        // The first few of many keys need not wait for a client that wants all.
+        let kib = if bytes <= 2 * FEW_VISITS * size_of::<Record>() { 0 } else { (bytes >> 10).min(*all) };
+        let late = |_| Error::read_failed("other sorted listings have the memory");
+        let memory = match kib {
+            0 => None,
+            _ => timeout_at(context.deadline, free.acquire_many(kib as u32)).await.map_err(late)?.ok(),
+        };
+        let sort = move |_: &_, _: &_| {
+            listings.iter_mut().for_each(Listing::sort);
+            Stored::of(listings, memory)
+        };
+        self.scan(context, 0, sort).await
+    }
+
+    /// Finds the records that the `abridged` response to `txn` has left in the history.
+    pub(super) async fn expand(
+        &self,
+        context: &Context<'_>,
+        txn: Txn,
+        abridged: AtRevision<TxnResponse>,
+    ) -> Result<AtRevision<(TxnResponse, Stored)>, Error> {
+        let AtRevision { revision, repeated, value: mut response } = abridged;
+        let expand = move |store: &mvcc::Mvcc, caller: &mvcc::Caller| {
+            store.expand(caller, (&txn, revision), &mut response).map(|listings| (response, listings))
+        };
+        // The write has taken its own time.
+        let context = &Context { deadline: context.deadline + crate::service::node::OWN_TIMEOUT, ..context.clone() };
+        let expanded = async {
+            let (response, listings) = self.scan(context, 0, expand).await??;
+            Ok((response, self.sorted(context, listings).await?))
+        };
+        match expanded.await {
+            Ok(value) => Ok(AtRevision { revision, repeated, value }),
+            Err(error @ Error::Rejected(crate::service::Rejection::IdempotencyKeyReused, _)) => Err(error),
+            // No client may take this for a refusal.
+            Err(error) => Err(Error::write_unknown(&format!("the records of the answer cannot be read ({error})"))),
+        }
+    }
+}
+
+/// Takes the result out of an answer, as [`AtRevision::of`] does.
+pub(super) fn with_stored<T>(
+    (returned, stored): (Arc<Returned>, Stored),
+    pick: impl FnOnce(Response) -> Result<T, Response>,
+) -> Result<AtRevision<(T, Stored)>, Error> {
+    AtRevision::of(returned, |response| pick(response).map(|value| (value, stored)))
+}

@@ -1,0 +1,258 @@
+//! Each limit of `docs/limits.md` works at its value and refuses just past it, with little memory.
+
+use super::grpc::{Client, Message, PUT, RANGE, TXN, WATCH, message};
+use crate::levels::until_ready;
+use h2::client::Builder;
+use paxos_harness::{Cluster, program, until};
+use serde_json::{Value, json};
+use std::process::Command;
+
+const DELETE: &str = "/etcdserverpb.KV/DeleteRange";
+const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
+const QUOTA_MIB: u64 = 256;
+
+/// Starts a node with a memory quota. The kernel ends it if it maps three times as much.
+fn start(cluster: &mut Cluster, node: usize, mib: u64, flags: &[&str]) {
+    cluster.start_with(node, &[&["--memory-max-mib", &mib.to_string()], flags].concat());
+    let cap = Some(((3 * mib) << 20, (3 * mib) << 20));
+    rlimit::prlimit(cluster.pid(node) as i32, rlimit::Resource::DATA, cap, None).unwrap();
+}
+
+fn capped(quotas: &[u64], fields: &[(&str, Value)], flags: &[&str]) -> (Cluster, Client) {
+    // A busy machine takes long for the largest requests.
+    let mut cluster = Cluster::new(quotas.len(), &[fields, &[("request_timeout_ms", json!(30_000))]].concat());
+    (0..quotas.len()).for_each(|node| cluster.init(node));
+    quotas.iter().enumerate().for_each(|(node, mib)| start(&mut cluster, node, *mib, flags));
+    (0..quotas.len()).for_each(|node| until_ready(&cluster, node));
+    let client = connect(&cluster, 0);
+    (cluster, client)
+}
+
+fn connect(cluster: &Cluster, node: usize) -> Client {
+    Client::built(
+        &cluster.stores[node],
+        Builder::new().initial_window_size(4 << 20).initial_connection_window_size(8 << 20),
+    )
+}
+
+fn set(cluster: &Cluster, settings: Value) -> u16 {
+    cluster.ask(0, "PUT", "/config", Some(settings)).unwrap().status
+}
+
+fn assert_within_quota(cluster: &Cluster, node: usize) {
+    let used = cluster.memory_kib(node, "RssAnon") >> 10;
+    assert!(used <= QUOTA_MIB, "{used} MiB");
+}
+
+fn put(key: &str, bytes: usize) -> Message {
+    message().with(1, key).with(2, vec![b'v'; bytes])
+}
+
+fn prefix(prefix: &str) -> Message {
+    message().with(1, prefix).with(2, format!("{prefix}~"))
+}
+
+/// A transaction of `operations`, each with the tag of its kind.
+fn txn(tag: u64, operations: impl Iterator<Item = Message>) -> Message {
+    operations.fold(message(), |txn, operation| txn.with(2, message().with(tag, operation)))
+}
+
+fn puts(numbers: std::ops::Range<usize>) -> Message {
+    txn(2, numbers.map(|number| put(&format!("k{number:06}"), 1)))
+}
+
+#[track_caller]
+fn limit(client: &Client, path: &str, most: usize, refusal: &str, request: impl Fn(usize) -> Message) {
+    client.call(path, request(most)).map(drop).unwrap();
+    let (_, why) = client.call(path, request(most + 1)).map(drop).unwrap_err();
+    assert!(why.contains(refusal), "{why}");
+}
+
+#[test]
+fn requests_reach_the_default_limits() {
+    let (cluster, client) = capped(&[QUOTA_MIB], &[], &[]);
+    limit(&client, PUT, 128 << 10, "a key may have", |bytes| put(&"k".repeat(bytes), 0));
+    limit(&client, PUT, (3 << 19) + 7, "request is too large", |bytes| put("k", bytes));
+    limit(&client, TXN, 128, "too many operations", |count| puts(0..count));
+    let reads = |count| txn(1, std::iter::repeat_n(message().with(1, "absent"), count));
+    let in_all = |count: usize| txn(4, std::iter::repeat_n(reads(63), 31).chain([reads(count - 31 * 64 - 1)]));
+    limit(&client, TXN, 2048, "too many operations", in_all);
+    limit(&client, TXN, 16, "nest 16 deep", |depth| (1..depth).fold(message(), |inner, _| txn(4, [inner].into_iter())));
+    limit(&client, GRANT, 9_000_000_000, "too large lease TTL", |ttl| message().with_number(1, ttl as i64));
+    for ids in Vec::from_iter(1..99_999).chunks(1024) {
+        let leases = Vec::from_iter(ids.iter().map(|id| json!({"lease": id, "ttl": 600})));
+        assert_eq!(cluster.ask(0, "POST", "/restore", Some(json!({"leases": leases}))).unwrap().status, 200);
+    }
+    limit(&client, GRANT, 100_000, "100000 leases", |id| message().with_number(1, 600).with_number(2, id as i64));
+    assert_within_quota(&cluster, 0);
+}
+
+#[test]
+fn the_largest_requests_reach_a_peer_a_restart_and_a_backup() {
+    let (mut cluster, client) = capped(&[QUOTA_MIB; 3], &[], &[]);
+    let beyond =
+        [json!({"max_txn_ops": 65_537}), json!({"max_request_bytes": (10 << 20) + 1}), json!({"max_txn_ops": 0})];
+    assert_eq!(beyond.map(|settings| set(&cluster, settings)), [400; 3]);
+    assert_eq!(set(&cluster, json!({"max_txn_ops": 65_536, "max_request_bytes": 10 << 20})), 200);
+    let away = if cluster.leader(0) == 2 { 1 } else { 2 };
+    cluster.kill(away);
+    limit(&client, PUT, (10 << 20) + 7, "request is too large", |bytes| put("v", bytes));
+    limit(&client, TXN, 65_536, "too many operations", |count| puts(0..count));
+    let has_all = |cluster: &Cluster, node| {
+        until_ready(cluster, node);
+        let client = connect(cluster, node);
+        assert_eq!(client.call(RANGE, message().with(1, "v")).unwrap().at(2).at(5).0.len(), (10 << 20) + 7);
+        assert_eq!(client.call(RANGE, prefix("k").with_number(9, 1)).unwrap().number(4), 65_536);
+        assert_within_quota(cluster, node);
+    };
+    start(&mut cluster, away, QUOTA_MIB, &[]);
+    has_all(&cluster, away);
+    cluster.kill(0);
+    start(&mut cluster, 0, QUOTA_MIB, &[]);
+    has_all(&cluster, 0);
+    let (other, _) = capped(&[QUOTA_MIB], &[], &[]);
+    let file = cluster.directory.path().join("backup");
+    for (at, command) in [(&cluster, "backup"), (&other, "restore")] {
+        let done =
+            Command::new(program("kv")).args(["--endpoints", &at.stores[0], command]).arg(&file).output().unwrap();
+        assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
+    }
+    has_all(&other, 0);
+}
+
+#[test]
+fn a_large_deletion_returns_its_previous_values_and_its_watchers_outlast_a_small_history() {
+    const KEYS: usize = 130_000;
+    let (cluster, client) = capped(&[QUOTA_MIB], &[], &["--max-txn-ops", "10000"]);
+    assert_eq!(set(&cluster, json!({"history_mib": 1})), 200);
+    client.grant(7);
+    limit(&client, TXN, 10_000, "too many operations", |count| puts(0..count));
+    for first in (0..KEYS).step_by(10_000) {
+        let leased = (first..first + 10_000).map(|number| put(&format!("k{number:06}"), 1).with_number(3, 7));
+        client.call(TXN, txn(2, leased)).unwrap();
+    }
+    let lease = client.call("/etcdserverpb.Lease/LeaseTimeToLive", message().with_number(1, 7).with_number(2, 1));
+    assert_eq!(lease.unwrap().all(5).len(), KEYS);
+    let watcher = connect(&cluster, 0);
+    let mut watches =
+        [0, 1].map(|fragment| watcher.begin(WATCH, message().with(1, prefix("k").with_number(8, fragment))));
+    watches.iter_mut().for_each(|watch| assert_eq!(watch.next().unwrap().number(3), 1));
+    let mut deletion = client.begin(DELETE, prefix("k").with_number(3, 1));
+    let deleted = deletion.next().unwrap();
+    assert_eq!((deleted.number(2), deleted.all(3).len(), deleted.at(3).text(5)), (KEYS as i64, KEYS, "v".into()));
+    client.put("k", "after");
+    let [whole, fragments] = &mut watches;
+    assert_eq!([0; 2].map(|_| whole.next().unwrap().all(11).len()), [KEYS, 1]);
+    let mut events = 0;
+    while events < KEYS {
+        let fragment = fragments.next().unwrap();
+        events += fragment.all(11).len();
+        assert_eq!(fragment.number(7) == 1, events < KEYS);
+    }
+    until("the history to keep its limit", || {
+        (cluster.status(0)?["compacted"].as_i64()? > deleted.revision()).then_some(())
+    });
+    assert_within_quota(&cluster, 0);
+}
+
+#[test]
+fn an_answer_has_up_to_2_gib_and_those_who_do_not_read_theirs_cost_little() {
+    let (cluster, client) = capped(&[QUOTA_MIB], &[], &[]);
+    for number in 0..16 {
+        client.put(&format!("k{number:02}"), vec![0; (1 << 20) - 32]);
+    }
+    let everything = || txn(1, std::iter::repeat_n(prefix("k"), 128));
+    let stalled = Client::built(&cluster.stores[0], Builder::new().initial_window_size(1000));
+    let _unread = Vec::from_iter((0..200).map(|_| stalled.begin(TXN, everything())));
+    let bytes = client.begin(TXN, everything()).count_bytes();
+    assert!(((2 << 30) - (32 << 10)..2 << 30).contains(&bytes), "{bytes}");
+    assert_within_quota(&cluster, 0);
+    client.put("k16", vec![0; 256]);
+    let (code, why) = client.call(TXN, everything()).map(drop).unwrap_err();
+    assert!(code == 8 && why.contains("vs. 2147483647"), "{why}");
+}
+
+#[test]
+fn the_smallest_voter_limits_the_data_also_while_it_is_down_and_starts_again() {
+    let (mut cluster, client) = capped(&[QUOTA_MIB, QUOTA_MIB, 64], &[], &[]);
+    let memory = |cluster: &Cluster| cluster.status(0).map(|status| status["memory"].clone());
+    until("the quotas to be declared", || (memory(&cluster)?["data_limit_bytes"] == 32 << 20).then_some(()));
+    cluster.kill(2);
+    until_ready(&cluster, 0);
+    let refusal = |number| client.call(PUT, put(&format!("k{number:03}"), 100 << 10)).err();
+    let (taken, (code, why)) = (0..1000).find_map(|number| Some((number, refusal(number)?))).unwrap();
+    // A value counts with a quarter more.
+    assert_eq!((taken, code, &*why), (261, 8, "etcdserver: mvcc: database space exceeded"));
+    let refused = cluster.put(1, "k", "v", None).unwrap();
+    assert!(refused.status == 503 && refused.body.to_string().contains("memory quota"), "{}", refused.body);
+    start(&mut cluster, 2, 64, &[]);
+    until_ready(&cluster, 2);
+    assert_eq!(connect(&cluster, 2).keys("k").len(), 261);
+    let diagnosis = cluster.ask(0, "GET", "/diagnosis", None).unwrap().body.to_string();
+    assert!(diagnosis.contains("memory_full"), "{diagnosis}");
+    assert_eq!(client.call("/etcdserverpb.Maintenance/Alarm", message()).unwrap().all(2).len(), 1);
+    assert_eq!(client.call(DELETE, prefix("k1")).unwrap().number(2), 100);
+    assert_eq!((refusal(999), &memory(&cluster).unwrap()["full"]), (None, &json!(false)));
+}
+
+#[test]
+fn a_key_can_be_rewritten_with_many_times_the_quota() {
+    let (cluster, client) = capped(&[64], &[], &[]);
+    let first = client.put("k", "v");
+    for _ in 0..10 {
+        client.put("k", vec![0; 1 << 20]);
+    }
+    assert_eq!(client.call(RANGE, message().with(1, "k").with_number(4, first)).unwrap().at(2).text(5), "v");
+    for _ in 0..400 {
+        client.put("k", vec![0; 1 << 20]);
+    }
+    assert_eq!(client.call(RANGE, message().with(1, "k").with_number(4, first)).unwrap_err().0, 11);
+    until("the memory to come back", || (cluster.memory_kib(0, "RssAnon") < 64 << 10).then_some(()));
+}
+
+#[test]
+fn only_the_connection_that_opens_too_many_streams_is_refused() {
+    let (cluster, greedy) = capped(&[64], &[], &[]);
+    let watch = |client: &Client| {
+        let mut stream = client.begin(WATCH, message().with(1, message().with(1, "k")));
+        stream.next().map(|_| stream)
+    };
+    let open = Vec::from_iter(std::iter::repeat_with(|| watch(&greedy)).take(10_000).map_while(Result::ok));
+    assert!((1100..2000).contains(&open.len()), "{}", open.len());
+    assert_eq!(
+        watch(&greedy).map(drop),
+        Err((14, "etcdserver: too many requests".into())),
+        "clients resume after this code"
+    );
+    let neighbour = connect(&cluster, 0);
+    let own = watch(&neighbour).unwrap();
+    neighbour.put("k", "v");
+    open.into_iter().chain([own]).for_each(|mut stream| assert_eq!(stream.next().unwrap().all(11).len(), 1));
+}
+
+#[test]
+fn a_burst_of_more_requests_than_the_loop_takes_waits_and_is_served() {
+    let (cluster, _) = capped(&[QUOTA_MIB], &[], &[]);
+    let clients = [0; 12].map(|_| connect(&cluster, 0));
+    cluster.hang(0);
+    let small = (0..6000).map(|number| clients[number % 12].begin(PUT, put("k", 1)));
+    let calls = Vec::from_iter(small.chain((0..48).map(|number| clients[number % 12].begin(PUT, put("l", 1 << 20)))));
+    cluster.signal(0, "CONT");
+    calls.into_iter().for_each(|mut call| drop(call.next().unwrap()));
+    assert_within_quota(&cluster, 0);
+}
+
+#[test]
+fn the_operator_gets_in_beyond_the_last_connection() {
+    let (cluster, mut holder) = capped(&[QUOTA_MIB], &[("connections_max", json!(1))], &[]);
+    let _watch = until("the only connection", || {
+        holder = connect(&cluster, 0);
+        let mut watch = holder.begin(WATCH, message().with(1, message().with(1, "k")));
+        watch.next().ok().map(|_| watch)
+    });
+    let _fleet = Vec::from_iter((0..100).map(|_| std::net::TcpStream::connect(&cluster.stores[0]).unwrap()));
+    let call = |path, request| connect(&cluster, 0).call(path, request).map(drop).map_err(|(code, _)| code);
+    assert_eq!(call("/etcdserverpb.Cluster/MemberList", message()), Ok(()));
+    assert_eq!(["health", "k"].map(|key| call(RANGE, message().with(1, key))), [Ok(()), Err(14)]);
+    assert_eq!(["/status", "/kvstore/k"].map(|path| cluster.ask(0, "GET", path, None).unwrap().status), [200, 503]);
+}
