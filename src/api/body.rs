@@ -30,15 +30,32 @@ const TURN_BYTES: usize = 1 << 20;
 /// has taken this long.
 const SLOW: Duration = Duration::from_secs(10);
 
-type Later = Box<dyn FnMut(&mut Body) -> bool + Send + Sync>;
+/// Writes a little with each call, and returns whether more follows.
+trait Later: FnMut(&mut Body) -> bool + Send + Sync {
+    fn boxed(&self) -> Box<dyn Later>;
+}
+
+impl<F: FnMut(&mut Body) -> bool + Clone + Send + Sync + 'static> Later for F {
+    fn boxed(&self) -> Box<dyn Later> {
+        Box::new(self.clone())
+    }
+}
 
 enum Part {
     Ready(Bytes),
-    /// Writes a little with each call, and returns whether more follows.
-    Later(Later),
+    Later(Box<dyn Later>),
 }
 
-#[derive(Default)]
+impl Clone for Part {
+    fn clone(&self) -> Part {
+        match self {
+            Part::Ready(bytes) => Part::Ready(bytes.clone()),
+            Part::Later(write) => Part::Later(Later::boxed(&**write)),
+        }
+    }
+}
+
+#[derive(Clone, Default)]
 pub(super) struct Body {
     parts: VecDeque<Part>,
     /// The length of `parts`, if that of each was told.
@@ -178,7 +195,7 @@ impl Body {
         &mut self,
         (mut items, length): (P, usize),
         between: &'static str,
-        write: impl Fn(&P::Item, &mut Body) + Send + Sync + 'static,
+        write: impl Fn(&P::Item, &mut Body) + Clone + Send + Sync + 'static,
     ) {
         let (mut page, mut before) = (Vec::new().into_iter(), "");
         let write_next = move |to: &mut Body| match page.next() {
@@ -235,6 +252,16 @@ impl Body {
             all.extend_from_slice(&self.next_chunk(usize::MAX));
         }
         if all.is_empty() { self.end } else { all }
+    }
+
+    /// The length, found by writing all of it in vain. `None` if it is above `most`.
+    pub(super) async fn measure(mut self, most: usize) -> Option<usize> {
+        let mut length = 0;
+        while !self.is_empty() && length <= most {
+            length += self.next_chunk(CHUNK_BYTES).len();
+            self.pause().await.ok()?;
+        }
+        (length <= most).then_some(length)
     }
 
     /// Lets other tasks run, unless nothing is left. An error says why the answer is given up.

@@ -305,6 +305,12 @@ pub(crate) fn require_revisions_in(store: &Mvcc) -> Result<(), Error> {
     store.released().map_or(Ok(()), |_| Err(mvcc::Error::LevelTooLow.into()))
 }
 
+/// The limits of requests in `store`. Where they are fixed, it refuses to set those with `names`.
+pub(crate) fn require_request_limits(store: &Mvcc, names: &str) -> Result<RequestLimits, Error> {
+    let why = || format!("{names} need feature level {}: run `kv upgrade finish`", mvcc::NEWEST_LEVEL);
+    store.request_limits().ok_or_else(|| Rejection::LevelTooLow.because(why()))
+}
+
 /// Whether `store` can only have keys and values that a backup of format 1 can hold.
 pub(crate) fn fits_format_1(store: &Mvcc) -> bool {
     store.released().is_some()

@@ -8,8 +8,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Each folder of `src/`, the modules of this crate that it may name, and words that it may not.
-const LAYERS: [(&str, &[&str], &[&str]); 7] = [
-    ("api/budget.rs", &[], &[]),
+const LAYERS: [(&str, &[&str], &[&str]); 8] = [
+    ("api/body.rs", &["service"], &["hyper", "warp"]),
+    ("api/shares.rs", &[], &[]),
     ("api/etcd", &["api", "service"], &["NodeHandle", "Running"]),
     ("api/http", &["api", "service"], &["NodeHandle", "Running"]),
     ("api/listener", &["api"], &["http::", "hyper", "warp", "service::"]),

@@ -244,6 +244,9 @@ fn a_backup_of_format_2_is_restored_with_its_revisions_leases_and_users() {
     assert_eq!((&before[0]["format"], &before[0]["floor"]), (&json!(2), &now[0]["floor"]));
     assert!(now[1]["revision"].as_u64() > before[1]["revision"].as_u64(), "a restore raises the revision");
     now[1]["revision"] = before[1]["revision"].clone();
+    let settings = now[1]["settings"].as_object_mut().expect("settings");
+    assert!(settings.remove("max_txn_ops").and(settings.remove("max_request_bytes")).is_some());
+    assert_eq!(settings.insert("history_mib".into(), json!(64)), Some(json!(0)), "the old default gives way to ours");
     assert!(["key", "lease", "ttl"].iter().all(|field| before.iter().any(|line| line.get(field).is_some())));
     assert_eq!(before[1..before.len() - 1], now[1..now.len() - 1]);
 }

@@ -10,7 +10,6 @@ use super::limits::{OPERATIONS_IN_ALL_MAX, OPERATIONS_MAX, REQUEST_BYTES_MAX};
 use super::{Mvcc, NEWEST_LEVEL};
 use paxos_consensus::replica::executor::Executor;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The most bytes of a request that don't count, since they are neither keys nor values. So no
@@ -65,7 +64,8 @@ pub struct Declaration {
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Quotas {
     pub(super) requests: RequestLimits,
-    pub(super) declared: BTreeMap<u64, Declaration>,
+    /// In the order of the nodes. No message between nodes holds a map.
+    pub(super) declared: Vec<(u64, Declaration)>,
     pub(super) is_upgraded: bool,
 }
 
@@ -85,7 +85,7 @@ impl Mvcc {
     /// The size of the largest request that any node takes.
     #[doc(hidden)]
     pub fn request_bytes_max(&self) -> usize {
-        let declared = self.quotas.declared.values().filter_map(|it| it.request_bytes);
+        let declared = self.quotas.declared.iter().filter_map(|(_, it)| it.request_bytes);
         declared.fold(self.quotas.requests.bytes, usize::max).min(RequestLimits::CEILING.bytes)
     }
 
@@ -98,14 +98,16 @@ impl Mvcc {
     /// What `node` has last declared.
     #[doc(hidden)]
     pub fn declaration(&self, node: u64) -> Declaration {
-        self.quotas.declared.get(&node).copied().unwrap_or_default()
+        self.quotas.declared.iter().find(|it| it.0 == node).map(|it| it.1).unwrap_or_default()
     }
 
     pub(super) fn declare(&mut self, node: u64, declaration: Declaration) {
         let declared = &mut Arc::make_mut(&mut self.quotas).declared;
-        declared.insert(node, declaration);
+        declared.retain(|it| it.0 != node);
+        declared.push((node, declaration));
+        declared.sort_unstable();
         if declared.len() > DECLARATIONS_MAX {
-            declared.pop_first();
+            declared.remove(0);
         }
     }
 

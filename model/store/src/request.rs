@@ -218,7 +218,8 @@ impl Request {
             Request::Users { change: UserChange::Set { permissions: Some(permissions), .. }, .. } => {
                 permissions.iter().try_for_each(Permission::validate)?;
             }
-            Request::Restore(part) => part.validate()?,
+            // A put can have used some of the bytes that are free for framing.
+            Request::Restore(part) => framing = part.validate().map(|()| FRAMING_BYTES_MAX)?,
             _ => {}
         }
         // The largest key and value that can be written must be restored with their revisions.

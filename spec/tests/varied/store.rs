@@ -12,7 +12,7 @@ const LAYOUT: Layout = Layout {
     roots: &["Command", "Read", "Watch", "ItemKey", "Item"],
     // A remembered response is a copy of a reply, and bytes that are not text have parts.
     opaque: &["response", "key", "end", "value", "Value", "Get", "ItemKey.Deleted"],
-    tuples: &["name", "Head"],
+    tuples: &["name", "Head", "Declare", "declared[]"],
     optional: &["idempotency_key"],
     maps: &[],
     types: &[
@@ -31,6 +31,9 @@ const EXCUSED: &[(&str, &str)] = &[
     (".index", "has 32 bits; `store-capacity` reaches the largest revision, with 17"),
     (".level", "is 2 or 3, and stays so in a scope"),
     (".history_bytes", "**not covered**: more bits take 4 GiB of history"),
+    ("Spared.bytes", "**not covered**: more bits take a write of 4 GiB"),
+    ("LimitRequests.", "is below a ceiling, which `store-quotas` has from both sides"),
+    ("Quotas.requests.", "is below a ceiling, which `store-quotas` has from both sides"),
     (".account.tokens", "a user has two at most"),
 ];
 

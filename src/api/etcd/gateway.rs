@@ -11,7 +11,7 @@ use super::methods::{self, Method, Shape};
 use super::outbox::Outbox;
 use super::status::{Code, Status};
 use crate::api::body::{Body, CHUNK_BYTES, guarded};
-use crate::api::http::{HttpResponse, endless, json_body, refuse_foreign_page, stream};
+use crate::api::http::{HttpResponse, add_length, endless, json_body, refuse_foreign_page, stream};
 use crate::api::listener::ConnectionActivity;
 use crate::api::shares::Share;
 use crate::service::Service;
@@ -136,7 +136,8 @@ pub(in crate::api) async fn answer(
         Err(error) => return failure(error, is_stream),
     };
     if !is_stream {
-        let response = json_body(200, first.unwrap_or_default());
+        let mut response = json_body(200, first.unwrap_or_default());
+        add_length(&mut response).await;
         let length = hyper::body::Body::size_hint(response.body()).exact();
         metrics::counter!("paxos_http_sent_bytes_total").increment(length.unwrap_or(0));
         return response;

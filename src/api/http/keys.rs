@@ -6,11 +6,10 @@ use super::errors::{ErrorCode, HttpError};
 use super::records::{check_text, signed, write_field, write_keys};
 use super::request::HttpRequest;
 use super::response::{self, Handled, HttpResponse};
-use crate::api::body::{Body, CHUNK_BYTES};
+use crate::api::body::Body;
 use crate::service::{Answered, Error, Found, IdempotencyKey, Key, Service, Write};
 use paxos_model::mvcc::{Bytes, Record, Revision, WithLease};
 use warp::http::HeaderValue;
-use warp::http::header::CONTENT_LENGTH;
 
 /// A record as `/kvstore/` shows it.
 struct Entry<'a> {
@@ -32,13 +31,7 @@ impl Entry<'_> {
     }
 
     fn response(&self, status: u16) -> HttpResponse {
-        let mut response = response::json_body(status, self.body());
-        if hyper::body::Body::size_hint(response.body()).exact().is_none() {
-            // Clients of the releases may rely on the length.
-            let mut body = self.body();
-            let lengths = std::iter::from_fn(|| (!body.is_empty()).then(|| body.next_chunk(CHUNK_BYTES).len()));
-            response.headers_mut().insert(CONTENT_LENGTH, lengths.sum::<usize>().into());
-        }
+        let response = response::json_body(status, self.body());
         response::with_tag(response, (!self.record.value.is_empty()).then_some(self.record.ver))
     }
 }

@@ -49,7 +49,7 @@ pub(super) use browsers::refuse_foreign_page;
 pub use errors::{ErrorCode, StoreCode};
 pub(super) use malformed::HEAD_MAX;
 pub use paxos_runtime::cluster::Member;
-pub(super) use response::{HttpResponse, endless, json_body, stream};
+pub(super) use response::{HttpResponse, add_length, endless, json_body, stream};
 pub(super) use routes::counted;
 pub use routes::{ROUTES, Route};
 

@@ -8,11 +8,13 @@ use futures_util::{Stream, stream::iter};
 use paxos_model::kv::Entry;
 use paxos_model::mvcc::Revision;
 use serde::Serialize;
-use warp::http::header::{CACHE_CONTROL, CONTENT_TYPE, ETAG};
+use warp::http::header::{CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, ETAG};
 use warp::http::{HeaderName, HeaderValue, Response, StatusCode};
 
 /// How many chunks of a body are made before it is sent, in the hope that it then has a length.
 const WHOLE_CHUNKS: usize = 8;
+/// No release sent a longer answer. One that is begins without its length.
+const MEASURED_BYTES_MAX: usize = 256 << 20;
 
 pub(in crate::api) type HttpResponse = warp::reply::Response;
 /// What a handler returns.
@@ -64,7 +66,7 @@ pub(super) fn with_tag(mut response: HttpResponse, ver: Option<u64>) -> HttpResp
     response
 }
 
-/// A response whose `body` is JSON. A large one is sent in chunks, as the client takes them.
+/// A response whose `body` is JSON. A large one is made as the client takes it: see [`add_length`].
 pub(in crate::api) fn json_body(status: u16, mut body: Body) -> HttpResponse {
     let mut first = Vec::new();
     for _ in 0..WHOLE_CHUNKS {
@@ -75,10 +77,22 @@ pub(in crate::api) fn json_body(status: u16, mut body: Body) -> HttpResponse {
     if body.is_empty() {
         return response(status, "application/json", first);
     }
-    let mut response = stream(body::chunks(iter([first.into(), body])));
+    let mut whole = Body::from(first);
+    whole.append(body);
+    let mut response = stream(body::chunks(iter([whole.clone()])));
+    response.extensions_mut().insert(whole);
     *response.status_mut() = StatusCode::from_u16(status).expect("a status");
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response
+}
+
+/// Says how long a [`json_body`] is, since clients of the releases may rely on that.
+pub(in crate::api) async fn add_length(response: &mut HttpResponse) {
+    if let Some(body) = response.extensions_mut().remove::<Body>()
+        && let Some(length) = Box::pin(body.measure(MEASURED_BYTES_MAX)).await
+    {
+        response.headers_mut().insert(CONTENT_LENGTH, length.into());
+    }
 }
 
 /// A 200 with metrics in the text format of Prometheus.

@@ -232,7 +232,8 @@ pub(super) fn routes(service: Service) -> impl Filter<Extract = (HttpResponse,),
                 Err((error, kind)) => (kind, Err(error)),
             };
             let is_denied = denial(&answer).is_some();
-            let response = answer.unwrap_or_else(HttpError::into_response);
+            let mut response = answer.unwrap_or_else(HttpError::into_response);
+            super::response::add_length(&mut response).await;
             let outcome = if is_denied { "denied" } else { outcome(response.status().as_u16()) };
             let time = request.received.elapsed();
             if is_traffic(kind, &request) {

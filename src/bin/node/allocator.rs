@@ -13,6 +13,29 @@ unsafe extern "C" {
     fn _rjem_mallctl(name: *const c_char, old: *mut c_void, size: *mut usize, new: *mut c_void, bytes: usize) -> c_int;
 }
 
+/// jemalloc keeps the addresses of the pages that it returns, and `ulimit -d` counts those. Under
+/// such a limit it must unmap them. Without one it must not: a large heap could then have more
+/// mappings than the kernel allows.
+#[cfg(target_os = "linux")]
+#[allow(unsafe_code, reason = "jemalloc reads its options before `main`")]
+mod options {
+    use std::ffi::c_char;
+
+    #[unsafe(export_name = "_rjem_malloc_conf")]
+    static mut OPTIONS: *const c_char = std::ptr::null();
+
+    #[used]
+    #[unsafe(link_section = ".init_array.00000")]
+    static CHOOSE: extern "C" fn() = choose;
+
+    extern "C" fn choose() {
+        if rlimit::Resource::DATA.get().is_ok_and(|(soft, _)| soft != rlimit::INFINITY) {
+            // SAFETY: no other thread exists yet.
+            unsafe { OPTIONS = c"retain:false".as_ptr() };
+        }
+    }
+}
+
 /// Runs a command of jemalloc, and returns its error. The arena 4096 stands for all.
 fn command(name: &CStr) -> c_int {
     // SAFETY: the name is a C string, and no value is read or written.

@@ -1,7 +1,7 @@
 //! What a node says about itself: its readiness, its status and its metrics.
 
 use super::diagnosis::Diagnosis;
-use super::diagnosis::status::Vitals;
+use super::diagnosis::status::{Memory, Vitals};
 use super::sampler::Sampler;
 use crate::service::auth::Authorizer;
 use crate::service::level::Gate;
@@ -43,17 +43,6 @@ pub(crate) struct Revisions {
     leases: usize,
     data_bytes: u64,
     data_limit_bytes: Option<u64>,
-}
-
-/// The memory of a node. `docs/http.md` describes the fields.
-#[derive(Clone, Copy, Debug, Default, serde::Serialize, serde::Deserialize)]
-#[serde(default)]
-pub(crate) struct Memory {
-    pub(crate) full: bool,
-    pub(crate) used_bytes: Option<u64>,
-    pub(crate) quota_bytes: u64,
-    pub(crate) data_bytes: Option<u64>,
-    pub(crate) data_limit_bytes: Option<u64>,
 }
 
 /// The state of a node, as of its latest step.

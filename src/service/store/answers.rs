@@ -2,7 +2,7 @@
 
 use super::calls::Store;
 use crate::service::level::result_of_read;
-use crate::service::request::{AtRevision, Context, Error};
+use crate::service::request::{AtRevision, Context, Error, Rejection};
 use paxos_model::mvcc::{self, Listing, Read, Record, Response, Returned, Txn, TxnResponse};
 use paxos_runtime::memory;
 use paxos_runtime::node::Consistency;
@@ -23,7 +23,7 @@ static SORTED_KIB: LazyLock<(Semaphore, usize)> = LazyLock::new(|| {
 
 /// Something that is read page by page. A clone goes on from the same place.
 pub(crate) trait Paged: Clone + Send + Sync + 'static {
-    type Item: Send + Sync;
+    type Item: Clone + Send + Sync;
 
     /// The next items, or `None` at the end. A page may be empty.
     fn next_page(&mut self) -> Option<Vec<Self::Item>>;
@@ -175,7 +175,7 @@ impl Store {
         };
         match expanded.await {
             Ok(value) => Ok(AtRevision { revision, repeated, value }),
-            Err(error @ Error::Rejected(crate::service::Rejection::IdempotencyKeyReused, _)) => Err(error),
+            Err(error @ Error::Rejected(Rejection::IdempotencyKeyReused, _)) => Err(error),
             // No client may take this for a refusal.
             Err(error) => Err(Error::write_unknown(&format!("the records of the answer cannot be read ({error})"))),
         }

@@ -1,8 +1,9 @@
 //! The settings that the store keeps itself: the limits of its history and of requests.
 
 use super::calls::Store;
+use crate::service::level::{require_request_limits, revision_of};
 use crate::service::request::{AtRevision, Context, Error};
-use paxos_model::mvcc::{self, BY_AGE, Mvcc, Request, RequestLimits};
+use paxos_model::mvcc::{BY_AGE, Mvcc, Request, RequestLimits};
 use std::collections::BTreeMap;
 
 /// The name of the setting that limits the history. With 0 it is kept by age.
@@ -14,7 +15,7 @@ const MAX_REQUEST_BYTES: &str = "max_request_bytes";
 /// The settings that `store` has at its feature level.
 pub(crate) fn settings_of(store: &Mvcc) -> BTreeMap<&'static str, u64> {
     let mib = if store.history_bytes_max() == BY_AGE { 0 } else { store.history_bytes_max() >> 20 };
-    let history = store.released().is_none().then_some((HISTORY_MIB, mib));
+    let history = revision_of(store).and(Some((HISTORY_MIB, mib)));
     let limits =
         store.request_limits().map(|it| [(MAX_TXN_OPS, it.operations as u64), (MAX_REQUEST_BYTES, it.bytes as u64)]);
     history.into_iter().chain(limits.into_iter().flatten()).collect()
@@ -45,11 +46,7 @@ impl Store {
             let mib = between(HISTORY_MIB, *mib, store.ceiling().map_or(1, |_| 0), HISTORY_MIB_MAX)?;
             return Ok(Some(Request::SetHistory(if mib == 0 { BY_AGE } else { mib << 20 })));
         }
-        let too_low = || {
-            crate::service::Rejection::LevelTooLow
-                .because(format!("{names} need feature level {}: run `kv upgrade finish`", mvcc::NEWEST_LEVEL))
-        };
-        let (present, most) = (store.request_limits().ok_or_else(too_low)?, RequestLimits::CEILING);
+        let (present, most) = (require_request_limits(store, names)?, RequestLimits::CEILING);
         let new = |name, value: Option<u64>, present: usize, most: usize| {
             value.map_or(Ok(present), |value| between(name, value, 1, most as u64).map(|value| value as usize))
         };

@@ -5,17 +5,23 @@ use crate::levels::until_ready;
 use h2::client::Builder;
 use paxos_harness::{Cluster, program, until};
 use serde_json::{Value, json};
+use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 const DELETE: &str = "/etcdserverpb.KV/DeleteRange";
 const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
 const QUOTA_MIB: u64 = 256;
 
-/// Starts a node with a memory quota. The kernel ends it if it maps three times as much.
+/// Starts a node with a memory quota. It cannot map more than twice that, beside its stacks.
 fn start(cluster: &mut Cluster, node: usize, mib: u64, flags: &[&str]) {
-    cluster.start_with(node, &[&["--memory-max-mib", &mib.to_string()], flags].concat());
-    let cap = Some(((3 * mib) << 20, (3 * mib) << 20));
-    rlimit::prlimit(cluster.pid(node) as i32, rlimit::Resource::DATA, cap, None).unwrap();
+    let (mut command, cap) = (cluster.command(node), (64 + 2 * mib) << 20);
+    command.args(["--memory-max-mib", &mib.to_string()]).args(flags);
+    // SAFETY: the closure makes one system call.
+    #[allow(unsafe_code, reason = "the limit must hold from the start")]
+    unsafe {
+        command.pre_exec(move || rlimit::Resource::DATA.set(cap, cap))
+    };
+    cluster.start_as(node, &mut command);
 }
 
 fn capped(quotas: &[u64], fields: &[(&str, Value)], flags: &[&str]) -> (Cluster, Client) {
@@ -113,8 +119,11 @@ fn the_largest_requests_reach_a_peer_a_restart_and_a_backup() {
     let (other, _) = capped(&[QUOTA_MIB], &[], &[]);
     let file = cluster.directory.path().join("backup");
     for (at, command) in [(&cluster, "backup"), (&other, "restore")] {
-        let done =
-            Command::new(program("kv")).args(["--endpoints", &at.stores[0], command]).arg(&file).output().unwrap();
+        let done = Command::new(program("kv"))
+            .args(["--endpoint", &format!("http://{}", at.stores[0]), command])
+            .arg(&file)
+            .output()
+            .unwrap();
         assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
     }
     has_all(&other, 0);

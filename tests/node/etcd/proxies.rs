@@ -9,7 +9,8 @@ use std::io::Write;
 #[test]
 fn http_2_serves_every_route() {
     let cluster = one_node();
-    let client = Client::at(&cluster.stores[0]);
+    // The watches are read last, and must not fill the window of the connection.
+    let client = Client::built(&cluster.stores[0], h2::client::Builder::new().initial_connection_window_size(1 << 20));
     let value = "v".repeat(1 << 20);
     let mut watches = [("GET", "/watch?key=k", ""), ("POST", "/v3/watch", r#"{"create_request": {"key": "aw=="}}"#)]
         .map(|(method, path, body)| client.plain(method, path, body));

@@ -4,7 +4,7 @@
 use super::attacked::{Attacked, closes, connect, framed, hello, introduce, introduction, is_alive, read_frame};
 use paxos::transport::Rejection;
 use paxos::transport::codec::{self, Hello, MESSAGE_MAX, Seal};
-use paxos_harness::{Answer, until};
+use paxos_harness::until;
 use serde_json::json;
 use std::io::Write;
 use std::net::{TcpListener, TcpStream};
@@ -71,7 +71,7 @@ fn frames_that_are_announced_and_do_not_come() {
     attacked.said_once(leader, "frame");
     attacked.serves("beside what was announced");
     drop(held);
-    attacked.ends_well(MIB_MAX);
+    attacked.ends_well(MIB_MAX + 32);
 }
 
 #[test]
@@ -140,11 +140,10 @@ fn answers_that_nobody_takes() {
     attacked.ends_well(MIB_MAX + 60 * 4);
 }
 
-/// One limit bounds the memory for unread answers on all connections together. Clients that ask for
-/// small answers are served even at that limit. The large value consists of control characters,
-/// each of which takes six bytes in JSON.
+/// An answer that is not read costs a window, so nobody else is refused for it. The large value
+/// consists of control characters, each of which takes six bytes in JSON.
 #[test]
-fn answers_that_nobody_takes_are_bounded_together() {
+fn answers_that_nobody_takes_cost_little() {
     let (attacked, leader) = Attacked::served(&[]);
     let put = attacked.cluster.put(leader, "large", &"\u{1}".repeat(1 << 20), None);
     assert_eq!(put.expect("an answer").status, 200);
@@ -154,33 +153,12 @@ fn answers_that_nobody_takes_are_bounded_together() {
         stream.write_all(b"GET /kvstore/large HTTP/1.1\r\nhost: x\r\n\r\n").expect("the connection takes all bytes");
         stream
     };
-    let mut held: Vec<_> = (0..60).map(|_| asks()).collect();
-    let large = || attacked.cluster.get(leader, "large");
-    // On a busy machine the node may lose its lead while it writes these answers. It then refuses
-    // with `no_leader`, which is not the refusal that this test waits for.
-    let lacks_room = |answer: &Answer| answer.body["error"].as_str().is_some_and(|why| why.contains("not read yet"));
-    let refused = until("a refusal", || {
-        let answer = large().filter(lacks_room);
-        // If this request was not refused, the node may still have memory for one large answer: the
-        // test has read this answer, which freed its memory. Send one more request and leave its
-        // answer unread, to occupy that memory.
-        held.extend(answer.is_none().then(asks));
-        answer
-    });
-    assert_eq!(refused.status, 503, "{refused:?}");
-    // The write is applied, but the node has no memory for the answer. So the client must treat the
-    // outcome as unknown.
-    let put = || attacked.cluster.put(leader, "large", &"\u{1}".repeat(1 << 20), None);
-    let unknown = until("an answer without room", || {
-        let answer = put().filter(lacks_room);
-        held.extend(answer.is_none().then(asks));
-        answer
-    });
-    assert_eq!(unknown.status, 504, "{unknown:?}");
+    let held: Vec<_> = (0..200).map(|_| asks()).collect();
+    held.iter().for_each(|stream| assert_eq!(stream.peek(&mut [0]).expect("an answer begins"), 1));
+    assert_eq!(attacked.cluster.get(leader, "large").expect("an answer").status, 200);
     attacked.serves("beside those that take nothing");
     drop(held);
-    until("room", || large().filter(|answer| answer.status == 200));
-    attacked.ends_well(MIB_MAX + 320);
+    attacked.ends_well(MIB_MAX);
 }
 
 /// A node that gets no reply to its handshake cannot tell whether the handshake was lost or the

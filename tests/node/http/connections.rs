@@ -34,7 +34,7 @@ fn connections_over_the_limit_are_told_so_and_the_operator_is_answered() {
     until("a refusal", || (status("/kvstore/k") == 503).then_some(()));
     let large = json!({"val": "v".repeat(1 << 20)}).to_string();
     refused(&send(&cluster, 0, "PUT /kvstore/k", "", &large).1, 503, &["4 connections", "not carried out"]);
-    assert_eq!(["/healthz", "/readyz", "/metrics", "/status"].map(status), [200, 200, 200, 503]);
+    assert_eq!(["/healthz", "/readyz", "/metrics", "/status", "/range?key=k"].map(status), [200, 200, 200, 200, 503]);
     drop(held);
     until("a place", || (status("/kvstore/k") == 200).then_some(()));
 }

@@ -82,8 +82,8 @@ fn bytes_that_are_not_text_are_shown_only_in_base64() {
 #[test]
 fn the_history_is_compacted_beyond_its_setting() {
     let cluster = one();
-    assert_eq!(done(&cluster, "GET", "/config", None)["settings"]["history_mib"], 64);
-    for wrong in [json!({"history_mib": 0}), json!({"history_mib": 1, "window": 2}), json!({"history": 1})] {
+    assert_eq!(done(&cluster, "GET", "/config", None)["settings"]["history_mib"], 0, "it is kept by age");
+    for wrong in [json!({"history_mib": 65_537}), json!({"history_mib": 1, "window": 2}), json!({"history": 1})] {
         refused(&ask(&cluster, "PUT", "/config", Some(wrong)), 400, &["history_mib"]);
     }
     assert_eq!(done(&cluster, "PUT", "/config", Some(json!({"history_mib": 1})))["settings"]["history_mib"], 1);

@@ -96,7 +96,7 @@ fn a_wrong_deep_or_huge_transaction_is_refused_whole() {
         (with(json!({"put": {"key": "l", "val": "v", "lease": 7}})), "lease_not_found", "lease"),
         (with(json!({"put": {"key": "l", "ignore_value": true}})), "bad_transaction", "does not exist"),
         (with(json!({"get": {"key": "k", "revision": 9}})), "future_revision", "revision"),
-        (with(json!({"put": {"key": "l", "val": "v".repeat(3 << 19)}})), "too_large", "1572864"),
+        (with(json!({"put": {"key": "l", "val": "v".repeat((3 << 19) + 16)}})), "too_large", "1572864"),
         (with(json!({"put": {"key": "l"}})), "bad_body", "val"),
         (with(json!({"put": ["l", "v"]})), "bad_body", "object"),
         (with(json!({"delete": {}})), "bad_body", "prefix"),

@@ -1,8 +1,7 @@
 //! The rules of a diagnosis: what counts as wrong, how bad it is, and what to do about it.
 
-use super::status::{Expiry, Status, Vitals};
+use super::status::{Expiry, Memory, Status, Vitals};
 use super::{Member, Overview};
-use crate::service::monitor::status::Memory;
 use Severity::{Critical, Note, Warning};
 use paxos_runtime::node::vitals::{EventKind, LAG_TIME, SLOW_SYNC, in_ms};
 use paxos_runtime::tls::WARN_DAYS;

@@ -1,6 +1,5 @@
 //! What a diagnosis reads of a node's status. Nodes of a release leave much of it out.
 
-use crate::service::monitor::status::Memory;
 use paxos_runtime::node::vitals::{Contact, Reading};
 use serde::{Deserialize, Serialize};
 
@@ -108,4 +107,15 @@ impl Status {
         self.cluster == other.cluster
             && self.cluster_id.as_ref().zip(other.cluster_id.as_ref()).is_none_or(|(a, b)| a == b)
     }
+}
+
+/// The memory of a node. `docs/http.md` describes the fields.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Memory {
+    pub(crate) full: bool,
+    pub(crate) used_bytes: Option<u64>,
+    pub(crate) quota_bytes: u64,
+    pub(crate) data_bytes: Option<u64>,
+    pub(crate) data_limit_bytes: Option<u64>,
 }

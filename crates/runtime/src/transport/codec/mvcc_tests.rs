@@ -4,7 +4,10 @@ use super::{decode_for, encode_for};
 use crate::MessageOf;
 use crate::machine::Hosted;
 use paxos_model::mvcc::limits::{DEPTH_MAX, REQUEST_BYTES_MAX};
-use paxos_model::mvcc::{Call, Caller, Command, Delete, KeyRange, Mvcc, Operation as Step, Put, Request, Txn};
+use paxos_model::mvcc::{
+    Call, Caller, Command, Delete, KeyRange, Mvcc, Operation as Step, Put, Request, RequestLimits, Txn,
+};
+use paxos_model::replica::acceptor::VOTES_BYTES_MAX;
 use paxos_model::replica::ballot::Ballot;
 use paxos_model::replica::message::{Act, Entry, Message, Operation, OperationId, SessionId, Vote};
 use paxos_model::replica::settings::WINDOW_MAX;
@@ -36,9 +39,10 @@ fn the_largest_promise_fits_a_message() {
         let put = Put { key: "k".into(), value: vec![0xff; bytes].into(), ..Put::default() };
         Request::Txn(Txn::of(vec![Step::Put(put)]))
     };
-    let room = REQUEST_BYTES_MAX - put(0).size();
-    assert!(!Mvcc::is_allowed(&call(put(room + 1))));
-    assert!(arrives(&promise(call(put(room)), 2 * WINDOW_MAX)));
+    let largest = call(put(RequestLimits::CEILING.bytes + 7));
+    assert!(Mvcc::is_allowed(&largest) && !Mvcc::is_allowed(&call(put(RequestLimits::CEILING.bytes + 8))));
+    assert!(arrives(&promise(call(put(REQUEST_BYTES_MAX - put(0).size())), 2 * WINDOW_MAX)));
+    assert!(arrives(&promise(largest, 1 + VOTES_BYTES_MAX.div_ceil(RequestLimits::CEILING.bytes) as u64)));
 }
 
 #[test]

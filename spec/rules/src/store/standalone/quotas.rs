@@ -11,8 +11,8 @@ use paxos_model::mvcc::dispatcher::{PAGE_EVENTS, Poll};
 use paxos_model::mvcc::limits::{HISTORY_BYTES, KEYS_MAX, REPLY_BYTES_MAX};
 use paxos_model::mvcc::{
     BY_AGE, Bytes, Call, Caller, Command, Declaration, Delete, Error, IdempotencyKey, KeyRange, Maintenance, Mvcc,
-    NEWEST_LEVEL, Operation, Put, Range, Read, Reply, Request, RequestLimits, Response, Retention, Returned, Revision,
-    SortOrder, Txn, TxnResponse,
+    NEWEST_LEVEL, Operation, Put, Range, Read, Record, Reply, Request, RequestLimits, Response, Restore, Retention,
+    Returned, Revision, SortOrder, Txn, TxnResponse,
 };
 use paxos_model::replica::Options;
 use paxos_model::replica::configuration::{Configuration, Configurations, Role};
@@ -57,6 +57,10 @@ fn requests() -> Check {
             too_large.clone(),
             "the largest put",
         )?;
+        let (key, large) = ("a".into(), value(ceiling.bytes - 1 + (256 << 10) - 96 + beyond));
+        let record = Record { key, value: large, create_revision: 1, mod_revision: 1, version: 1, lease: 0, ver: 1 };
+        let refusal = Request::Restore(Restore::Records(vec![record])).validate_within(Some(ceiling)).err();
+        same!(refusal, too_large.clone(), "a restore takes what a put with all free bytes can write");
         let limits = RequestLimits { operations: 4000, bytes: 100_000 };
         let within =
             |txn: Txn| Request::Txn(txn).validate_within(Some(RequestLimits { bytes: 1 << 20, ..limits })).err();
