@@ -18,12 +18,15 @@ use tokio::time::{Instant, sleep_until};
 const HELD_MIN: usize = 32 << 10;
 /// A request of up to this many bytes needs no upload.
 pub(super) const SMALL_BYTES: usize = 16 << 10;
+/// A request of up to this many bytes waits for no larger one of another connection.
+const MEDIUM_BYTES: usize = 256 << 10;
 /// While others wait for its memory, an upload may take this long, and [`BYTE_TIME`] for each byte.
 const UPLOAD_TIME: Duration = Duration::from_secs(2);
 const BYTE_TIME: Duration = Duration::from_micros(4);
 
 static HELD: AtomicUsize = AtomicUsize::new(0);
-static UPLOADS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(upload_bytes()));
+/// For requests of up to [`MEDIUM_BYTES`], and for larger ones.
+static UPLOADS: LazyLock<[Semaphore; 2]> = LazyLock::new(|| [2, 1].map(|part| Semaphore::new(upload_bytes() / part)));
 /// Has a receiver for each request that waits for `UPLOADS`.
 static WAITING: LazyLock<watch::Sender<()>> = LazyLock::new(watch::Sender::default);
 static BEGINS_TO_WAIT: Notify = Notify::const_new();
@@ -33,7 +36,8 @@ fn held_bytes() -> usize {
     memory::part(8, 1 << 30)
 }
 
-/// The memory for all uploads. A request is there twice while it is decoded.
+/// The memory for all large uploads. Medium ones have half as much.
+/// A request is there twice while it is decoded.
 fn upload_bytes() -> usize {
     memory::part(32, 256 << 20)
 }
@@ -87,13 +91,16 @@ impl Share {
     /// had a part could wait for each other.
     pub(super) async fn upload(&self, bytes: usize) -> Upload {
         let own = self.uploads.clone().acquire_many_owned(bytes.min(upload_bytes() / 2) as u32).await;
-        let count = bytes.min(upload_bytes()) as u32;
-        let all = match UPLOADS.try_acquire_many(count) {
+        let (free, count) = match bytes {
+            ..=MEDIUM_BYTES => (&UPLOADS[0], bytes.min(upload_bytes() / 2) as u32),
+            _ => (&UPLOADS[1], bytes.min(upload_bytes()) as u32),
+        };
+        let all = match free.try_acquire_many(count) {
             Ok(permit) => Ok(permit),
             Err(_) => {
                 let _waits = WAITING.subscribe();
                 BEGINS_TO_WAIT.notify_waiters();
-                UPLOADS.acquire_many(count).await
+                free.acquire_many(count).await
             }
         };
         Upload { bytes, since: Instant::now(), _permits: own.ok().zip(all.ok()) }

@@ -67,17 +67,18 @@ impl Listing {
         if self.left == 0 {
             return None;
         }
-        let page = match (&self.listed, &mut self.stored) {
-            (Some(all), _) => all[all.len() - self.left..].iter().take(visits).cloned().collect(),
+        let (page, is_last) = match (&self.listed, &mut self.stored) {
+            (Some(all), _) => (all[all.len() - self.left..].iter().take(visits).cloned().collect(), false),
             (None, stored) => stored.as_mut()?.next_page(visits, self.left)?,
         };
-        self.left -= page.len();
+        self.left = if is_last { 0 } else { self.left - page.len() };
         Some(page)
     }
 }
 
 impl Stored {
-    fn next_page(&mut self, visits: usize, most: usize) -> Option<Vec<Record>> {
+    /// Also returns whether the page is the last.
+    fn next_page(&mut self, visits: usize, most: usize) -> Option<(Vec<Record>, bool)> {
         let (keys, visited, mut page) = (self.range.keys.clone(), Cell::new(0), Vec::new());
         let visit = || visited.set(visited.get() + 1);
         let mut found = self.keyspace.scan_until(&keys, self.until, visit);
@@ -87,10 +88,10 @@ impl Stored {
             if record.exists() && self.range.lets_through(&record) {
                 page.push(if self.range.keys_only { Record { value: Default::default(), ..record } } else { record });
             }
-            let Some(next) = found.next().filter(|_| page.len() < most) else { return Some(page) };
+            let Some(next) = found.next().filter(|_| page.len() < most) else { return Some((page, true)) };
             if visited.get() >= visits {
                 self.range.keys.key = next.key;
-                return Some(page);
+                return Some((page, false));
             }
             record = next;
         }

@@ -23,7 +23,7 @@ use hyper::http::{self, HeaderValue, Request, StatusCode};
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 
 /// How long the rest of a request is read after its call has ended.
 const DRAIN_TIME: Duration = Duration::from_secs(1);
@@ -69,7 +69,10 @@ fn in_chunks(
     lines: impl Stream<Item = Body> + Send + Sync + Unpin + 'static,
     share: Arc<Share>,
 ) -> impl Stream<Item = Result<Bytes, String>> + Send + Sync + 'static {
-    unfold((lines, Body::default(), share), |(mut lines, mut line, share)| async move {
+    // HTTP's library would take some hundred KiB for a client that reads nothing.
+    let turns = Arc::new(Semaphore::new(1));
+    unfold((lines, Body::default(), (share, turns)), |(mut lines, mut line, kept)| async move {
+        let (share, turn) = (&kept.0, kept.1.clone().acquire_owned().await.ok()?);
         if line.is_empty() {
             line = lines.next().await?;
         }
@@ -78,14 +81,15 @@ fn in_chunks(
             let part = line.next_chunk(CHUNK_BYTES);
             chunk.extend_from_slice(&part);
             if let Err(why) = line.pause().await {
-                return Some((Err(why), (lines, Body::default(), share)));
+                return Some((Err(why), (lines, Body::default(), kept)));
             }
             if !held.as_mut().is_some_and(|held| held.grow(part.len())) && chunk.len() >= CHUNK_BYTES {
                 break;
             }
         }
         metrics::counter!("paxos_http_sent_bytes_total").increment(chunk.len() as u64);
-        Some((Ok(guarded(chunk.into(), held)), (lines, line, share)))
+        chunk.shrink_to_fit();
+        Some((Ok(guarded(chunk.into(), (held, turn))), (lines, line, kept)))
     })
 }
 

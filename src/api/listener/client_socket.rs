@@ -139,7 +139,10 @@ impl<S> WriteTimeout<S> {
             return written;
         }
         let stalled = self.stalled.get_or_insert_with(self.timeout);
-        stalled.as_mut().poll(cx).map(|()| Err(io::ErrorKind::TimedOut.into()))
+        std::task::ready!(stalled.as_mut().poll(cx));
+        // TLS writes again when it shuts down, and a future that has ended must not be polled.
+        *stalled = Box::pin(std::future::ready(()));
+        Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
     }
 }
 
@@ -185,14 +188,17 @@ mod tests {
     #[tokio::test]
     async fn a_client_that_reads_nothing_is_given_up_and_each_read_begins_the_time_anew() {
         let (ours, mut theirs) = duplex(8);
-        let mut stream = WriteTimeout::new(ours, || Box::pin(tokio::time::sleep(Duration::from_millis(20))));
+        let mut stream =
+            WriteTimeout::new(ours, || Box::pin(async { tokio::time::sleep(Duration::from_millis(20)).await }));
         stream.write_all(&[0; 8]).await.expect("there is room");
         let mut cx = Context::from_waker(Waker::noop());
         assert!(Pin::new(&mut stream).poll_write(&mut cx, &[0]).is_pending() && stream.stalled.is_some());
         theirs.read_u8().await.expect("there is something");
         stream.write_all(&[0]).await.expect("there is room");
         assert!(stream.stalled.is_none());
-        let given_up = stream.write_all(&[0]).await.expect_err("nobody reads");
-        assert_eq!(given_up.kind(), io::ErrorKind::TimedOut);
+        for _ in 0..3 {
+            let given_up = stream.write_all(&[0]).await.expect_err("nobody reads");
+            assert_eq!(given_up.kind(), io::ErrorKind::TimedOut);
+        }
     }
 }

@@ -71,7 +71,7 @@ fn frames_that_are_announced_and_do_not_come() {
     attacked.said_once(leader, "frame");
     attacked.serves("beside what was announced");
     drop(held);
-    attacked.ends_well(MIB_MAX + 32);
+    attacked.ends_well(MIB_MAX);
 }
 
 #[test]
@@ -158,7 +158,7 @@ fn answers_that_nobody_takes_cost_little() {
     assert_eq!(attacked.cluster.get(leader, "large").expect("an answer").status, 200);
     attacked.serves("beside those that take nothing");
     drop(held);
-    attacked.ends_well(MIB_MAX);
+    attacked.ends_well(MIB_MAX + 32);
 }
 
 /// A node that gets no reply to its handshake cannot tell whether the handshake was lost or the

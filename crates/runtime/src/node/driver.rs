@@ -14,6 +14,7 @@ use super::output_router::{Envelope, OutputRouter};
 use super::pending_requests::ClientAnswer;
 use super::timers::Timers;
 use crate::machine::{Hosted, Intake};
+use crate::memory::{self, Pressure};
 use crate::storage::{self, Usage};
 use crate::telemetry::log_throttle::dropped;
 use crate::{MessageOf, RequestOf, StoredOf};
@@ -246,7 +247,13 @@ impl<M: Hosted> ReplicaDriver<M> {
     fn allowance(&mut self, step: &Step<M>, state: &State<M>) -> Allowance {
         let mut allowance = Allowance::default();
         match step {
-            Step::Timer(Timer::Flush) => allowance.credit = self.reports.credit(&self.replica, state),
+            Step::Timer(Timer::Flush) => {
+                // Other nodes go on forwarding values, and a leader may keep a whole old state for
+                // a member that has stopped fetching it.
+                let is_exhausted = memory::pressure() == Pressure::Exhausted;
+                let credit = self.reports.credit(&self.replica, state);
+                allowance.credit = credit.map(|bytes| if is_exhausted { 0 } else { bytes });
+            }
             Step::Timer(Timer::Resend) => {
                 allowance.is_full = self.space.is_full();
                 allowance.takes_snapshot = std::mem::take(&mut self.frees_log);

@@ -163,7 +163,8 @@ fn queue_full(dst: Id) {
     dropped(
         "queue_full",
         format_args!(
-            "the queue to node {dst:?} is full: it holds {MESSAGES_MAX} messages or {QUEUED_BYTES} bytes at most"
+            "the queue to node {dst:?} is full: it holds {MESSAGES_MAX} messages or about {} bytes at most",
+            crate::memory::part(16, QUEUED_BYTES)
         ),
     );
 }

@@ -3,7 +3,7 @@
 
 use super::capacity::{answers, leased_keys};
 use super::pair::filled;
-use super::requests::{call, delete, get, if_exists, keys, nest, put, put_leased, txn};
+use super::requests::{call, delete, first_token, get, if_exists, keys, nest, put, put_leased, txn};
 use super::{Case, Check, Pair, at_level_2, raised, snapshot};
 use paxos_model::kv::{self, Kv};
 use paxos_model::machine::StateMachine;
@@ -240,6 +240,12 @@ fn abridged() -> Check {
             "the response for another request"
         );
     }
+    let mut guarded = store.clone();
+    guarded.apply(&first_token("one", true));
+    let is_shown = |token: &str| {
+        guarded.expand(&Caller::Token(token.into()), (&large, reply.revision), &mut response.clone()).is_ok()
+    };
+    same!(["r", "stranger"].map(is_shown), [true, false], "who is shown the records once there are users");
     store.apply(&call(Request::Compact(reply.revision + 1)));
     same!(
         expand(&store, &large),
