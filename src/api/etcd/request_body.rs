@@ -46,8 +46,12 @@ impl Received {
         Poll::Ready(Ok(Some(chunk.freeze())))
     }
 
-    fn take_frames(&mut self, cx: &mut Context<'_>) {
+    /// Takes the frames that have arrived. If it `pauses`, it returns true after half a chunk.
+    fn take_frames(&mut self, cx: &mut Context<'_>, pauses: bool) -> bool {
         while self.end.is_none() {
+            if pauses && self.chunks.iter().map(BytesMut::len).sum::<usize>() > CHUNK_BYTES / 2 {
+                return true;
+            }
             match self.stream.poll_data(cx) {
                 Poll::Ready(Some(Ok(data))) if !self.held.grow(data.len()) => {
                     self.held.shrink(self.chunks.drain(..).map(|chunk| chunk.len()).sum());
@@ -67,6 +71,7 @@ impl Received {
         while self.end == Some(Err(TOO_MANY_REQUESTS)) && matches!(self.stream.poll_data(cx), Poll::Ready(Some(Ok(_))))
         {
         }
+        false
     }
 }
 
@@ -89,8 +94,16 @@ impl RequestBody {
     /// Runs `call`, and receives the frames of the stream whatever the call waits for.
     pub(super) async fn receive_during<T>(&self, mut call: Pin<&mut impl Future<Output = T>>) -> T {
         poll_fn(|cx| {
-            self.lock().take_frames(cx);
-            call.as_mut().poll(cx)
+            // A call that keeps up holds one chunk, which fits the least share.
+            let mut keeps_up = true;
+            loop {
+                let has_paused = self.lock().take_frames(cx, keeps_up);
+                let polled = call.as_mut().poll(cx);
+                if polled.is_ready() || !has_paused {
+                    return polled;
+                }
+                keeps_up = self.lock().chunks.is_empty();
+            }
         })
         .await
     }
