@@ -21,6 +21,9 @@ use std::num::NonZero;
 use std::ops::Bound::{self, Excluded, Included, Unbounded};
 use std::sync::Arc;
 
+/// Up to so many records of a key are found by their links, and more by a scan of the history.
+const FEW_RECORDS: usize = 256;
+
 /// About what a record takes in memory beside [`Record::size`], in bytes.
 const OVERHEAD_BYTES: u64 = 128;
 
@@ -65,7 +68,7 @@ pub struct Spared {
 #[derive(Clone, Debug, Eq)]
 pub(super) struct Version {
     pub(super) record: Record,
-    position: Position,
+    pub(super) position: Position,
     /// Where the record was that this one replaced. It may have been freed since, so the link is
     /// not stored, and does not tell two versions apart.
     previous: Position,
@@ -177,6 +180,15 @@ impl Keyspace {
             self.history.get(previous).filter(|it| previous < position && it.record.key == record.key)
         });
         versions.skip(1)
+    }
+
+    /// The records of `key` from `first` on, the oldest first. `None` if they are many.
+    pub(super) fn few_since(&self, key: &Bytes, first: Position) -> Option<Vec<&Arc<Version>>> {
+        let latest = self.latest.get(key).map(|latest| &latest.version).into_iter();
+        let all = latest.flat_map(|latest| std::iter::once(latest).chain(self.before(latest.position)));
+        let mut found = Vec::from_iter(all.take_while(|it| it.position >= first).take(FEW_RECORDS + 1));
+        found.reverse();
+        (found.len() <= FEW_RECORDS).then_some(found)
     }
 
     /// What `key`, which has a record at `position`, was after the earlier record at `until`. Calls

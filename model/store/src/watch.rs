@@ -76,7 +76,12 @@ impl Mvcc {
         self.check_restored()?;
         let (mut events, mut bytes, mut last, mut rest) = (Vec::new(), 0, None, None);
         let mut next = cursor.next.max(self.revision() + 1);
-        for (position, version) in self.keyspace.history.range(Position::first_of(cursor.next)..) {
+        // Thousands of watches of one key resume at once when a node is lost.
+        let (first, keys) = (Position::first_of(cursor.next), &cursor.keys);
+        let own = keys.is_one().then(|| self.keyspace.few_since(&keys.key, first)).flatten();
+        let all = own.is_none().then(|| self.keyspace.history.range(first..).map(|it| it.1));
+        for version in own.into_iter().flatten().chain(all.into_iter().flatten()) {
+            let position = &version.position;
             if bytes >= budget && last.is_some_and(|last| last != position.revision) {
                 next = position.revision;
                 break;

@@ -70,6 +70,7 @@ fn every_constant_has_a_mutant() {
     let free = [
         ("BY_AGE", "a marker"),
         ("DRAFT", "a name"),
+        ("FEW_RECORDS", "only decides how a watch of one key finds its events"),
         ("NEWEST_LEVEL", "a name; `store-at-level-2` and `store-owners` tell the levels apart"),
         ("LEVEL", "a name; each scope begins with the raise to it"),
         ("NOBODY", "a marker"),

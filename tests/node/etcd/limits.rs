@@ -5,6 +5,8 @@ use crate::levels::until_ready;
 use h2::client::Builder;
 use paxos_harness::{Cluster, program, until};
 use serde_json::{Value, json};
+use std::io::Write;
+use std::net::TcpStream;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
@@ -259,9 +261,34 @@ fn the_operator_gets_in_beyond_the_last_connection() {
         let mut watch = holder.begin(WATCH, message().with(1, message().with(1, "k")));
         watch.next().ok().map(|_| watch)
     });
-    let _fleet = Vec::from_iter((0..100).map(|_| std::net::TcpStream::connect(&cluster.stores[0]).unwrap()));
+    let _fleet = Vec::from_iter((0..100).map(|_| TcpStream::connect(&cluster.stores[0]).unwrap()));
     let call = |path, request| connect(&cluster, 0).call(path, request).map(drop).map_err(|(code, _)| code);
     assert_eq!(call("/etcdserverpb.Cluster/MemberList", message()), Ok(()));
     assert_eq!(["health", "k"].map(|key| call(RANGE, message().with(1, key))), [Ok(()), Err(14)]);
     assert_eq!(["/status", "/kvstore/k"].map(|path| cluster.ask(0, "GET", path, None).unwrap().status), [200, 503]);
+}
+
+#[test]
+fn watches_at_the_gateway_that_nobody_reads_cost_little_and_refuse_no_neighbour() {
+    let (cluster, client) = capped(&[128], &[], &[]);
+    let body = r#"{"create_request": {"key": "aw=="}}"#;
+    let watch = |_| {
+        let mut stream = TcpStream::connect(&cluster.stores[0]).unwrap();
+        write!(stream, "POST /v3/watch HTTP/1.1\r\nhost: x\r\ncontent-length: {}\r\n\r\n{body}", body.len()).unwrap();
+        stream.peek(&mut [0]).unwrap();
+        stream
+    };
+    let _unread = Vec::from_iter((0..300).map(watch));
+    let sent = || {
+        let metrics = cluster.ask(0, "GET", "/metrics", None).unwrap().body;
+        metrics
+            .as_str()?
+            .lines()
+            .find_map(|line| line.strip_prefix("paxos_http_sent_bytes_total ")?.parse::<u64>().ok())
+    };
+    (0..8).for_each(|_| _ = client.put("k", vec![0; 1 << 20]));
+    until("the sockets to fill", || sent().filter(|bytes| *bytes > 300 << 19));
+    client.put("other", vec![0; 100 << 10]);
+    let used = cluster.memory_kib(0, "RssAnon") >> 10;
+    assert!(used <= 128, "{used} MiB");
 }

@@ -332,8 +332,17 @@ fn remembered() -> Check {
 /// The work of a poll is bounded, also if it finds nothing.
 fn quiet_watch() -> Check {
     let machine = script(&vec![txn([put("a", "x")]); 12], &Questions::default())?.machine;
-    let batch = machine.poll(&Caller::Anonymous, &machine.watch(keys("b", ""), 1), 100);
+    let batch = machine.poll(&Caller::Anonymous, &machine.watch(keys("b", "c"), 1), 100);
     ensure!(batch.is_ok_and(|batch| batch.progress.is_none()), "a budget of 100 bytes lasts for 12 records");
+    let batch = machine.poll(&Caller::Anonymous, &machine.watch(keys("b", ""), 1), 100);
+    ensure!(batch.is_ok_and(|batch| batch.progress.is_some()), "a watch of one key visits the records of others");
+    let mut busy = super::raised();
+    for count in 1..300 {
+        busy.apply(&txn([put("a", "x"), put("b", "x")]));
+        let batch = busy.poll(&Caller::Anonymous, &busy.watch(keys("a", ""), 1), usize::MAX);
+        let versions = Vec::from_iter(batch.into_iter().flat_map(|it| it.events).map(|it| it.record.version));
+        same!(versions, Vec::from_iter(1..=count), "the events of a key with {count} records");
+    }
     let mut cursor = machine.watch(keys("a", ""), 1);
     cursor.wants_previous = false;
     let events = machine.poll(&Caller::Anonymous, &cursor, usize::MAX).into_iter().flat_map(|batch| batch.events);
