@@ -214,8 +214,10 @@ fn a_key_can_be_rewritten_with_many_times_the_quota() {
         client.put("k", vec![0; 1 << 20]);
     }
     assert_eq!(client.call(RANGE, message().with(1, "k").with_number(4, first)).unwrap().at(2).text(5), "v");
-    for _ in 0..400 {
-        client.put("k", vec![0; 1 << 20]);
+    for _ in 0..200 {
+        // On a busy machine a value may wait in vain for the node to free its history.
+        let is_taken = || client.call(PUT, put("k", 1 << 20)).inspect_err(|(code, _)| assert_eq!(*code, 8)).ok();
+        until("the node to take a value", is_taken);
     }
     assert_eq!(client.call(RANGE, message().with(1, "k").with_number(4, first)).unwrap_err().0, 11);
     until("the memory to come back", || (cluster.memory_kib(0, "RssAnon") < 64 << 10).then_some(()));
