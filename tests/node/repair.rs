@@ -102,6 +102,8 @@ fn repairs_each(damages: &[fn(&Path)]) {
         until_repaired(&cluster, node, &old);
         are_healthy(&cluster, &[node], &value);
         assert!(files(&data.join("damaged")) == damaged, "{value}: the files are set aside as they were");
+        let (_, said, _) = kv(&cluster.stores[..1], &["doctor"]);
+        assert!(said.contains(&format!("node {node} was repaired")), "{said}");
         fs::remove_dir_all(data.join("damaged")).expect("it is there");
     }
     assert_eq!(cluster.get(0, "key59").expect("an answer").body["val"].as_str().map(str::len), Some(9009));

@@ -272,7 +272,7 @@ fn a_trace_is_bounded_and_goes_on_after_a_start() {
     for life in 0..2 {
         cluster.start_with(0, &arguments);
         for number in 0..8 {
-            let val = "v".repeat(200_000);
+            let val = "v".repeat(500_000);
             until("a write", || {
                 let answer = cluster.put(0, &format!("k{number}"), &val, None)?;
                 (answer.status == 200).then_some(())
@@ -299,4 +299,19 @@ fn a_directory_that_cannot_be_written_is_said() {
     let output = cluster.command(0).arg("--trace").arg(file.join("traces")).output().unwrap();
     let said = text(&output.stderr);
     assert!(!output.status.success() && said.contains("--trace: cannot use"), "{said}");
+}
+
+#[test]
+fn the_early_snapshots_of_a_node_that_is_short_of_memory_break_no_rule() {
+    let (traces, mut cluster) = (tempfile::tempdir().expect("a temporary directory"), Cluster::new(1, &[]));
+    cluster.start_with(0, &["--trace", traces.path().to_str().expect("the path is text"), "--memory-max-mib", "64"]);
+    let (val, mut keys) = ("v".repeat(200_000), (0..40).cycle());
+    let slot = until("a snapshot", || {
+        cluster.put(0, &format!("k{}", keys.next()?), &val, None)?;
+        cluster.status(0)?["snapshot"].as_u64().filter(|slot| *slot > 0)
+    });
+    assert!(slot < 1000, "the snapshot of slot {slot} was due anyway");
+    assert!(cluster.terminate(0).success());
+    let (status, output) = replay(&[traces.path()]);
+    assert_eq!(status, 0, "{output}");
 }

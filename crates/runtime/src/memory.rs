@@ -98,7 +98,9 @@ pub fn enforce(is_new_store: bool) -> Option<u64> {
 
 /// The bytes that the process may use.
 pub fn limit() -> u64 {
-    if IS_ENFORCED.load(Relaxed) { limits().quota } else { limits().all }
+    let Limits { quota, all } = *limits();
+    // The system counts more than `used` does, and ends the process without a word.
+    if IS_ENFORCED.load(Relaxed) { quota } else { quota.max(all / 16 * 15) }
 }
 
 /// The bytes that it uses, if the system tells.

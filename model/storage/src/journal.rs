@@ -172,7 +172,7 @@ impl Journal {
 }
 
 fn blanks(sectors: Sectors, indexes: Range<usize>) -> Vec<u8> {
-    let mut bytes = Vec::new();
+    let mut bytes = Vec::with_capacity(indexes.len() * sectors.bytes);
     indexes.for_each(|at| sectors.write(at, BLANK, &[], &mut bytes));
     bytes
 }

@@ -25,7 +25,7 @@ const VISITS_EACH: usize = 4;
 enum Purpose {
     /// It counts each key that it visits.
     Write,
-    /// The same, and leaves them out of a reply that is too large.
+    /// The same, and leaves them out of a reply that is too large, or whose ranges are.
     WriteAnySize,
     Read,
     /// It finds none for ranges: see [`super::listing`].
@@ -46,6 +46,9 @@ pub(super) struct Draft<'a> {
     purpose: Purpose,
     /// How many keys, and old records of keys, may still be visited.
     keys_left: Cell<usize>,
+    /// The same for the ranges of a write of any size. `None` once they have needed more: all nodes
+    /// would wait for what only one of them sends.
+    range_keys_left: Option<usize>,
     /// The size of the records in the responses so far, and its limit.
     bytes: (usize, usize),
 }
@@ -95,7 +98,7 @@ impl<'a> Draft<'a> {
             None => (Purpose::Write, 0),
         };
         let (keys_left, bytes) = ((KEYS_MAX + more_keys).into(), (0, REPLY_BYTES_MAX));
-        Draft { store, records, written, indexed: 0, added, purpose, keys_left, bytes }
+        Draft { store, records, written, indexed: 0, added, purpose, keys_left, range_keys_left: Some(KEYS_MAX), bytes }
     }
 
     /// For a read, which runs on a clone of the store and so delays nobody.
@@ -115,7 +118,7 @@ impl<'a> Draft<'a> {
 
     /// The reply to the write that has made `response`.
     pub(super) fn reply(&self, mut response: TxnResponse) -> Response {
-        if self.bytes.0 <= self.bytes.1 {
+        if self.bytes.0 <= self.bytes.1 && self.range_keys_left.is_some() {
             return Response::Txn(response);
         }
         response.abridge();
@@ -167,9 +170,20 @@ impl<'a> Draft<'a> {
     pub(super) fn range(&mut self, range: &Range) -> Result<RangeResponse, Error> {
         let revision = Some(range.revision).filter(|revision| *revision > 0);
         revision.map_or(Ok(()), |revision| self.store.check_revision(revision))?;
-        if self.purpose == Purpose::Outline {
-            return Ok(RangeResponse { revision: self.revision(), ..RangeResponse::default() });
+        let outline = RangeResponse { revision: self.revision(), ..RangeResponse::default() };
+        match (self.purpose, self.range_keys_left) {
+            (Purpose::Outline, _) | (_, None) => Ok(outline),
+            (Purpose::WriteAnySize, Some(left)) => {
+                let others = self.keys_left.replace(left);
+                let found = self.find(range, revision).ok();
+                self.range_keys_left = Some(self.keys_left.replace(others)).filter(|_| found.is_some());
+                Ok(found.unwrap_or(outline))
+            }
+            (Purpose::Write | Purpose::Read, _) => self.find(range, revision),
         }
+    }
+
+    fn find(&mut self, range: &Range, revision: Option<Revision>) -> Result<RangeResponse, Error> {
         // A write must count the keys that it visits, and may have changed them.
         let count = (self.purpose == Purpose::Read && range.stops_early())
             .then(|| self.store.keyspace.count(&range.keys, self.until(revision)));

@@ -286,7 +286,7 @@ impl Keyspace {
         }
     }
 
-    /// Spares the newest write, if the `bytes` that it has added are most of what the history takes.
+    /// Spares the newest write, if the `bytes` that it has added are most of the history's limit.
     pub(super) fn spare(&mut self, bytes: u64) {
         if bytes > self.marks.history_bytes_max / 2 {
             self.spared = Some(Spared { revision: self.marks.revision, bytes });

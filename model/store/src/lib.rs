@@ -95,7 +95,7 @@ pub const LEVEL: u32 = 2;
 pub const NEWEST_LEVEL: u32 = 3;
 /// [`StateMachine::draft`]. Raise it with each change of what [`NEWEST_LEVEL`] means or stores.
 #[doc(hidden)]
-pub const DRAFT: u32 = 5;
+pub const DRAFT: u32 = 6;
 /// This crate's share of `paxos_model::OVERFLOW_CHECKS`.
 #[doc(hidden)]
 pub const OVERFLOW_CHECKS: Option<bool> = compiler_flags::overflow_checks!();

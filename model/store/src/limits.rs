@@ -1,6 +1,6 @@
 //! The limits of the store. They decide how an entry of the log is applied, so they are the same at
-//! every node, and belong to the feature level. From level 3 on, those of a request are the defaults
-//! of a node, which checks them before it proposes the request.
+//! every node, and belong to the feature level. From level 3 on, those of a request are the
+//! defaults of a node, which checks them before it proposes the request.
 
 /// The longest key, in bytes.
 pub const KEY_BYTES_MAX: usize = 128 << 10;

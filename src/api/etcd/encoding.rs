@@ -67,7 +67,7 @@ pub(super) trait Field: Sized {
 
     fn from_json(value: Value, names: Names) -> Result<Self, String>;
 
-    /// Takes those within `protobuf`, one occurrence of this field, from the `fields` that are left.
+    /// Takes those within `protobuf`, one occurrence of this field, from the `fields` left.
     fn count(_protobuf: &[u8], _depth: usize, _fields: &mut usize) -> Result<(), String> {
         Ok(())
     }

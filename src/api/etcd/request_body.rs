@@ -2,7 +2,8 @@
 //!
 //! A call may be busy while its client sends on. The frames that arrive meanwhile are copied out of
 //! `h2`, where each costs far more than its payload. The client gets its window back only when the
-//! call takes the bytes, so the window bounds this buffer. It counts towards the connection's share.
+//! call takes the bytes, so the window bounds this buffer. It counts towards the connection's
+//! share.
 
 use super::status::{CLIENT_GONE, Status, TOO_MANY_REQUESTS};
 use crate::api::shares::Held;

@@ -1,7 +1,8 @@
 //! Accepts the connections of clients, for every API: it limits them, and does the TLS handshake.
 //!
 //! At the limit, a new client evicts an idle connection (`eviction.rs`). If none is idle, the API
-//! may send the client one response, and serves the operator. What is said on a connection is left to the API.
+//! may send the client one response, and serves the operator. What is said on a connection is left
+//! to the API.
 
 mod client_socket;
 mod eviction;
@@ -37,7 +38,7 @@ pub(super) const YOUNG: Duration = Duration::from_millis(300);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The same while the node is short of memory.
 const SHORT_WRITE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The most connections beyond `connections_max`. A further one ends the oldest that has no request.
+/// The most connections beyond `connections_max`. A further one ends the oldest without a request.
 const BEYOND_MAX: usize = 64;
 /// The longest time that a connection beyond `connections_max` is open.
 const BEYOND_TIME_MAX: Duration = Duration::from_secs(10);

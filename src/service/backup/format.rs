@@ -27,7 +27,7 @@ pub mod format2;
 
 /// The format that [`Parts::new`] writes and [`Entries`] reads.
 pub const FORMAT: u64 = 1;
-/// The longest line, in bytes. Escapes or base64 make the largest record three times as long at most.
+/// The longest line, in bytes. Escapes or base64 at most triple the largest record.
 const LINE_MAX: usize = 4 * RequestLimits::CEILING.bytes;
 /// A backup is made in parts of about this many bytes.
 const PART_BYTES: usize = 64 << 10;

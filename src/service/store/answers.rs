@@ -139,7 +139,7 @@ impl Store {
         if bytes == 0 {
             return Ok(Stored::of(listings, None));
         }
-        if bytes >> 10 > 2 * all {
+        if bytes > all << 11 {
             return Err(mvcc::Error::ReplyTooLarge((*all as u64) << 11).into());
         }
         // The first few of many keys need not wait for a client that wants all.

@@ -95,8 +95,9 @@ impl Client {
     }
 
     pub(super) fn built(address: &str, builder: &Builder) -> Client {
-        let (connection, driver) =
-            wait(async { builder.handshake(TcpStream::connect(address).await.unwrap()).await }).unwrap();
+        let socket = wait(TcpStream::connect(address)).unwrap();
+        socket.set_nodelay(true).unwrap();
+        let (connection, driver) = wait(builder.handshake(socket)).unwrap();
         RUNTIME.spawn(driver);
         Client { connection, metadata: Vec::new() }
     }

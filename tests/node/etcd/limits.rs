@@ -96,6 +96,52 @@ fn requests_reach_the_default_limits() {
 }
 
 #[test]
+fn a_write_visits_and_an_answer_sorts_so_many_keys() {
+    let (_cluster, client) = capped(&[64], &[], &["--max-txn-ops", "1000"]);
+    client.call(TXN, puts(0..1000)).unwrap();
+    let sorted = |most: usize| prefix("k").with_number(3, most as i64).with_number(5, 2);
+    let sorts = |count: usize| txn(1, std::iter::repeat_n(sorted(1000), count / 1000).chain([sorted(count % 1000)]));
+    limit(&client, TXN, (64 << 20) / 1152, "ask for fewer keys", sorts);
+    let exists = |end: &str| message().with_number(1, 1).with(3, "k000000").with_number(4, 0).with(64, end);
+    let compares = |count: usize| {
+        let ends = std::iter::repeat_n("l", count / 1000).chain(std::iter::repeat_n("", count % 1000));
+        ends.fold(puts(0..1), |txn, end| txn.with(1, exists(end)))
+    };
+    limit(&client, TXN, 125_000 + 4 * 1000, "keys", compares);
+    // The ranges of a write have no limit, and see what it has written so far.
+    let counts = || txn(1, std::iter::repeat_n(prefix("k").with_number(9, 1), 200));
+    let both = client.call(TXN, Message([counts().0, puts(1000..1001).0, counts().0].concat())).unwrap();
+    let counted = Vec::from_iter(both.all(3).iter().map(|response| response.at(1).number(4)));
+    assert_eq!(counted, [vec![1000; 200], vec![0], vec![1001; 200]].concat());
+}
+
+#[test]
+fn messages_reach_the_limits_on_the_wire() {
+    let (cluster, client) = capped(&[64], &[], &[]);
+    let padded = |bytes: usize| message().with(1, "k").with(15, vec![0; bytes - 7]);
+    limit(&client, RANGE, 2 << 20, "larger than max", padded);
+    limit(&client, RANGE, 1 << 16, "more fields", |count| Message(message().with(1, "k").0.repeat(count)));
+    let gateway = |body: String| client.plain("POST", "/v3/kv/range", &body).0;
+    let spaced = |bytes: usize| gateway(format!(r#"{{"key":"aw=="{}}}"#, " ".repeat(bytes - 14)));
+    assert_eq!([4 << 20, (4 << 20) + 1].map(spaced), [200, 429]);
+    let nested = |depth| gateway(format!(r#"{{"key":"aw==","x":{}{}}}"#, "[".repeat(depth), "]".repeat(depth)));
+    assert_eq!([63, 64].map(nested), [200, 400]);
+    let own =
+        |bytes: usize| client.plain("PUT", "/kvstore/k", &format!(r#"{{"val":"v"{}}}"#, " ".repeat(bytes - 11))).0;
+    assert_eq!([6_295_552, 6_295_553].map(own), [200, 413]);
+    let survives_empty_frames = |count| {
+        let client = connect(&cluster, 0);
+        let mut stream = client.open(RANGE);
+        (0..=count).for_each(|_| stream.send_bytes(Vec::new(), false));
+        stream.send(message().with(1, "k"));
+        stream.send_bytes(Vec::new(), true);
+        stream.next().is_ok()
+    };
+    assert_eq!([100, 101].map(survives_empty_frames), [true, false]);
+    assert_within_quota(&cluster, 0);
+}
+
+#[test]
 fn the_largest_requests_reach_a_peer_a_restart_and_a_backup() {
     let (mut cluster, client) = capped(&[QUOTA_MIB; 3], &[], &[]);
     let beyond =
@@ -214,7 +260,7 @@ fn a_key_can_be_rewritten_with_many_times_the_quota() {
         client.put("k", vec![0; 1 << 20]);
     }
     assert_eq!(client.call(RANGE, message().with(1, "k").with_number(4, first)).unwrap().at(2).text(5), "v");
-    for _ in 0..200 {
+    for _ in 0..400 {
         // On a busy machine a value may wait in vain for the node to free its history.
         let is_taken = || client.call(PUT, put("k", 1 << 20)).inspect_err(|(code, _)| assert_eq!(*code, 8)).ok();
         until("the node to take a value", is_taken);

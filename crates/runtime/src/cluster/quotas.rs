@@ -15,6 +15,8 @@ use tokio::time::{Instant, sleep};
 
 /// The time between two samples of the revision.
 const PAUSE: Duration = Duration::from_millis(100);
+/// The time between two entries of a node that is out of memory and has no history to trim.
+const STUCK_PAUSE: Duration = Duration::from_secs(1);
 
 /// Runs for the node with this `number` until the task is aborted.
 pub async fn run(node: NodeHandle<Mvcc>, number: u64, own: OwnLimits) {
@@ -23,6 +25,7 @@ pub async fn run(node: NodeHandle<Mvcc>, number: u64, own: OwnLimits) {
         return;
     }
     let (begin, mut retention) = (Instant::now(), Retention::default());
+    let mut last_entry = begin;
     loop {
         if let Ok(state) = node.applied_states().next().await
             && state.machine.ceiling().is_some()
@@ -47,7 +50,10 @@ pub async fn run(node: NodeHandle<Mvcc>, number: u64, own: OwnLimits) {
             } else {
                 None
             };
-            if let Some(due) = due {
+            // The log that was kept for a silent member goes only with a snapshot of a later slot.
+            let is_stuck = memory::pressure() == Pressure::Exhausted && last_entry.elapsed() >= STUCK_PAUSE;
+            if let Some(due) = due.or(is_stuck.then_some(Maintenance::Sweep)) {
+                last_entry = Instant::now();
                 submit(&node, Act::Apply(due.into())).await;
             }
         }

@@ -43,7 +43,10 @@ impl Scrubbing {
 }
 
 fn run(scrub: &Scrub, vitals: &Vitals, node: u64, ends: &Receiver<()>) {
-    let pause = |time| ends.recv_timeout(time) == Err(RecvTimeoutError::Timeout);
+    let pause = |time| {
+        vitals.set_files_aside(scrub.has_files_aside());
+        ends.recv_timeout(time) == Err(RecvTimeoutError::Timeout)
+    };
     let (mut wait, passes) = (PAUSE_MIN, metrics::counter!("paxos_scrubs_total", "node" => node.to_string()));
     passes.increment(0);
     while pause(wait) {

@@ -15,9 +15,9 @@
 //! - The next state may skip any number of slots. It is older than the last one if the replica has
 //!   restarted from a full store.
 
+use super::doorbell::Doorbell;
 use super::pending_requests::Overloaded;
 use crate::machine::Hosted;
-use crossbeam_channel::{Receiver, Sender, bounded};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::executor::Executor;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ enum Published<M: Hosted> {
 pub(super) struct StateChannel<M: Hosted> {
     published: watch::Sender<Published<M>>,
     /// Wakes the loop, even if it takes no other input.
-    wake: Sender<()>,
+    wake: Doorbell,
 }
 
 impl<M: Hosted> StateChannel<M> {
@@ -51,7 +51,7 @@ impl<M: Hosted> StateChannel<M> {
 #[doc(hidden)]
 pub struct AppliedStates<M: Hosted> {
     published: watch::Receiver<Published<M>>,
-    wake: Sender<()>,
+    wake: Doorbell,
 }
 
 impl<M: Hosted> AppliedStates<M> {
@@ -62,8 +62,7 @@ impl<M: Hosted> AppliedStates<M> {
         while !matches!(*self.published.borrow(), Published::Closed) && self.published.changed().await.is_ok() {
             match &*self.published.borrow_and_update() {
                 Published::State(state) => return Ok(state.clone()),
-                // If a signal is pending already, the loop will wake anyway.
-                Published::Nothing => drop(self.wake.try_send(())),
+                Published::Nothing => self.wake.ring(),
                 Published::Closed => {}
             }
         }
@@ -74,17 +73,14 @@ impl<M: Hosted> AppliedStates<M> {
 /// The loop's end of the channel. Dropping it closes the channel.
 pub(super) struct StatePublisher<M: Hosted> {
     pub(super) channel: StateChannel<M>,
-    /// Has a signal when a subscriber waits for a state.
-    pub(super) wanted: Receiver<()>,
     /// The first unapplied slot of the published state. Two states with the same slot are equal.
     slot: Option<Slot>,
 }
 
 impl<M: Hosted> StatePublisher<M> {
-    pub(super) fn new() -> Self {
-        let (wake, wanted) = bounded(1);
+    pub(super) fn new(wake: Doorbell) -> Self {
         let channel = StateChannel { published: watch::Sender::new(Published::Nothing), wake };
-        StatePublisher { channel, wanted, slot: None }
+        StatePublisher { channel, slot: None }
     }
 
     /// Makes sure that the channel has no state but `state`, and has that if anybody subscribes.
@@ -128,18 +124,18 @@ mod tests {
 
     #[test]
     fn a_state_is_kept_only_while_it_is_current_and_made_only_for_a_subscriber() {
-        let mut publisher = StatePublisher::new();
+        let mut publisher = StatePublisher::new(Doorbell::default());
         publisher.update(&at(1));
         let mut states = publisher.channel.subscribe();
         assert!(next(&mut states).is_none(), "nothing was published without a subscriber");
-        publisher.wanted.try_recv().expect("the subscriber wakes the loop");
+        assert!(publisher.channel.wake.take(), "the subscriber wakes the loop");
         publisher.update(&at(1));
         let first = Arc::downgrade(&next(&mut states).expect("it is published"));
         drop(states);
         publisher.update(&at(1));
         let again = next(&mut publisher.channel.subscribe()).map(|state| Arc::as_ptr(&state));
         assert_eq!(again, Some(first.as_ptr()));
-        assert!(publisher.wanted.is_empty(), "a current state is read without the loop");
+        assert!(!publisher.channel.wake.take(), "a current state is read without the loop");
         publisher.update(&at(2));
         assert!(first.upgrade().is_none(), "the state that is out of date is freed");
         assert!(next(&mut publisher.channel.subscribe()).is_none());
@@ -147,7 +143,7 @@ mod tests {
 
     #[test]
     fn a_subscriber_gets_the_latest_state_after_each_change_until_the_loop_ends() {
-        let mut publisher = StatePublisher::new();
+        let mut publisher = StatePublisher::new(Doorbell::default());
         let mut states = publisher.channel.subscribe();
         for (slots, expected) in [(&[3][..], Some(3)), (&[3], None), (&[4, 900], Some(900)), (&[2], Some(2))] {
             slots.iter().for_each(|slot| publisher.update(&at(*slot)));

@@ -5,12 +5,13 @@
 //! the next order only after it has received the [`Report`] on the previous one.
 
 use super::batch::Batch;
+use super::doorbell::Doorbell;
 use super::output_router::OutputRouter;
 use super::timers::now;
 use crate::machine::Hosted;
 use crate::storage::{CommitError, Store, Usage};
 use crate::{MessageOf, StoredOf};
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
+use crossbeam_channel::{Receiver, Sender, TryRecvError};
 use paxos_model::kv::Kv;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
@@ -108,10 +109,10 @@ impl<M: Hosted> Order<M> {
 pub(super) fn work<M: Hosted>(
     store: &mut dyn Store<M>,
     router: &OutputRouter<M>,
-    orders: &Receiver<Order<M>>,
-    reports: &Sender<Report<M>>,
+    (orders, own_bell): (&Receiver<Order<M>>, &Doorbell),
+    (reports, actor_bell): (&Sender<Report<M>>, &Doorbell),
 ) {
-    let mut last = Weak::new();
+    let (mut last, mut idle_at) = (Weak::new(), now() + IDLE);
     loop {
         let carry_out = |order: Order<M>| {
             // A store does not sync the value that it was given last.
@@ -121,10 +122,15 @@ pub(super) fn work<M: Hosted>(
             last = value;
             router.vitals.time_commit(|| order.carry_out(store, router))
         };
-        match orders.recv_timeout(IDLE).map(carry_out).map(|report| reports.send(report)) {
-            Ok(Ok(())) => {}
-            Err(RecvTimeoutError::Timeout) => store.while_idle(),
-            Ok(Err(_)) | Err(RecvTimeoutError::Disconnected) => return,
+        match orders.try_recv().map(carry_out).map(|report| reports.send(report)) {
+            Ok(Ok(())) => actor_bell.ring(),
+            Err(TryRecvError::Empty) if now() >= idle_at => store.while_idle(),
+            Err(TryRecvError::Empty) => {
+                own_bell.wait(idle_at.saturating_duration_since(now()));
+                continue;
+            }
+            Ok(Err(_)) | Err(TryRecvError::Disconnected) => return,
         }
+        idle_at = now() + IDLE;
     }
 }

@@ -14,7 +14,7 @@ use super::output_router::{Envelope, OutputRouter};
 use super::pending_requests::ClientAnswer;
 use super::timers::Timers;
 use crate::machine::{Hosted, Intake};
-use crate::memory::{self, Pressure};
+use crate::memory::Pressure;
 use crate::storage::{self, Usage};
 use crate::telemetry::log_throttle::dropped;
 use crate::{MessageOf, RequestOf, StoredOf};
@@ -88,6 +88,8 @@ pub struct ReplicaDriver<M: Hosted = Kv> {
     space: DiskSpace<M>,
     /// What the nodes have said about their space.
     reports: Reports,
+    /// [`Reports::free`], until a report or a step may change it. A client's request does not.
+    free_at_quorum: Option<u64>,
     retained: Retained<M>,
     router: Arc<OutputRouter<M>>,
     /// What the store holds.
@@ -99,6 +101,7 @@ pub struct ReplicaDriver<M: Hosted = Kv> {
     intake: Intake,
     /// See [`ReplicaDriver::free_log`].
     frees_log: bool,
+    pressure: Pressure,
 }
 
 enum Step<M: Hosted> {
@@ -139,6 +142,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             disk: Disk::Idle,
             space: DiskSpace::new(granted, now),
             reports: Reports::default(),
+            free_at_quorum: None,
             retained: Retained::default(),
             router,
             stored: StoredOf::<M>::default(),
@@ -146,6 +150,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             has_progressed: true,
             intake: Intake::default(),
             frees_log: false,
+            pressure: Pressure::Low,
         };
         driver.start_replica(&stored, now);
         driver.follow_space(usage);
@@ -196,6 +201,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     fn step(&mut self, step: Step<M>, now: Instant) -> bool {
         let state = self.state.take().expect("the state is back after every step");
         let allowance = self.allowance(&step, &state);
+        self.free_at_quorum.take_if(|_| !matches!(step, Step::Message(_, Message::Request { .. })));
         self.replica.allow(allowance);
         let (followed, applied) = (state.following, state.executor.applied);
         let was_leaving = self.is_leaving_leader(&state);
@@ -243,20 +249,18 @@ impl<M: Hosted> ReplicaDriver<M> {
         true
     }
 
-    /// What the space on the disks allows the replica in `step`.
+    /// What memory and the space on the disks allow the replica in `step`.
     fn allowance(&mut self, step: &Step<M>, state: &State<M>) -> Allowance {
         let mut allowance = Allowance::default();
         match step {
             Step::Timer(Timer::Flush) => {
-                // Other nodes go on forwarding values, and a leader may keep a whole old state for
-                // a member that has stopped fetching it.
-                let is_exhausted = memory::pressure() == Pressure::Exhausted;
-                let credit = self.reports.credit(&self.replica, state);
-                allowance.credit = credit.map(|bytes| if is_exhausted { 0 } else { bytes });
+                allowance.credit = self.reports.credit(&self.replica, state);
+                allowance.lacks_memory = self.pressure == Pressure::Exhausted;
             }
             Step::Timer(Timer::Resend) => {
                 allowance.is_full = self.space.is_full();
                 allowance.takes_snapshot = std::mem::take(&mut self.frees_log);
+                allowance.lacks_memory = self.pressure == Pressure::Exhausted;
                 allowance.saves_decisions = self.space.granted.room.is_some_and(|it| it.is_tight);
                 self.router.granted().grant.report.free_at_quorum = self.reports.free(&self.replica, state);
             }
@@ -274,21 +278,30 @@ impl<M: Hosted> ReplicaDriver<M> {
     fn follow_space(&mut self, usage: Usage) {
         self.space.granted = *self.router.granted();
         self.reports.note(self.id, self.space.granted.grant.report);
+        self.free_at_quorum = None;
         self.router.vitals.set_space(usage, self.space.granted.room);
     }
 
     /// Whether `request` brings a value for which this node or a quorum has no space, or a voter
     /// has no memory.
-    fn lacks_space_for(&self, request: &RequestOf<M>) -> bool {
+    fn lacks_space_for(&mut self, request: &RequestOf<M>) -> bool {
         let Request::Write { act: Act::Apply(command), .. } = request else { return false };
-        let free = || self.space.free().min(self.reports.free(&self.replica, self.state()));
-        M::brings_values(command) && (self.intake.lacks_memory || M::size(command) as u64 >= free())
+        let at_quorum = self.free_at_quorum.unwrap_or_else(|| self.reports.free(&self.replica, self.state()));
+        self.free_at_quorum = Some(at_quorum);
+        let free = self.space.free().min(at_quorum);
+        M::brings_values(command) && (self.intake.lacks_memory || M::size(command) as u64 >= free)
     }
 
     /// Makes the replica take a snapshot on its next resend tick.
     #[doc(hidden)]
     pub fn free_log(&mut self) {
         self.frees_log = true;
+    }
+
+    /// Says how short of memory the node is from now on.
+    #[doc(hidden)]
+    pub fn set_pressure(&mut self, pressure: Pressure) {
+        self.pressure = pressure;
     }
 
     fn publish_intake(&mut self) {
@@ -399,6 +412,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     pub fn take_with_report(&mut self, src: Id, (message, report): Envelope<M>, now: Instant) {
         if room::Report::goes_with::<M>(&message) {
             self.reports.note(src, report.unwrap_or(room::Report::UNLIMITED));
+            self.free_at_quorum = None;
         }
         self.router.round_trips().received::<M>(src, &message, now);
         self.deliver(src, message, now);

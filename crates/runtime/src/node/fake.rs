@@ -1,6 +1,7 @@
 //! A stand-in for the node loop, for tests of the layers above it.
 
 use super::applied_state::StatePublisher;
+use super::doorbell::Doorbell;
 use super::handle::Delivered;
 use super::{ClientAnswer, Common, NodeHandle, NumberedRequest, Status};
 use crate::machine::PermissionsRecord;
@@ -15,7 +16,6 @@ pub struct FakeLoop {
     pub handle: NodeHandle,
     pub inbox: Receiver<Delivered>,
     pub asked: Receiver<NumberedRequest>,
-    pub woken: Receiver<()>,
     publisher: Mutex<StatePublisher<Kv>>,
 }
 
@@ -23,8 +23,8 @@ impl Default for FakeLoop {
     fn default() -> FakeLoop {
         let (peers, inbox) = bounded(10);
         let (requests, asked) = bounded(10);
-        let (wake, woken) = bounded(1);
-        let publisher = StatePublisher::new();
+        let wake = Doorbell::default();
+        let publisher = StatePublisher::new(wake.clone());
         let (stop, _) = bounded(1);
         let (hand_overs, _) = bounded(1);
         let (_, status) = watch::channel(Status::default());
@@ -49,7 +49,7 @@ impl Default for FakeLoop {
             admission,
             vitals,
         };
-        FakeLoop { handle, inbox, asked, woken, publisher: Mutex::new(publisher) }
+        FakeLoop { handle, inbox, asked, publisher: Mutex::new(publisher) }
     }
 }
 

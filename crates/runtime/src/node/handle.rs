@@ -4,6 +4,7 @@
 //! and a request is refused.
 
 use super::applied_state::{AppliedStates, StateChannel};
+use super::doorbell::Doorbell;
 use super::pending_requests::{ClientAnswer, Overloaded, PendingRequests};
 use super::sizes;
 use super::timers::now;
@@ -105,7 +106,7 @@ pub struct NodeHandle<M: Hosted = Kv> {
     pub(super) local_reads: Sender<NumberedRequest<M>>,
     /// Wakes the loop for `requests` and `local_reads`. The queue holds a single signal, which is
     /// enough for any number of requests.
-    pub(super) wake: Sender<()>,
+    pub(super) wake: Doorbell,
     pub(super) states: StateChannel<M>,
     /// Holds a single wish to hand over: a further one that comes meanwhile is the same.
     pub(super) hand_overs: Sender<Option<Id>>,
@@ -136,6 +137,7 @@ impl<M: Hosted> NodeHandle<M> {
         if !taken {
             self.inbox_bytes.fetch_sub(bytes, Ordering::Relaxed);
         }
+        self.ring();
         taken
     }
 
@@ -170,7 +172,7 @@ impl<M: Hosted> NodeHandle<M> {
     /// Wakes the loop for the requests that are queued.
     pub fn ring(&self) {
         // If a signal is pending already, the loop will wake anyway.
-        let _ = self.wake.try_send(());
+        self.wake.ring();
     }
 
     /// Returns a clone of this node's applied state. It reflects a prefix of the decided log, and
@@ -242,6 +244,7 @@ impl<M: Hosted> NodeHandle<M> {
     /// voter if `to` is `None`. The node's status shows when the leader has changed.
     pub fn hand_over(&self, to: Option<Id>) {
         let _ = self.hand_overs.try_send(to);
+        self.ring();
     }
 
     /// Tells the node to stop. Clients that still wait are told that the outcome of their request
@@ -249,6 +252,7 @@ impl<M: Hosted> NodeHandle<M> {
     pub fn stop(&self) {
         // If the queue is full, the node has been told already.
         let _ = self.stop.try_send(());
+        self.ring();
     }
 }
 
@@ -263,12 +267,12 @@ mod tests {
 
     #[test]
     fn the_loop_is_woken_once_for_many_requests() {
-        let FakeLoop { handle, asked, woken, .. } = FakeLoop::default();
+        let FakeLoop { handle, asked, .. } = FakeLoop::default();
         let read = || Request::Read(Query::Get("k".into()));
         let quiet = handle.queue(read(), 1000).expect("there is room");
-        assert!(woken.is_empty());
+        assert!(!handle.wake.take());
         let others = [handle.request(read(), 1000), handle.request(read(), 1000)];
-        assert_eq!((asked.len(), woken.len()), (3, 1));
+        assert_eq!((asked.len(), handle.wake.take(), handle.wake.take()), (3, true, false));
         drop((quiet, others));
     }
 

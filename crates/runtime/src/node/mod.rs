@@ -40,6 +40,7 @@ pub mod cluster_settings;
 pub mod differing_state;
 mod disk;
 mod disk_space;
+mod doorbell;
 mod driver;
 #[doc(hidden)]
 pub mod fake;

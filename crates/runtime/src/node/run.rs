@@ -7,6 +7,7 @@
 
 use super::applied_state::StatePublisher;
 use super::disk::{self, Order, Report};
+use super::doorbell::Doorbell;
 use super::driver::{ReplicaDriver, Settings};
 use super::handle::{Admission, Common, Delivered, NodeHandle, NumberedRequest, Status};
 use super::keepalive;
@@ -26,7 +27,7 @@ use crate::storage::identity::Identity;
 use crate::storage::{CommitError, OpenError, Store, Usage};
 use crate::telemetry::log_throttle;
 use crate::telemetry::trace::Trace;
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, never, select};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounded};
 use paxos_model::identity::{Participation, View};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::Configurations;
@@ -45,8 +46,8 @@ use tokio::sync::watch;
 /// The most rounds of inputs between two checks of the timers. A round takes at most one input from
 /// each queue.
 const DRAIN_MAX: usize = 1024;
-/// The loop checks deadlines at least this often. While too many messages wait for the disk, new
-/// requests do not wake the loop, but they must still be answered in time.
+/// The loop looks at least this often at what rings no bell: its memory, its admission, and whether
+/// its handles or its disk thread are gone.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// The time between two early snapshots while memory is only tight, as it may be for good.
 const TIGHT_INTERVAL: Duration = Duration::from_millis(150);
@@ -101,8 +102,10 @@ pub(crate) fn start_boxed<M: Hosted>(
     let (orders, for_disk) = bounded(1);
     let (done, reports) = bounded(1);
     let disk_router = router.clone();
+    let (bell, disk_bell) = (Doorbell::default(), Doorbell::default());
+    let bells = (disk_bell.clone(), bell.clone());
     let disk = thread::Builder::new().name("disk".into());
-    let disk = disk.spawn(move || disk::work(&mut store, &disk_router, &for_disk, &done));
+    let disk = disk.spawn(move || disk::work(&mut store, &disk_router, (&for_disk, &bells.0), (&done, &bells.1)));
     let disk = disk.map_err(|error| no_thread(&error))?;
     let (keeps_alive, ended) = bounded(0);
     let (keepalive_router, pause) = (router.clone(), settings.options.resend);
@@ -111,8 +114,7 @@ pub(crate) fn start_boxed<M: Hosted>(
     let (peer_sender, peers) = bounded(settings.inputs_max);
     let (request_sender, requests) = bounded(settings.inputs_max);
     let (local_read_sender, local_reads) = bounded(settings.inputs_max);
-    let (wake, woken) = bounded(1);
-    let publish_state = StatePublisher::new();
+    let publish_state = StatePublisher::new(bell.clone());
     let (hand_over_sender, hand_overs) = bounded(1);
     let (stop, stopping) = bounded(1);
     let (publish, status) = watch::channel(Status::default());
@@ -125,7 +127,7 @@ pub(crate) fn start_boxed<M: Hosted>(
         inbox_bytes: inbox_bytes.clone(),
         requests: request_sender,
         local_reads: local_read_sender,
-        wake,
+        wake: bell.clone(),
         states: publish_state.channel.clone(),
         hand_overs: hand_over_sender,
         stop,
@@ -156,7 +158,8 @@ pub(crate) fn start_boxed<M: Hosted>(
             inbox_bytes,
             requests,
             local_reads,
-            woken,
+            bell,
+            disk_bell: disk_bell.clone(),
             hand_overs,
             stopping,
             publish,
@@ -177,6 +180,7 @@ pub(crate) fn start_boxed<M: Hosted>(
         let ended = running.run();
         let hangs = running.driver.awaits_disk() && ended.is_err();
         drop(running);
+        disk_bell.ring();
         if !hangs {
             let _ = disk.join();
         }
@@ -274,7 +278,9 @@ struct ActorThread<M: Hosted> {
     requests: Receiver<NumberedRequest<M>>,
     /// Taken even when the driver admits no further request.
     local_reads: Receiver<NumberedRequest<M>>,
-    woken: Receiver<()>,
+    /// Rings for every input.
+    bell: Doorbell,
+    disk_bell: Doorbell,
     hand_overs: Receiver<Option<Id>>,
     stopping: Receiver<()>,
     publish: watch::Sender<Status>,
@@ -302,18 +308,17 @@ impl<M: Hosted> ActorThread<M> {
             if self.admission.has_changed().unwrap_or(false) {
                 self.follow_admission();
             }
-            while let Ok(report) = self.reports.try_recv() {
-                self.take_report(report)?;
+            match self.reports.try_recv() {
+                Ok(report) => self.take_report(report)?,
+                Err(TryRecvError::Empty) => {}
+                Err(TryRecvError::Disconnected) => return Err("the disk thread ended".into()),
             }
-            if self.stopping.try_recv().is_ok() {
+            if self.stopping.try_recv() != Err(TryRecvError::Empty) {
                 return self.finish();
             }
             while let Ok(to) = self.hand_overs.try_recv() {
                 self.driver.hand_over(to, now());
             }
-            // Consume the wake-up signal before reading the queues. A request that is queued
-            // afterwards then leaves a new signal, and is not missed.
-            let _ = self.woken.try_recv();
             self.drain();
             self.follow_memory();
             self.driver.run_timers(now());
@@ -322,8 +327,8 @@ impl<M: Hosted> ActorThread<M> {
                 return Err(differing_state::why(slot));
             }
             self.log_changes();
-            if !self.has_more() && !self.wait()? {
-                return self.finish();
+            if !self.has_more() {
+                self.wait();
             }
         }
     }
@@ -339,9 +344,9 @@ impl<M: Hosted> ActorThread<M> {
     }
 
     fn follow_memory(&mut self) {
-        let now = now();
+        let (now, pressure) = (now(), memory::pressure());
+        self.driver.set_pressure(pressure);
         if now >= self.memory_due {
-            let pressure = memory::pressure();
             self.memory_due = now + if pressure == Pressure::Tight { TIGHT_INTERVAL } else { CHECK_INTERVAL };
             if pressure >= Pressure::Tight {
                 self.driver.free_log();
@@ -352,7 +357,7 @@ impl<M: Hosted> ActorThread<M> {
     /// Whether there is an input that no signal will announce again.
     fn has_more(&self) -> bool {
         let asked = || !self.local_reads.is_empty() || self.driver.admits() && !self.requests.is_empty();
-        !self.driver.is_stalled() && (self.driver.has_own() || asked())
+        !self.driver.is_stalled() && (self.driver.has_own() || !self.peers.is_empty() || asked())
     }
 
     /// Hands the waiting inputs to the driver.
@@ -412,6 +417,7 @@ impl<M: Hosted> ActorThread<M> {
         }
         if let Some(order) = self.driver.next_order(now()) {
             self.orders.send(order).expect("the disk thread lives as long as this one");
+            self.disk_bell.ring();
         }
     }
 
@@ -431,38 +437,11 @@ impl<M: Hosted> ActorThread<M> {
         self.publish_common();
     }
 
-    /// Sleeps until there is something to do. Returns false when the node is told to stop.
-    fn wait(&mut self) -> Result<bool, String> {
-        let stalled = self.driver.is_stalled();
-        let pause = self
-            .driver
-            .next_wake()
-            .map_or(CHECK_INTERVAL, |at| at.saturating_duration_since(now()).min(CHECK_INTERVAL));
-        let (no_peers, no_wake) = (never(), never());
-        let peers = if stalled { &no_peers } else { &self.peers };
-        let woken = if stalled { &no_wake } else { &self.woken };
+    /// Sleeps until there may be something to do.
+    fn wait(&mut self) {
+        let pause = self.driver.next_wake().map(|at| at.saturating_duration_since(now()));
         self.router.keepalive().begin_turn(0);
-        select! {
-            recv(self.reports) -> report => match report {
-                Ok(report) => {
-                    self.begin_turn();
-                    self.take_report(report)?;
-                }
-                Err(_) => return Err("the disk thread ended".into()),
-            },
-            recv(peers) -> delivered => if let Ok(delivered) = delivered {
-                self.begin_turn();
-                self.take_delivered(delivered);
-            },
-            recv(woken) -> _ => {}
-            recv(self.publish_state.wanted) -> _ => {}
-            recv(self.hand_overs) -> to => if let Ok(to) = to {
-                self.driver.hand_over(to, now());
-            },
-            recv(self.stopping) -> _ => return Ok(false),
-            default(pause) => {}
-        }
-        Ok(true)
+        self.bell.wait(pause.map_or(CHECK_INTERVAL, |pause| pause.min(CHECK_INTERVAL)));
     }
 
     /// Commits and releases the outputs of all steps so far, and ends.

@@ -43,6 +43,7 @@ struct Measured {
     failed_probe: Option<(Instant, String)>,
     /// What the last scrub has found.
     damage: Option<String>,
+    has_files_aside: bool,
     intake: Intake,
     is_too_full_to_vote: bool,
     space: Option<(Usage, Option<Room>)>,
@@ -94,6 +95,7 @@ pub struct Reading {
     pub sync_ms: Option<f64>,
     pub disk_error: Option<String>,
     pub damage: Option<String>,
+    pub has_files_aside: bool,
     pub resend_ms: f64,
     pub peers: Vec<Contact>,
     pub decided_earlier: Slot,
@@ -211,6 +213,10 @@ impl Vitals {
         self.lock().space.unwrap_or((Usage { used: 0, limit: u64::MAX }, None))
     }
 
+    pub(crate) fn set_files_aside(&self, exist: bool) {
+        self.lock().has_files_aside = exist;
+    }
+
     /// Returns what the scrub before had found.
     pub(crate) fn set_damage(&self, damage: Option<String>) -> Option<String> {
         std::mem::replace(&mut self.lock().damage, damage)
@@ -257,6 +263,7 @@ impl Vitals {
         Reading {
             sync_ms: measured.syncs.median(SAMPLE_AGE_MAX, now).max(measured.hanging(now)).map(in_ms),
             damage: measured.damage.clone(),
+            has_files_aside: measured.has_files_aside,
             disk_error: measured.failed_probe.as_ref().map(|(_, why)| why.clone()),
             resend_ms: in_ms(measured.of_loop.resend),
             peers: measured.of_loop.heard.iter().map(contact).collect(),

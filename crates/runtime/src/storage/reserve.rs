@@ -34,7 +34,7 @@ const WRITTEN_BYTES: usize = 2 * journal::BYTES + SMALL_COMMIT_BYTES;
 const ENTRIES_BYTES: usize = 4 << 20;
 /// The part that values must leave.
 pub(super) const FOR_DELETES: usize = WRITTEN_BYTES + ENTRIES_BYTES;
-/// The least credit that a reserve backs: enough for the largest entry, unless that limit is raised.
+/// The least credit that a reserve backs: enough for the largest entry by default.
 pub(super) const CREDIT_MIN: usize = 2 << 20;
 pub(super) const BYTES: usize = FOR_DELETES + 2 * CREDIT_MIN;
 

@@ -137,6 +137,11 @@ impl Scrub {
         DirectFile::open(&self.path.join(lmdb_files::FILE))?.evict()
     }
 
+    /// Whether the files of a repaired store are still there.
+    pub(crate) fn has_files_aside(&self) -> bool {
+        self.path.join(super::set_aside::DIRECTORY).exists()
+    }
+
     /// The content of a small file of the data directory, as the disk has it.
     pub(crate) fn read(&self, name: &str) -> io::Result<Vec<u8>> {
         let file = DirectFile::open(&self.path.join(name))?;

@@ -9,6 +9,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// The largest introduction, in bytes.
 pub(super) const HELLO_MAX: usize = 4096;
+/// A header alone reserves at most this many bytes. That is room for a full batch.
+const TRUSTED_BYTES: usize = 2 << 20;
 
 /// Writes a frame of an introduction.
 pub(super) async fn write<W: AsyncWrite + Unpin>(stream: &mut W, body: &[u8]) -> io::Result<()> {
@@ -30,7 +32,7 @@ pub(super) async fn read<R: AsyncRead + Unpin>(stream: &mut R, seal: Seal, lengt
             format!("a frame of {length} bytes, and at most {length_max} are accepted"),
         ));
     }
-    let mut body = Vec::new();
+    let mut body = Vec::with_capacity(length.min(TRUSTED_BYTES));
     stream.take(length as u64).read_to_end(&mut body).await?;
     if body.len() < length {
         return Err(io::ErrorKind::UnexpectedEof.into());

@@ -174,7 +174,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// because a few large entries cost less than many small ones. J. Nagle proposed the same for
     /// TCP segments (RFC 896). Values also wait for the [credit](super::room) of a quorum.
     pub(super) fn flush_leader(&mut self) {
-        let mut credit = self.replica.allowance.credit;
+        let allowance = self.replica.allowance;
+        let mut credit = if allowance.lacks_memory { Some(0) } else { allowance.credit };
         while let Role::Leading(leader) = &self.state.role {
             if leader.queue.is_empty() {
                 break;

@@ -137,6 +137,11 @@ pub struct Allowance {
     /// snapshot keep the values that were replaced or deleted since.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub takes_snapshot: bool,
+    /// Whether the node is out of memory. As the leader it then proposes no values, which other
+    /// nodes go on forwarding. It keeps a whole old state for a silent member only as long as that
+    /// member would wait for it: [`super::Options::source_patience`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_memory: bool,
 }
 
 /// The latest report of each node that was heard lately, this one included.

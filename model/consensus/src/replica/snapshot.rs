@@ -1,7 +1,7 @@
 //! Snapshots: they let a replica truncate its log, and let a replica that is far behind catch up.
 //!
 //! A snapshot is the applied state at one slot. Each replica takes one at every multiple of
-//! [`super::Options::snapshot_every`], so all replicas take the same ones. One that is short of
+//! [`Options::snapshot_every`], so all replicas take the same ones. One that is short of
 //! memory takes others in between.
 //!
 //! A replica that needs entries which the others have truncated receives a snapshot instead, and so
@@ -27,7 +27,7 @@ use super::message::{Arrived, Message, Outcome, Uncertainty};
 use super::operation::{Done, Entry, OperationId, OperationKey, entry_bytes};
 use super::room::Allowance;
 use super::snapshot_items::{SnapshotItemOf, SnapshotKeyOf};
-use super::{Handler, Role, State};
+use super::{Handler, Options, Role, State};
 use crate::coverage::CoveragePoint;
 use crate::machine::StateMachine;
 use serde::{Deserialize, Serialize};
@@ -104,7 +104,7 @@ impl<S: StateMachine> OutgoingTransfer<S> {
 
 impl<S: StateMachine> Handler<'_, '_, S> {
     /// Takes a snapshot and truncates the log, if the number of applied slots is a multiple of
-    /// [`super::Options::snapshot_every`].
+    /// [`Options::snapshot_every`].
     ///
     /// This does not trigger a save. If the node crashes before its next save, it rebuilds the
     /// applied state from the previous snapshot and the log, which are still on disk.
@@ -143,7 +143,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     }
 
     /// Ends the transfers to members that need too much of the log: more than
-    /// [`super::Options::kept_bytes`] plus the bytes of the snapshot that they have received.
+    /// [`Options::kept_bytes`] plus the bytes of the snapshot that they have received.
     fn end_transfers_far_behind(&mut self) {
         let kept = self.replica.options.kept_bytes;
         let is_left = |served: &OutgoingTransfer<S>| served.behind > kept.saturating_add(served.given);
@@ -236,7 +236,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// transfers. Ends an outgoing transfer whose receiver has made no progress for more than
     /// `patience` ticks. Also clears `fetching`, so that a lost `Fetch` can be repeated.
     pub(super) fn age_transfers(&mut self) {
-        let patience = self.replica.options.patience;
+        let Options { patience, source_patience, .. } = self.replica.options;
+        let patience = if self.replica.allowance.lacks_memory { patience.min(source_patience) } else { patience };
         if self.state.fetching {
             self.state.to_mut().fetching = false;
         }

@@ -17,6 +17,7 @@ use crate::display;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::{Message, MessageOf, entry_bytes};
+use paxos_model::replica::room::Allowance;
 use paxos_model::replica::snapshot::{OutgoingTransfer, Sent};
 use paxos_model::replica::{Options, State, Timer};
 use paxos_model::trace::Input;
@@ -30,12 +31,25 @@ pub fn broken<S: Judged>(
     after: &State<S>,
     extent: Extent,
 ) -> Option<String> {
-    broken_in_memory(options, seen, before, after, extent).or_else(|| not_saved(seen, before, after))
+    broken_within((options, Allowance::default()), seen, before, after, extent)
 }
 
-/// The same for a replica whose disk is full, so that it need not save a snapshot.
-pub(crate) fn broken_in_memory<S: Judged>(
-    options: &Options,
+/// The same for a replica that may be short of memory, or too full to save a snapshot.
+pub(crate) fn broken_within<S: Judged>(
+    (options, allowance): (&Options, Allowance),
+    seen: &Seen<'_, S>,
+    before: &State<S>,
+    after: &State<S>,
+    extent: Extent,
+) -> Option<String> {
+    let patience = options.patience.min(options.source_patience);
+    let impatient = allowance.lacks_memory.then(|| Options { patience, ..options.clone() });
+    broken_in_memory((impatient.as_ref().unwrap_or(options), allowance), seen, before, after, extent)
+        .or_else(|| if allowance.is_full { None } else { not_saved(seen, before, after) })
+}
+
+fn broken_in_memory<S: Judged>(
+    (options, allowance): (&Options, Allowance),
     seen: &Seen<'_, S>,
     before: &State<S>,
     after: &State<S>,
@@ -50,8 +64,9 @@ pub(crate) fn broken_in_memory<S: Judged>(
     {
         return Some(why);
     }
+    let is_early = allowance.takes_snapshot && after.durable.snapshot.applied == after.executor.applied;
     goes_back(seen, before, after)
-        .or_else(|| elsewhere(options, seen, before, after, extent))
+        .or_else(|| elsewhere((options, is_early), seen, before, after, extent))
         .or_else(|| cut_elsewhere(options, seen, before, after))
         .or_else(|| gone_too_soon(seen, after))
         .or_else(|| given_up(options, seen, before, after))
@@ -106,9 +121,9 @@ pub fn not_the_common_one<S: Judged>(options: &Options, state: &State<S>) -> Opt
 /// has decided.
 ///
 /// A deployed node starts with the snapshot that its storage has chosen, which may be of any slot.
-/// It keeps that one until it reaches the next multiple.
+/// It keeps that one until it reaches the next multiple, and so one that `is_early`.
 fn elsewhere<S: Judged>(
-    options: &Options,
+    (options, is_early): (&Options, bool),
     seen: &Seen<'_, S>,
     before: &State<S>,
     state: &State<S>,
@@ -134,7 +149,7 @@ fn elsewhere<S: Judged>(
     let may_be_later = due(options, state).is_none_or(|slot| has > slot) && (is_sent || had == has);
     let reaches_none = seen.is_restart() || due(options, before) == due(options, state);
     let is_of_storage = extent != Extent::Everywhere && had == has && reaches_none;
-    if may_be_later || is_of_storage { None } else { not_the_common_one(options, state) }
+    if may_be_later || is_of_storage || is_early { None } else { not_the_common_one(options, state) }
 }
 
 /// Checks that a replica truncates neither too much nor too little of its log when it takes a
@@ -168,7 +183,8 @@ fn cut_elsewhere<S: Judged>(
         // is unknown, so this transfer is not checked.
         let needs = (served.needs()..slot).map(bytes).sum::<Option<usize>>()?;
         let is_left = !after.serving.contains_key(node);
-        (is_left != (needs > options.kept_bytes + served.given)).then(|| {
+        let is_silent = *seen.input == Input::Timeout(Timer::Resend) && served.silent >= options.patience;
+        (is_left != (is_silent || needs > options.kept_bytes + served.given)).then(|| {
             let (other, verb) = (usize::from(*node), if is_left { "stops" } else { "goes on" });
             let max = options.kept_bytes + served.given;
             format!("{verb} keeping the log for node {other}, which needs {needs} bytes of at most {max}")

@@ -35,7 +35,8 @@ pub fn broken_anyway<S: Judged>(
     let options = &*settings::options_of(&replica.options, after);
     let limits = settings::configuration_of(configuration, after);
     let acted = !seen.is_idle();
-    let of_snapshots = if replica.allowance().is_full { snapshots::broken_in_memory } else { snapshots::broken };
+    let allowance = replica.allowance();
+    let credit = allowance.credit.filter(|_| !allowance.lacks_memory).or(allowance.lacks_memory.then_some(0));
     let found = [
         (Rule::PromisesKept, breaks_promises(seen)),
         (
@@ -51,12 +52,12 @@ pub fn broken_anyway<S: Judged>(
         ),
         (Rule::ExactlyOnce, answers::numbers_fall(seen, before, after)),
         (Rule::TimersAsLong, timers::otherwise_long(replica, seen)),
-        (Rule::Bounded, bounds::broken_on_credit((options, limits), replica.allowance().credit, seen, after)),
+        (Rule::Bounded, bounds::broken_on_credit((options, limits), credit, seen, after)),
         (Rule::SentOnce, sent_once::sent_twice(replica, seen)),
         (Rule::LevelIsSupported, settings::beyond_level(replica.level, seen)),
         (Rule::Members, settings::unready_voter(seen)),
         (Rule::Members, ballots::outlives_change(seen)),
-        (Rule::Snapshots, of_snapshots(options, seen, before, after, extent)),
+        (Rule::Snapshots, snapshots::broken_within((options, allowance), seen, before, after, extent)),
         // Skip the last two rules if the step changed nothing and sent nothing. Such a step
         // corresponds to no action of the abstract protocol, and repeating it would do nothing
         // either.

@@ -138,6 +138,11 @@ const CERTIFICATE: Kind = (
 );
 const EVEN: Kind =
     (Warning, "even_voters", "Add a voter with `kv member add`, or take one out with `kv member remove`.");
+const EVEN_WITH_LEARNER: Kind = (
+    Warning,
+    "even_voters",
+    "Wait while a learner catches up, as after a repair. Otherwise promote or remove it: see `kv member list`.",
+);
 const UPGRADE: Kind = (
     Warning,
     "upgrade",
@@ -150,6 +155,11 @@ const NO_USERS: Kind = (
     "Make an administrator with `node token --prepare`, give each client a user, and run `kv user enforce`.",
 );
 const REMOVED: Kind = (Note, "removed", "Switch it off, and take it out of your endpoints.");
+const FILES_ASIDE: Kind = (
+    Note,
+    "repaired",
+    "Check that disk. Once the node votes, delete the subdirectory `damaged` of its data directory.",
+);
 const UNCHECKED: Kind =
     (Note, "unchecked", "`node --version` there says why. Install a checked build, and use `--require-checked`.");
 
@@ -308,6 +318,10 @@ impl Rules<'_> {
         if let Some(why) = &vitals.reading.damage {
             self.add(DAMAGED, &[node], format!("node {node} has damaged files"), why);
         }
+        if vitals.reading.has_files_aside {
+            let why = "its damaged files are set aside, and while they exist it is not repaired again";
+            self.add(FILES_ASIDE, &[node], format!("node {node} was repaired"), why);
+        }
         if let Some(ms) = vitals.reading.sync_ms.filter(|ms| *ms >= limit) {
             let effect = if status.leads() { ". It leads, so every write waits for it" } else { "" };
             let detail = format!("a sync takes {ms:.0} ms, and should take less than {limit} ms{effect}");
@@ -435,7 +449,8 @@ impl Rules<'_> {
         if voters > 0 && voters.is_multiple_of(2) {
             let detail =
                 format!("{voters} voters survive no more failures than {}, and need a larger quorum", voters - 1);
-            self.add(EVEN, &[], "the number of voters is even", detail);
+            let kind = if voters < overview.members.len() { EVEN_WITH_LEARNER } else { EVEN };
+            self.add(kind, &[], "the number of voters is even", detail);
         }
         for (address, Status { node, .. }) in overview.answered.iter().filter(|(_, status)| status.removed) {
             self.add(REMOVED, &[*node], format!("node {node} was removed"), format!("it still runs at {address}"));

@@ -53,6 +53,7 @@ fn each_fault_has_its_finding_and_no_other() {
         (0, "vitals peers", json!([{"node": 1, "round_trip_ms": 150}]), "cut_off slow_link", 0),
         (1, "vitals sync_ms", json!(50), "slow_disk", 1),
         (1, "vitals damage", json!("why"), "store_damaged", 1),
+        (1, "vitals has_files_aside", json!(true), "repaired", 1),
         (1, "vitals disk_error", json!("why"), "disk_error", 1),
         (1, "vitals connected", json!([0]), "broken_link", 1),
         (1, "vitals exposed", json!(true), "no_tls no_users", 1),
@@ -63,7 +64,7 @@ fn each_fault_has_its_finding_and_no_other() {
     ] {
         let found = diagnose(3, |all| *path.split(' ').fold(&mut all[node], |it, name| &mut it[name]) = value.clone());
         assert_eq!((&*codes(&found), found.survives), (wanted, Some(survives)), "{path}: {value}");
-        assert_eq!(found.healthy, matches!(wanted, "" | "unchecked"));
+        assert_eq!(found.healthy, matches!(wanted, "" | "unchecked" | "repaired"));
     }
 }
 
@@ -71,6 +72,8 @@ fn each_fault_has_its_finding_and_no_other() {
 fn the_first_line_counts_the_voters_that_work() {
     assert_eq!(diagnose(5, |_| ()).summary, "Healthy. Survives 2 more failures. All nodes run the checked protocol.");
     assert_eq!(codes(&diagnose(4, |_| ())), "even_voters");
+    let repairing = diagnose(3, |all| all.iter_mut().for_each(|status| status["members"][2]["votes"] = false.into()));
+    assert!(repairing.findings[0].remedy.starts_with("Wait while a learner"));
     let without_learner = diagnose(4, |all| {
         all.iter_mut().for_each(|status| status["members"][3]["votes"] = false.into());
         (all[3], all[0]["vitals"]["peers"][3]["silent"]) = (Value::Null, true.into());

@@ -254,6 +254,25 @@ fn memory(c: &Cases<'_>) -> Result<(), Broken> {
     c.expect("large votes up to the limit, and a full batch", after_24_mib(5, of_size(batch)), vec![3, 4, 5])?;
     c.expect("a larger entry beyond it", after_24_mib(5, of_size(batch + 1)), vec![3, 4])?;
     c.expect("the same in the first undecided slot", after_24_mib(2, half.clone()), vec![2, 3, 4])?;
+    let exhausted = Allowance { lacks_memory: true, ..Allowance::default() };
+    let mut leader = Node::leading(stored(0, 2));
+    leader.deliver(1, Message::Forward { operations: [write(1, ""), write(2, "v")].into(), relayed: false });
+    leader.fire(&Timer::Flush, Allowance { credit: Some(u64::MAX), ..exhausted });
+    let sent = match &leader.state.role {
+        Role::Leading(leader) => Vec::from_iter(leader.proposals.values().map(|it| it.entry.clone())),
+        _ => Vec::new(),
+    };
+    c.expect("a leader without memory proposes a delete alone", sent, vec![Entry::Batch([write(1, "")].into())])?;
+    let kept = [Allowance::default(), exhausted].map(|allowance| {
+        let mut sender = Node::of(stored(2, 2));
+        sender.deliver(1, Message::Fetch { from: 0, arriving: None });
+        let is_kept = |_: &u32| {
+            sender.fire(&Timer::Resend, allowance);
+            !sender.state.serving.is_empty()
+        };
+        (0..99).take_while(is_kept).count()
+    });
+    c.expect("the ticks for which a snapshot is kept for a silent member, with and without memory", kept, [40, 20])?;
     let snapshots = [(false, false, 0), (true, true, 0), (true, false, 2), (true, false, 0)].map(
         |(takes_snapshot, is_full, first)| {
             let mut node = Node::of(stored(first, 2));

@@ -10,9 +10,9 @@ use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::dispatcher::{PAGE_EVENTS, Poll};
 use paxos_model::mvcc::limits::{HISTORY_BYTES, KEYS_MAX, REPLY_BYTES_MAX};
 use paxos_model::mvcc::{
-    BY_AGE, Bytes, Call, Caller, Command, Declaration, Delete, Error, IdempotencyKey, KeyRange, Maintenance, Mvcc,
-    NEWEST_LEVEL, Operation, Put, Range, Read, Record, Reply, Request, RequestLimits, Response, Restore, Retention,
-    Returned, Revision, SortOrder, Txn, TxnResponse,
+    BY_AGE, Bytes, Call, Caller, Command, Compare, Declaration, Delete, Error, IdempotencyKey, KeyRange, Maintenance,
+    Mvcc, NEWEST_LEVEL, Operation, OperationResponse, Put, Range, Read, Record, Relation, Reply, Request,
+    RequestLimits, Response, Restore, Retention, Returned, Revision, SortOrder, Target, Txn, TxnResponse,
 };
 use paxos_model::replica::Options;
 use paxos_model::replica::configuration::{Configuration, Configurations, Role};
@@ -393,15 +393,36 @@ fn retention() -> Check {
 fn visits() -> Check {
     let mut store = leased_keys(raised(), KEYS_MAX + 1);
     answers(&store, &txn([put_leased("l", "", 1)]), None, "one more key for a large lease")?;
-    let count = |keys| Operation::Range(Box::new(Range { count_only: true, ..Range::of(keys) }));
-    let five_times = vec![count(KeyRange::all()); 5];
-    answers(&store, &txn(five_times.clone()), None, "five visits of each key")?;
-    answers(
-        &store,
-        &txn([five_times, vec![count(keys("k000001", ""))]].concat()),
-        Some(Error::TooManyKeys),
-        "one more",
-    )?;
+    let five_times =
+        vec![Compare { keys: KeyRange::all(), relation: Relation::Greater, target: Target::Version(0) }; 5];
+    let count = |first| Operation::Range(Box::new(Range { count_only: true, ..Range::of(keys(first, "l")) }));
+    for (key, refusal) in [("l", None), ("k000001", Some(Error::TooManyKeys))] {
+        let all = Txn { compares: five_times.clone(), ..Txn::of(vec![count("k"), delete(key, "")]) };
+        answers(&store, &call(Request::Txn(all)), refusal, &format!("five visits of each key, and one of {key}"))?;
+    }
+    let most = || count("k000001");
+    let between = [delete("k000002", ""), put("kk", "x"), put("kl", "")];
+    for (ranges, is_abridged, wanted) in [
+        (vec![most()], false, vec![KEYS_MAX]),
+        (vec![count("k125000"), most()], true, vec![1, KEYS_MAX]),
+        ([&[count("k")], &between[..], &[most(), count("kk")]].concat(), true, vec![KEYS_MAX, KEYS_MAX + 1, 2]),
+    ] {
+        let (mut store, asked) = (store.clone(), Txn::of([ranges, vec![put("m", "")]].concat()));
+        let counts = |response: &TxnResponse| {
+            let count = |it: &_| if let OperationResponse::Range(it) = it { Some(it.count as usize) } else { None };
+            Vec::from_iter(response.responses.iter().filter_map(count))
+        };
+        let reply = returned(&mut store, &call(Request::Txn(asked.clone())))?;
+        let found = match reply.result.clone() {
+            Ok(Response::Txn(response)) => (false, counts(&response)),
+            Ok(Response::Abridged(mut response)) => {
+                let expanded = store.expand(&Caller::Anonymous, (&asked, reply.revision), &mut response);
+                expanded.map(|_| (true, counts(&response))).map_err(|error| error.to_string())?
+            }
+            other => return Err(format!("a write that reads many keys gets {other:?}")),
+        };
+        same!(found, (is_abridged, wanted), "whether the ranges of a write are left to one node, and their counts");
+    }
     store.apply(&txn([put("l", "")]));
     store.apply(&txn([Operation::Delete(Delete { keys: KeyRange::all(), previous: true })]));
     same!(
