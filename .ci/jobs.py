@@ -282,13 +282,16 @@ def etcd() -> list[Job]:
         "faults-kubernetes": "tests/etcd/faults_kubernetes.py",
         "faults-patroni": "tests/etcd/faults_patroni.py",
         "import": "tests/etcd/move_kubernetes.py",
+        "kubeadm": "tests/etcd/kubeadm.py",
+        "alerts": "tests/etcd/alerts.py",
         "gateway": f"{differential} --gateway --steps 20000",
         "differential": f"{differential} --steps 100000",
     }
     jobs = []
     for name, command in commands.items():
         replay = OF_REPLAY if name.startswith("faults-") else ()
-        inputs = (*OF_NODE, *replay, "tests/etcd", "tests/launcher.py")
+        used = {"kubeadm": ["packaging/image"], "alerts": ["tests/harness/src/fire/shim.c"]}.get(name, [])
+        inputs = (*OF_NODE, *replay, *used, "tests/etcd", "tests/launcher.py")
         jobs.append(rust(f"etcd:{name}", inputs, command, builds=("cargo build --bins",)))
     large_cluster = rust(
         "etcd:large-cluster",

@@ -15,7 +15,7 @@ use paxos_model::mvcc::Mvcc;
 use paxos_runtime::addresses::NodeSockets;
 pub use paxos_runtime::addresses::sockets::Sockets;
 use paxos_runtime::cluster::Member;
-use paxos_runtime::config::{Config, NodeConfig, TlsMode};
+use paxos_runtime::config::{Audience, Config, NodeConfig, TlsMode};
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::node::{Ended, NodeHandle, Status};
 use paxos_runtime::running::{NodeIdentity, Running};
@@ -170,7 +170,9 @@ impl Server {
         }
         let (stop, stopped) = watch::channel(false);
         let service = Service::start(&mut running, (config, !is_on_loopback), about, metrics, stopped);
-        let is_encrypted = config.tls.as_ref().is_some_and(|tls| tls.clients == TlsMode::Required);
+        let is_plain =
+            config.serving().ports.iter().find(|it| it.audience != Audience::Peers).is_some_and(|it| it.is_plain);
+        let is_encrypted = !is_plain && config.tls.as_ref().is_some_and(|tls| tls.clients == TlsMode::Required);
         let scheme = if is_encrypted { "https" } else { "http" };
         let http = tokio::spawn(http::serve(service, clients, config.connections_max));
         Ok(Server { address, scheme, running: Box::new(running), stop, http })

@@ -99,6 +99,14 @@ pub const METRICS: &[Metric] = &[
     metric("paxos_store_damaged", Kind::Gauge, "node", "1 if the last scrub has found damage in the data directory"),
     metric("paxos_scrubs_total", Kind::Counter, "node", "scrubs of the data directory that have ended"),
     metric("paxos_commit_seconds", Kind::Histogram, "", "time of a commit to the store, synced"),
+    metric("paxos_checkpoint_seconds", Kind::Histogram, "", "time of a checkpoint, which runs beside the commits"),
+    metric("paxos_writes_failed_total", Kind::Counter, "", "writes for which no decision came, or no space was left"),
+    metric(
+        "paxos_peer_connect_failures_total",
+        Kind::Counter,
+        "node, peer",
+        "attempts to connect to a peer that failed",
+    ),
     metric("paxos_peer_queue_bytes", Kind::Gauge, "node, peer", "bytes of messages that wait to be sent to a peer"),
     metric(
         "paxos_peer_round_trip_seconds",
@@ -181,6 +189,9 @@ fn begin_at_zero() {
             Kind::Counter | Kind::Gauge | Kind::Histogram => {}
         }
     }
+    // The first checkpoint may be far off.
+    let _ = metrics::histogram!("paxos_checkpoint_seconds");
+    super::etcd::metrics::begin_at_zero();
     for (kind, outcome) in http::counted() {
         counter!("paxos_http_requests_total", "kind" => kind, "outcome" => outcome).absolute(0);
     }

@@ -2,7 +2,7 @@
 //! response. It decides nothing that another API would have to decide again.
 
 mod body;
-mod etcd;
+pub(crate) mod etcd;
 pub mod http;
 mod listener;
 pub mod metrics;

@@ -71,7 +71,7 @@ impl Service {
         let node = Node::new(link, about, Deployment::of(running, config, is_exposed), stop);
         let service = Service::of_node(node, lease_timers, metrics, config.request_timeout_ms);
         running.spawn(first_token::run(service.users.clone()));
-        if is_exposed {
+        if is_exposed && !service.node.deployment.demands_certificates {
             running.spawn(service.users.clone().warn_if_open());
         }
         service
@@ -123,6 +123,21 @@ impl Service {
     /// How large a request may be at this node. `None` means the fixed limits of feature level 2.
     pub(crate) fn request_limits(&self) -> Option<RequestLimits> {
         self.node.request_limits()
+    }
+
+    /// Whether the node was started with etcd's flags.
+    pub(crate) fn is_like_etcd(&self) -> bool {
+        self.node.deployment.serving.is_like_etcd
+    }
+
+    /// Whether peers encrypt their connections, if the node knows that apart from its clients.
+    pub(crate) fn encrypts_peers(&self) -> Option<bool> {
+        self.is_like_etcd().then(|| self.node.deployment.peer_tls.is_some())
+    }
+
+    /// Whether whoever connects may read the metrics.
+    pub(crate) fn has_open_metrics(&self) -> bool {
+        self.node.deployment.has_open_metrics
     }
 
     /// True once the node is to stop.

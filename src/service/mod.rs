@@ -51,7 +51,7 @@ pub use backup::format as backup_format;
 #[doc(hidden)]
 pub use backup::of_directory as backup_of_directory;
 pub(crate) use backup::{BackupFormat, BackupSource, Restored, required_to_restore};
-pub(crate) use monitor::NodeStatus;
+pub(crate) use monitor::{Figures, NodeStatus};
 pub use monitor::{checked_build, diagnosis};
 pub use node::About;
 pub(crate) use node::Link;

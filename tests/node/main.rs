@@ -46,5 +46,6 @@ mod replaced;
 mod security;
 mod small_store;
 mod snapshots;
+mod swap;
 mod trace;
 mod users;

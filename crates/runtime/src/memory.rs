@@ -100,7 +100,13 @@ pub fn enforce(is_new_store: bool) -> Option<u64> {
 pub fn limit() -> u64 {
     let Limits { quota, all } = *limits();
     // The system counts more than `used` does, and ends the process without a word.
-    if IS_ENFORCED.load(Relaxed) { quota } else { quota.max(all / 16 * 15) }
+    if IS_ENFORCED.load(Relaxed) { quota } else { quota.max(all.saturating_sub((all / 16).max(48 << 20))) }
+}
+
+/// The bytes that the process can take before the system may end it.
+pub fn left() -> u64 {
+    let all = limits().all;
+    all.saturating_sub(used().unwrap_or(0) + (all / 10).min(24 << 20))
 }
 
 /// The bytes that it uses, if the system tells.

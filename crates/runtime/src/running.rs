@@ -135,6 +135,9 @@ pub struct Running<M: Hosted> {
     pub pins: Arc<Pins>,
     /// Its certificates, if it uses TLS.
     pub tls: Option<Arc<Tls>>,
+    /// Those for peers, if they are others.
+    #[doc(hidden)]
+    pub peer_tls: Option<Arc<Tls>>,
     /// The settings in the configuration file.
     pub settings: Arc<CommonSettings>,
     /// Receives the result of the node loop when its thread ends.
@@ -161,11 +164,14 @@ impl<M: Hosted> Running<M> {
         let NodeIdentity { number, file, cluster_id } = identity;
         let (store_id, scrub) = (store.identity().store, store.scrub());
         let own = &config.nodes[index];
-        let tls = match &config.tls {
-            Some(options) => Some(Arc::new(tls::open(config, options, number, &own.rpc)?)),
-            None => None,
-        };
-        pins.tls.clone_from(&tls);
+        let serving = config.serving();
+        if serving.tls.demands_certificate && config.tls.is_none() {
+            return Err("--client-cert-auth needs the option `tls`, with `client_ca`".into());
+        }
+        let open = |(options, rules)| tls::open(config, (options, rules), number, &own.rpc).map(Arc::new);
+        let tls = config.tls.as_ref().map(|options| open((options, serving.tls.clone()))).transpose()?;
+        let peer_tls = serving.peer_tls.as_ref().map(|(options, rules)| open((options, rules.clone()))).transpose()?;
+        pins.tls = peer_tls.clone().or(tls.clone());
         let hello = Hello {
             protocol: PROTOCOL,
             cluster: cluster_of::<M>(config),
@@ -184,6 +190,7 @@ impl<M: Hosted> Running<M> {
             address: own.rpc.clone(),
             snapshot_every_max: config.snapshot_every_max(),
             peer_hosts: config.details(index).peer_hosts,
+            founders: serving.founders,
         });
         pins.versions.note_snapshot_every_max(number, config.snapshot_every_max());
         pins.versions.set_supported(M::highest_level(), M::draft());
@@ -225,7 +232,7 @@ impl<M: Hosted> Running<M> {
         let mut background = vec![
             of_peers.spawn(transport::follow_log(book.clone(), pins.clone(), queues, node.common())),
             tokio::spawn(transport::follow_store(pins.clone())),
-            tokio::spawn(register::run(node.clone(), id, registration, pins.clone())),
+            tokio::spawn(register::run(node.clone(), id, (registration, serving.is_like_etcd), pins.clone())),
             tokio::spawn(promote::run(node.clone(), book.clone(), pins.clone())),
             tokio::spawn(removal::run(node.clone(), pins.versions.clone(), pins.refused.removed())),
             tokio::spawn(replacement::run(pins.clone(), node.clone())),
@@ -234,9 +241,7 @@ impl<M: Hosted> Running<M> {
             tokio::spawn(slow_disk::run(node.clone(), number)),
             tokio::spawn(maintenance::run(node.clone(), config.limits())),
         ];
-        if let Some(tls) = tls.clone() {
-            background.push(tokio::spawn(tls::follow_files(tls)));
-        }
+        background.extend(tls.iter().chain(&peer_tls).map(|tls| tokio::spawn(tls::follow_files(tls.clone()))));
         if config.raise_level_after_ms > 0 {
             let time = Duration::from_millis(config.raise_level_after_ms);
             background.push(tokio::spawn(level::run(
@@ -247,7 +252,7 @@ impl<M: Hosted> Running<M> {
                 time,
             )));
         }
-        let takes_datagrams = tls.as_ref().is_none_or(|tls| tls.peers() != TlsMode::Required);
+        let takes_datagrams = pins.tls.as_ref().is_none_or(|tls| tls.peers() != TlsMode::Required);
         for socket in datagrams.into_iter().filter(|_| takes_datagrams) {
             background.push(of_peers.spawn(udp::listen(socket, book.clone(), pins.clone(), node.clone())));
         }
@@ -258,6 +263,7 @@ impl<M: Hosted> Running<M> {
             book,
             pins,
             tls,
+            peer_tls,
             settings: in_file,
             ended,
             result: None,

@@ -3,6 +3,7 @@
 //! Each enum begins with the variants of [`paxos_consensus::kv`], so that their bytes and their JSON are the
 //! released ones.
 
+use super::labels::Label;
 use super::lease::Expiry;
 use super::lease_ages::Age;
 use super::permission::Caller;
@@ -63,6 +64,9 @@ pub enum Maintenance {
     /// Notes the limits of the node with this number. It needs feature level 3.
     #[doc(hidden)]
     Declare(u64, Declaration),
+    /// Notes names and URLs of members. It needs feature level 3.
+    #[doc(hidden)]
+    Label(Vec<Label>),
 }
 
 /// The reply to a command.

@@ -1,5 +1,6 @@
 //! Why the store refuses a request. A refused request changes nothing.
 
+use super::alarms::AlarmKind;
 use super::limits::{
     DEPTH_MAX, KEY_BYTES_MAX, KEYS_MAX, LEASES_MAX, OPERATIONS_IN_ALL_MAX, OPERATIONS_MAX, PERMISSIONS_MAX,
     REQUEST_BYTES_MAX, TTL_MAX, USERS_BYTES_MAX, USERS_MAX,
@@ -76,6 +77,9 @@ pub enum Error {
     LeaseOfAnotherUser(Arc<str>, LeaseId),
     /// A restore or an import has begun, and has not ended.
     RestoreUnfinished,
+    /// An alarm of this kind is raised.
+    #[doc(hidden)]
+    Alarm(AlarmKind),
 }
 
 impl fmt::Display for Error {
@@ -137,6 +141,9 @@ impl fmt::Display for Error {
                 "a restore or an import is unfinished, so the cluster has only a part of its data, and serves no \
                  client. Unless it still runs, go on with `kv restore --resume FILE` or `kv import --resume`",
             ),
+            Error::Alarm(kind) => {
+                write!(f, "an administrator has raised the alarm {kind:?}: run `etcdctl alarm disarm`")
+            }
             Error::WriteInRead => f.write_str("a transaction that may write must go through the log"),
             Error::LeaseOfAnotherUser(name, id) => write!(
                 f,

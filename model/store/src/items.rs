@@ -3,8 +3,10 @@
 //! The items of the base come first, in the released form. Records are keyed by their position, so
 //! a snapshot appends to what the disk has, and its keys there are short.
 
+use super::alarms::Alarm;
 use super::idempotency::Remembered;
 use super::keyspace::{Marks, Spared, Version};
+use super::labels::{self, Label};
 use super::lease::Lease;
 use super::lease_ages::AgeReport;
 use super::lease_owners::Ownership;
@@ -56,6 +58,12 @@ pub enum ItemKey {
     /// The last write that was most of the history, from feature level 3 on.
     #[doc(hidden)]
     Spared,
+    /// The labels of the members, from feature level 3 on.
+    #[doc(hidden)]
+    Labels,
+    /// The alarms, from feature level 3 on.
+    #[doc(hidden)]
+    Alarms,
 }
 
 /// An item of a snapshot.
@@ -96,6 +104,12 @@ pub enum TableItem {
     /// The last write that was most of the history.
     #[doc(hidden)]
     Spared(Spared),
+    /// The labels of the members.
+    #[doc(hidden)]
+    Labels(Arc<Vec<Label>>),
+    /// The alarms.
+    #[doc(hidden)]
+    Alarms(Arc<Vec<Alarm>>),
 }
 
 /// The level and the counters of the store.
@@ -185,6 +199,8 @@ pub(super) fn size(place: &ItemKey, item: &Item) -> usize {
         Item::Table(TableItem::Remembered(request)) => request.size(),
         Item::Table(TableItem::AgeReport(report)) => 24 + 24 * report.ages.len(),
         Item::Table(TableItem::Quotas(quotas)) => 24 + 32 * quotas.declared.len(),
+        Item::Table(TableItem::Labels(all)) => labels::size(all),
+        Item::Table(TableItem::Alarms(alarms)) => 16 * alarms.len(),
         Item::Table(TableItem::Deleted(_) | TableItem::Lease(_) | TableItem::Ownership(_) | TableItem::Spared(_)) => 24,
     };
     item + 32 + if let ItemKey::Deleted(key) = place { key.len() } else { 0 }
@@ -238,12 +254,14 @@ impl Mvcc {
     }
 
     /// The items that exist once at most, from feature level 3 on.
-    fn last_items(&self) -> [(ItemKey, Option<Item>); 3] {
+    fn last_items(&self) -> [(ItemKey, Option<Item>); 5] {
         let quotas = (*self.quotas != Quotas::default()).then(|| self.quotas.clone());
         [
             (ItemKey::AgeReport, self.age_report.clone().map(TableItem::AgeReport).map(Item::Table)),
             (ItemKey::Quotas, quotas.map(TableItem::Quotas).map(Item::Table)),
             (ItemKey::Spared, self.keyspace.spared.map(TableItem::Spared).map(Item::Table)),
+            (ItemKey::Labels, (!self.labels.is_empty()).then(|| Item::Table(TableItem::Labels(self.labels.clone())))),
+            (ItemKey::Alarms, (!self.alarms.is_empty()).then(|| Item::Table(TableItem::Alarms(self.alarms.clone())))),
         ]
     }
 
@@ -304,6 +322,8 @@ impl Mvcc {
             (ItemKey::Ownership(id), TableItem::Ownership(ownership)) => self.owners.set(id, ownership),
             (ItemKey::AgeReport, TableItem::AgeReport(report)) => self.age_report = Some(report),
             (ItemKey::Quotas, TableItem::Quotas(quotas)) => self.quotas = quotas,
+            (ItemKey::Labels, TableItem::Labels(labels)) => self.labels = labels,
+            (ItemKey::Alarms, TableItem::Alarms(alarms)) => self.alarms = alarms,
             (ItemKey::Spared, TableItem::Spared(spared)) => self.keyspace.spared = Some(spared),
             _ => {}
         }

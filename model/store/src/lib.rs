@@ -17,6 +17,8 @@
 
 #![forbid(unsafe_code)]
 
+mod alarms;
+mod auto_compaction;
 mod bytes;
 mod command;
 #[doc(hidden)]
@@ -26,6 +28,7 @@ mod error;
 mod idempotency;
 mod items;
 mod keyspace;
+mod labels;
 mod lease;
 mod lease_ages;
 mod lease_owners;
@@ -47,11 +50,17 @@ mod waiting;
 mod watch;
 mod write;
 
+#[doc(hidden)]
+pub use alarms::{Alarm, AlarmKind};
+#[doc(hidden)]
+pub use auto_compaction::{AutoCompaction, Kept};
 pub use bytes::Bytes;
 pub use command::{Answer, Command, Maintenance, Query, Reply};
 pub use error::Error;
 pub use idempotency::{IdempotencyKey, Remembered};
 pub use items::{HeadItem, Item, ItemKey, TableItem};
+#[doc(hidden)]
+pub use labels::{LABEL_BYTES_MAX, Label, LabelKind};
 pub use lease::{Expiry, Lease};
 #[doc(hidden)]
 pub use lease_ages::{AGES_MAX, Age, AgeReport};
@@ -90,7 +99,8 @@ use std::sync::Arc;
 /// The feature level from which the store has revisions.
 pub const LEVEL: u32 = 2;
 /// The highest feature level. With it, leases have owners, nodes exchange the ages of leases, an
-/// unfinished restore serves no client, memory has a quota, and requests may be larger.
+/// unfinished restore serves no client, memory has a quota, requests may be larger, members have
+/// labels, and alarms can be raised.
 #[doc(hidden)]
 pub const NEWEST_LEVEL: u32 = 3;
 /// [`StateMachine::draft`]. Raise it with each change of what [`NEWEST_LEVEL`] means or stores.
@@ -112,6 +122,8 @@ pub struct Mvcc {
     owners: lease_owners::Table,
     age_report: Option<Arc<AgeReport>>,
     quotas: Arc<Quotas>,
+    labels: Arc<Vec<Label>>,
+    alarms: Arc<Vec<Alarm>>,
     remembered: idempotency::Table,
     users: Arc<Users>,
     /// [`Users::record`] of `users`, which the node asks for after every step.
@@ -136,6 +148,7 @@ impl Hash for Mvcc {
         (history.len(), deleted.len(), self.leases.len(), requests.len()).hash(state);
         (self.head, marks, base, history, deleted, &self.leases, requests, &self.users).hash(state);
         (self.owners.leases.len(), &self.owners.leases, &self.age_report, &self.quotas, spared).hash(state);
+        (&self.labels, &self.alarms).hash(state);
     }
 }
 
@@ -282,6 +295,8 @@ impl Mvcc {
         let required = if self.users.are_enforced() { read.required() } else { Vec::new() };
         let allowed = self.check_level().and_then(|()| self.authorize_all(caller, &required));
         let allowed = allowed.and_then(|()| self.check_restored());
+        let reads_keys = matches!(read, Read::Get(_) | Read::Range(_) | Read::Txn(_));
+        let allowed = allowed.and_then(|()| if reads_keys { self.check_alarm(AlarmKind::Corrupt) } else { Ok(()) });
         self.returned(allowed.and_then(|()| read.validate_within(self.ceiling())).and_then(|()| match read {
             Read::Get(key) => Ok(Response::Record(self.get(key))),
             Read::Range(range) => draft.range(range).map(Response::Range),
@@ -322,6 +337,7 @@ impl Mvcc {
 
     /// Applies a request that is valid and allowed.
     fn perform(&mut self, caller: &Caller, request: &Request) -> Result<Response, Error> {
+        self.check_alarms_for(request)?;
         let borrowed = self.check_owners(caller, request)?;
         let result = match request {
             Request::Write(write) => self.write(caller, write),
@@ -349,7 +365,10 @@ impl Mvcc {
                 self.keyspace.marks.history_bytes_max = *bytes;
                 Ok(Response::Done)
             }
-            Request::LimitRequests(_) if self.head.level < NEWEST_LEVEL => Err(Error::LevelTooLow),
+            Request::LimitRequests(_) | Request::Alarm { .. } if self.head.level < NEWEST_LEVEL => {
+                Err(Error::LevelTooLow)
+            }
+            Request::Alarm { alarm, is_raised } => self.set_alarm(*alarm, *is_raised).map(|()| Response::Done),
             Request::LimitRequests(limits) => {
                 Arc::make_mut(&mut self.quotas).requests = *limits;
                 Ok(Response::Done)
@@ -398,10 +417,13 @@ impl Mvcc {
             Maintenance::Forget(serial) => self.remembered.forget(*serial),
             Maintenance::FirstToken(token) if self.users.has_had(token) => {}
             Maintenance::FirstToken(token) => self.set_users(self.users.with(|users| users.add_first_token(token))?),
-            Maintenance::Ages(_) | Maintenance::Declare(..) if self.head.level < NEWEST_LEVEL => {
+            Maintenance::Ages(_) | Maintenance::Declare(..) | Maintenance::Label(_)
+                if self.head.level < NEWEST_LEVEL =>
+            {
                 return Err(Error::LevelTooLow);
             }
             Maintenance::Declare(node, declaration) => self.declare(*node, *declaration),
+            Maintenance::Label(labels) => self.set_labels(labels),
             Maintenance::Ages(ages) => self.keep_report(ages),
         }
         Ok(Response::Done)
@@ -444,6 +466,7 @@ impl StateMachine for Mvcc {
                     32 + number.len() + name.len() + hash.len() + secret.len()
                 }
                 Maintenance::Declare(..) => 40,
+                Maintenance::Label(labels) => labels::size(labels),
                 Maintenance::Sweep | Maintenance::Trim(_) | Maintenance::Forget(_) => 16,
             },
             Command::Write { puts, .. } => Kv::size_of_puts(puts),
@@ -496,11 +519,13 @@ impl StateMachine for Mvcc {
     fn command_level(command: &Command) -> u32 {
         match command {
             Command::Maintain(maintenance)
-                if matches!(**maintenance, Maintenance::Ages(_) | Maintenance::Declare(..)) =>
+                if matches!(**maintenance, Maintenance::Ages(_) | Maintenance::Declare(..) | Maintenance::Label(_)) =>
             {
                 NEWEST_LEVEL
             }
-            Command::Call(call) if matches!(call.request, Request::LimitRequests(_)) => NEWEST_LEVEL,
+            Command::Call(call) if matches!(call.request, Request::LimitRequests(_) | Request::Alarm { .. }) => {
+                NEWEST_LEVEL
+            }
             Command::Call(_) | Command::Maintain(_) => LEVEL,
             Command::Write { .. } | Command::Collect { .. } | Command::RaiseFloor { .. } => 0,
         }

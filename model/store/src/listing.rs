@@ -187,6 +187,12 @@ impl Mvcc {
         Expansion { store: self, writes: 0, listings: Vec::new() }
     }
 
+    /// The number of present keys in `keys`, whoever asks.
+    #[doc(hidden)]
+    pub fn count(&self, keys: &KeyRange) -> usize {
+        self.keyspace.count(keys, Position::last_of(self.revision()))
+    }
+
     /// [`Mvcc::read`], or `None` if that takes more than `visits` keys and old records.
     #[doc(hidden)]
     pub fn read_few(&self, caller: &Caller, read: &Read, visits: usize) -> Option<Returned> {

@@ -85,12 +85,14 @@ impl Range {
         [self.min_mod_revision, self.max_mod_revision, self.min_create_revision, self.max_create_revision] != [0; 4]
     }
 
-    pub(super) fn is_in_key_order(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_in_key_order(&self) -> bool {
         self.sort_target == SortTarget::Key && self.sort_order != SortOrder::Descend
     }
 
     /// The most records in the result.
-    pub(super) fn most(&self) -> usize {
+    #[doc(hidden)]
+    pub fn most(&self) -> usize {
         usize::try_from(self.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX)
     }
 

@@ -1,6 +1,7 @@
 //! What a client asks of the store at feature level 2, what that requires, and what comes back.
 
 use super::Bytes;
+use super::alarms::Alarm;
 use super::error::Error;
 use super::idempotency::IdempotencyKey;
 use super::lease::Lease;
@@ -71,6 +72,14 @@ pub enum Request {
     /// level 3.
     #[doc(hidden)]
     LimitRequests(RequestLimits),
+    /// Raises or disarms an alarm: [`Response::Done`]. It needs feature level 3.
+    #[doc(hidden)]
+    Alarm {
+        /// The alarm.
+        alarm: Alarm,
+        /// Whether it holds from now on.
+        is_raised: bool,
+    },
 }
 
 /// A request that changes nothing.
@@ -196,6 +205,7 @@ impl Request {
                 | Request::Grant { .. }
                 | Request::Revoke(_)
                 | Request::SetHistory(_)
+                | Request::Alarm { .. }
                 | Request::LimitRequests(_) => 0,
             }
     }
@@ -240,7 +250,9 @@ impl Request {
             Request::Grant { .. } => vec![Required::WriteAny],
             Request::Renew(leases) => leases.iter().copied().map(Required::Lease).collect(),
             Request::Revoke(lease) => vec![Required::Lease(*lease)],
-            Request::Users { .. } | Request::SetHistory(_) | Request::LimitRequests(_) => vec![Required::Admin],
+            Request::Users { .. } | Request::SetHistory(_) | Request::LimitRequests(_) | Request::Alarm { .. } => {
+                vec![Required::Admin]
+            }
             Request::Restore(part) => part.required(),
         };
         // Even an empty request shows the revision.
@@ -259,6 +271,7 @@ impl Request {
             | Request::Revoke(_)
             | Request::Users { .. }
             | Request::SetHistory(_)
+            | Request::Alarm { .. }
             | Request::LimitRequests(_) => false,
         }
     }

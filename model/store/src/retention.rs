@@ -23,23 +23,31 @@ const SHORT_PART: u64 = 32;
 
 /// The samples of one node: when it first saw each revision, in milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Retention(VecDeque<(u64, Revision)>);
+pub struct Retention {
+    samples: VecDeque<(u64, Revision)>,
+    is_by_size_only: bool,
+}
 
 impl Retention {
+    /// For a node with an [`AutoCompaction`](super::AutoCompaction).
+    pub fn by_size_only() -> Retention {
+        Retention { is_by_size_only: true, ..Retention::default() }
+    }
+
     /// Notes the `revision` of a state. Take the state before you read the clock.
     pub fn observe(&mut self, now_ms: u64, revision: Revision) {
-        if self.0.back().is_none_or(|(_, last)| *last < revision) {
-            self.0.push_back((now_ms, revision));
+        if self.samples.back().is_none_or(|(_, last)| *last < revision) {
+            self.samples.push_back((now_ms, revision));
         }
-        while self.0.get(1).is_some_and(|(at, _)| at + AGE_MS <= now_ms) {
-            self.0.pop_front();
+        while self.samples.get(1).is_some_and(|(at, _)| at + AGE_MS <= now_ms) {
+            self.samples.pop_front();
         }
     }
 
     /// The newest revision that is known to have existed at `time`.
     fn at(&self, time: Option<u64>) -> Option<Revision> {
-        let earlier = self.0.partition_point(|(at, _)| Some(*at) <= time);
-        Some(self.0.get(earlier.checked_sub(1)?)?.1)
+        let earlier = self.samples.partition_point(|(at, _)| Some(*at) <= time);
+        Some(self.samples.get(earlier.checked_sub(1)?)?.1)
     }
 
     /// The trim that is due in `store` under a memory `quota`. It visits the records that go.
@@ -56,7 +64,7 @@ impl Retention {
             frees(if limit == BY_AGE { quota / 4 } else { limit }, last)
         };
         // The revision of five minutes ago stays readable.
-        let old = self.at(now_ms.checked_sub(AGE_MS)).filter(|_| limit == BY_AGE);
+        let old = self.at(now_ms.checked_sub(AGE_MS)).filter(|_| limit == BY_AGE).filter(|_| !self.is_by_size_only);
         let by_age = frees(HISTORY_BYTES, old).map(|revision| revision - 1);
         by_size.max(by_age).filter(|revision| *revision >= store.compacted()).map(Maintenance::Trim)
     }

@@ -4,9 +4,11 @@ use super::KIND;
 use super::inbox::{Inbox, Source};
 use super::messages::Header;
 use super::methods::{Method, Shape};
+use super::metrics::Calls;
 use super::outbox::Outbox;
 use super::status::{
-    CLIENT_GONE, Code, DEADLINE_EXCEEDED, NO_CREDENTIALS, NO_LEADER, OVERLOADED, STOPPED, Status, TOO_MANY_REQUESTS,
+    CLIENT_GONE, Code, DEADLINE_EXCEEDED, DENIED, INVALID_TOKEN, NO_CREDENTIALS, NO_LEADER, OVERLOADED, STOPPED,
+    Status, TOO_MANY_REQUESTS,
 };
 use crate::api::listener::{IDLE_TIMEOUT, stopped};
 use crate::api::shares::Share;
@@ -147,6 +149,12 @@ impl Call {
         self.beyond.as_ref().map_or(Ok(()), |why| Err(Code::Unavailable.because(why)))
     }
 
+    /// After an invalid token, clients log in and try again. One that has only a certificate would do
+    /// so for ever.
+    pub(super) fn for_this_caller(&self, error: Status) -> Status {
+        if error == INVALID_TOKEN && !self.caller.has_token() { DENIED } else { error }
+    }
+
     pub(super) fn note_if_denied(&self, path: &str, error: &Status) {
         if error.is_denial() {
             self.service().audit.note_denied(&self.caller, path, &error.message);
@@ -155,11 +163,12 @@ impl Call {
 
     /// Answers the call, and counts it. Returns whether the client must connect again.
     pub(super) async fn run(&self, method: &Method, inbox: &mut Inbox, outbox: Outbox) -> bool {
-        let begun = Instant::now();
+        let (begun, calls) = (Instant::now(), Calls::of(method));
+        calls.started.increment(1);
         let result = tokio::select! {
             biased;
             () = outbox.closed() => Err(CLIENT_GONE),
-            result = self.answer(method, inbox, &outbox) => result,
+            result = self.answer(method, inbox, &outbox) => result.map_err(|error| self.for_this_caller(error)),
         };
         if let Err(error) = &result {
             self.note_if_denied(method.path, error);
@@ -167,13 +176,14 @@ impl Call {
         // A client reads its renewed certificate only for a new connection.
         let must_reconnect = result == Err(NO_CREDENTIALS) && self.has_lost_certificate();
         let result = if must_reconnect { Err(LOST_CERTIFICATE) } else { result };
+        let time = begun.elapsed();
+        calls.ended(&result, time);
         if result != Err(CLIENT_GONE) {
             match &result {
                 Ok(()) => DONE.increment(1),
                 Err(error) => calls_with(error.outcome()).increment(1),
             }
             if method.shape == Shape::Unary {
-                let time = begun.elapsed();
                 SECONDS.record(time);
                 self.service().monitor.count_request(result.as_ref().map_or_else(Status::outcome, |()| "done"), time);
             }

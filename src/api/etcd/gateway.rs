@@ -44,8 +44,15 @@ fn as_json(mut response: HttpResponse) -> HttpResponse {
 
 /// The body of an error, or in a stream its last line.
 fn error_text(Status { code, message }: &Status, is_stream: bool) -> String {
-    let error = json!({"code": *code as u16, "message": message});
-    if is_stream { format!("{}\n", json!({"error": error})) } else { error.to_string() }
+    let (number, http) = (*code as u16, code.http());
+    if !is_stream {
+        return json!({"error": message, "code": number, "message": message}).to_string();
+    }
+    // Builds of etcd differ in these fields.
+    let reason = StatusCode::from_u16(http).ok().and_then(|status| status.canonical_reason());
+    let error =
+        json!({"code": number, "grpc_code": number, "http_code": http, "message": message, "http_status": reason});
+    format!("{}\n", json!({"error": error}))
 }
 
 fn failure(error: Status, is_stream: bool) -> HttpResponse {

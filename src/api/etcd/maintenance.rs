@@ -11,10 +11,13 @@ use super::messages::{
 use super::outbox::Outbox;
 use super::status::{Code, Status};
 use crate::service::{BackupFormat, Consistency, Standing};
+use paxos_model::mvcc::{Alarm, AlarmKind, Revision};
 use sha2::{Digest, Sha256};
 
+const GET: i32 = 0;
 const ACTIVATE: i32 = 1;
-const NO_SPACE: i32 = 1;
+/// The kinds of alarms, with their numbers and names in etcd's API.
+const ALARMS: [(AlarmKind, i32, &str); 2] = [(AlarmKind::NoSpace, 1, "NOSPACE"), (AlarmKind::Corrupt, 2, "CORRUPT")];
 const SERVING: i32 = 1;
 /// etcdctl takes a snapshot only if it is whole blocks of this many bytes, and their SHA-256.
 const BLOCK_BYTES: usize = 512;
@@ -26,7 +29,8 @@ pub(super) async fn status(call: &Call, _: Empty) -> Result<StatusResponse, Stat
     let summary = service.monitor.summary(&call.context()).await?;
     let members = members(call, Consistency::Local).await?;
     let (replica, size) = (summary.replica, summary.store_bytes as i64);
-    let alarm = service.monitor.is_full().then(|| format!("memberID:{} alarm:NOSPACE ", member_id(own)));
+    let in_words = |alarm: Alarm| format!("memberID:{} alarm:{} ", alarm.member, ALARMS[alarm.kind as usize].2);
+    let alarm = alarms(call).await?.1.into_iter().map(in_words);
     let no_leader = replica.leader.is_none().then(|| "etcdserver: no leader".to_owned());
     Ok(StatusResponse {
         header: call.header(summary.revision),
@@ -51,15 +55,33 @@ pub(super) async fn health(_: &Call, request: HealthRequest) -> Result<HealthRes
     }
 }
 
-/// A node has an alarm for as long as it is full. So there is none to raise, and none to disarm.
+/// The alarms that were raised, and that of this node for as long as it is full.
+async fn alarms(call: &Call) -> Result<(Revision, Vec<Alarm>), Status> {
+    let monitor = &call.service().monitor;
+    let (revision, mut alarms) = monitor.alarms(&call.context()).await?;
+    let own = Alarm { member: member_id(monitor.number()), kind: AlarmKind::NoSpace };
+    alarms.extend((monitor.is_full() && !alarms.contains(&own)).then_some(own));
+    Ok((revision, alarms))
+}
+
 pub(super) async fn alarm(call: &Call, request: AlarmRequest) -> Result<AlarmResponse, Status> {
-    let summary = call.service().monitor.summary(&call.context()).await?;
-    if request.action == ACTIVATE && request.alarm != 0 {
-        return Err(Code::Unimplemented.of("alarms begin and end by themselves: `kv status` shows a full node"));
+    let (revision, mut alarms) = alarms(call).await?;
+    let kind = ALARMS.iter().find(|it| it.1 == request.alarm).map(|it| it.0);
+    if request.action == GET {
+        alarms.retain(|alarm| kind.is_none_or(|kind| alarm.kind == kind));
+    } else {
+        let (named, is_raised) =
+            (kind.map(|kind| Alarm { member: request.member_id, kind }), request.action == ACTIVATE);
+        // Below feature level 3 none was raised.
+        if let Some(alarm) = named.filter(|_| is_raised || call.service().request_limits().is_some()) {
+            call.service().monitor.set_alarm(&call.context(), alarm, is_raised).await?;
+        }
+        // That of a full node ends only when there is space.
+        let is_left = |alarm: &Alarm| alarm.kind == AlarmKind::NoSpace && call.service().monitor.is_full();
+        alarms = named.into_iter().filter(|alarm| is_raised || alarms.contains(alarm) && !is_left(alarm)).collect();
     }
-    let alarm = AlarmMember { member_id: member_id(call.service().monitor.number()), alarm: NO_SPACE };
-    let alarms = (call.service().monitor.is_full() && request.action == 0).then_some(alarm).into_iter().collect();
-    Ok(AlarmResponse { header: call.header(summary.revision), alarms })
+    let shown = |alarm: Alarm| AlarmMember { member_id: alarm.member, alarm: ALARMS[alarm.kind as usize].1 };
+    Ok(AlarmResponse { header: call.header(revision), alarms: alarms.into_iter().map(shown).collect() })
 }
 
 pub(super) async fn hash(call: &Call, _: Empty) -> Result<HashResponse, Status> {

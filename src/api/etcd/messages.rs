@@ -83,7 +83,7 @@ messages! {
         7 raft_applied_index "raftAppliedIndex": uint64, 8 errors: list(string),
         9 db_size_in_use "dbSizeInUse": int64, 10 is_learner "isLearner": bool,
     }
-    AlarmRequest { 1 action: one_of(GET ACTIVATE DEACTIVATE), 3 alarm: one_of(NONE NOSPACE CORRUPT) }
+    AlarmRequest { 1 action: one_of(GET ACTIVATE DEACTIVATE), 2 member_id "memberID": uint64, 3 alarm: one_of(NONE NOSPACE CORRUPT) }
     AlarmMember { 1 member_id "memberID": uint64, 2 alarm: one_of(NONE NOSPACE CORRUPT) }
     AlarmResponse { 1 header: Header, 2 alarms: list(AlarmMember) }
     HashResponse { 1 header: Header, 2 hash: uint32, 3 compact_revision: int64 }

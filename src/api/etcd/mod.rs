@@ -21,6 +21,7 @@ mod lease;
 mod maintenance;
 mod messages;
 mod methods;
+pub(super) mod metrics;
 mod outbox;
 mod paced_socket;
 mod request_body;
@@ -34,6 +35,6 @@ pub(super) use inbox::AnyBody;
 
 /// The version of etcd whose behaviour this is. Clients choose features by it: Kubernetes relies
 /// on the progress of watches from 3.5.13 on.
-pub(super) const VERSION: &str = "3.5.30";
+pub const VERSION: &str = "3.5.30";
 /// The label `kind` of the metrics.
 pub(super) const KIND: &str = "etcd";

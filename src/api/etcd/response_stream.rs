@@ -8,41 +8,65 @@ use bytes::Bytes;
 use h2::server::SendResponse;
 use h2::{Reason, SendStream};
 use hyper::http::{HeaderMap, Response};
+use paxos_runtime::memory;
 use std::future::poll_fn;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 use tokio::sync::Semaphore;
 
-/// How many bytes of all streams of a connection may wait for its socket.
-const BACKLOG_BYTES: usize = 256 << 10;
+/// How many bytes of all streams of a connection may always wait for its socket.
+const OWN_BYTES: usize = 16 << 10;
+/// How many more it may borrow.
+const BORROWED_BYTES_MAX: usize = 256 << 10;
+
+/// What all connections can borrow. Clients that read nothing keep it, and the others get along
+/// with smaller writes.
+static SHARED: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(memory::part(32, 1 << 30)));
 
 /// Bounds what `h2` keeps for a connection. A client may grant any window, and read nothing.
 pub(super) struct Backlog {
     free: Semaphore,
     taken: AtomicUsize,
+    borrowed: AtomicUsize,
 }
 
 impl Default for Backlog {
     fn default() -> Backlog {
-        Backlog { free: Semaphore::new(BACKLOG_BYTES), taken: AtomicUsize::new(0) }
+        Backlog { free: Semaphore::new(OWN_BYTES), taken: AtomicUsize::new(0), borrowed: AtomicUsize::new(0) }
     }
 }
 
 impl Backlog {
-    async fn take(&self, bytes: usize) {
-        let permit = match self.free.try_acquire_many(bytes as u32) {
-            Ok(permit) => Ok(permit),
-            Err(_) => Box::pin(self.free.acquire_many(bytes as u32)).await,
+    /// Takes room for `bytes`, or for fewer, and returns for how many.
+    async fn take(&self, bytes: usize) -> usize {
+        let (permit, count) = if let Ok(permit) = self.free.try_acquire_many(bytes as u32) {
+            (permit, &self.taken)
+        } else if self.borrowed.load(Relaxed) + bytes <= BORROWED_BYTES_MAX
+            && let Ok(permit) = SHARED.try_acquire_many(bytes as u32)
+        {
+            (permit, &self.borrowed)
+        } else {
+            let permit = Box::pin(self.free.acquire_many(bytes.min(OWN_BYTES) as u32)).await;
+            (permit.expect("the semaphore is never closed"), &self.taken)
         };
-        permit.expect("the semaphore is never closed").forget();
-        self.taken.fetch_add(bytes, Relaxed);
+        let bytes = permit.num_permits();
+        permit.forget();
+        count.fetch_add(bytes, Relaxed);
+        bytes
     }
 
     /// Call this when `h2` has written all that it has.
     pub(super) fn clear(&self) {
         self.free.add_permits(self.taken.swap(0, Relaxed));
+        SHARED.add_permits(self.borrowed.swap(0, Relaxed));
+    }
+}
+
+impl Drop for Backlog {
+    fn drop(&mut self) {
+        self.clear();
     }
 }
 
@@ -94,8 +118,7 @@ impl ResponseStream {
     async fn room(&self, wanted: usize) -> Result<usize, Status> {
         let room = within(until_given_up, poll_fn(|cx| self.poll_room(cx, wanted))).await;
         let room = room.ok_or_else(|| self.reset())??;
-        self.backlog.take(room).await;
-        Ok(room)
+        Ok(self.backlog.take(room).await)
     }
 
     pub(super) async fn send_bytes(&self, mut bytes: Bytes) -> Result<(), Status> {
@@ -111,11 +134,11 @@ impl ResponseStream {
         let first = body.next_chunk(1024);
         self.send_bytes(first).await?;
         while !body.is_empty() {
-            let room = within(until_given_up, poll_fn(|cx| self.poll_room(cx, CHUNK_BYTES))).await;
-            let room = room.ok_or_else(|| self.reset())??;
-            let chunk = body.next_chunk(room);
-            if chunk.is_empty() {
-                self.with_body(|stream| stream.reserve_capacity(0))?;
+            let room = self.room(CHUNK_BYTES).await?;
+            let mut chunk = body.next_chunk(room);
+            match chunk.split_to(room.min(chunk.len())) {
+                part if part.is_empty() => self.with_body(|stream| stream.reserve_capacity(0))?,
+                part => self.with_body(|stream| stream.send_data(part, false))?.map_err(|_| CLIENT_GONE)?,
             }
             self.send_bytes(chunk).await?;
             Box::pin(body.pause()).await.map_err(|_| self.reset())?;

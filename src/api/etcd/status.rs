@@ -21,6 +21,7 @@ pub(super) enum Code {
     Unimplemented = 12,
     Internal = 13,
     Unavailable = 14,
+    DataLoss = 15,
     Unauthenticated = 16,
 }
 
@@ -44,6 +45,8 @@ pub(super) const COMPACTED: Status = Code::OutOfRange.of("etcdserver: mvcc: requ
 pub(super) const NO_CREDENTIALS: Status = Code::InvalidArgument.of("etcdserver: user name is empty");
 pub(super) const WRONG_PASSWORD: Status =
     Code::InvalidArgument.of("etcdserver: authentication failed, invalid user ID or password");
+pub(super) const INVALID_TOKEN: Status = Code::Unauthenticated.of("etcdserver: invalid auth token");
+pub(super) const DENIED: Status = Code::PermissionDenied.of("etcdserver: permission denied");
 /// Nobody receives it.
 pub(super) const CLIENT_GONE: Status = Code::Unknown.of("the client is gone");
 
@@ -64,7 +67,7 @@ impl Code {
             Code::PermissionDenied => 403,
             Code::NotFound => 404,
             Code::ResourceExhausted => 429,
-            Code::Unknown | Code::Internal => 500,
+            Code::Unknown | Code::Internal | Code::DataLoss => 500,
             Code::Unimplemented => 501,
             Code::Unavailable => 503,
             Code::DeadlineExceeded => 504,
@@ -85,7 +88,7 @@ impl Status {
             _ if *self == OUTCOME_UNKNOWN => "unknown",
             Code::Unavailable | Code::ResourceExhausted => "refused",
             Code::DeadlineExceeded => "unknown",
-            Code::Internal => "error",
+            Code::Internal | Code::DataLoss => "error",
             Code::Unknown => "conflict",
             _ => "malformed",
         }
@@ -109,6 +112,7 @@ impl From<mvcc::Error> for Status {
             E::TtlTooLarge => Code::OutOfRange.of("etcdserver: too large lease TTL"),
             E::Compacted(_) => COMPACTED,
             E::FutureRevision => Code::OutOfRange.of("etcdserver: mvcc: required revision is a future revision"),
+            E::Alarm(_) => Code::DataLoss.of("etcdserver: corrupt cluster"),
             E::TooManyLeases | E::LeaseFull | E::TooManyKeys | E::ReplyTooLarge(_) => {
                 Code::ResourceExhausted.because(error)
             }
@@ -123,8 +127,8 @@ impl From<Error> for Status {
             Error::Store(error) => error.into(),
             Error::Rejected(rejection, why) => match rejection {
                 Rejection::NoCredentials => NO_CREDENTIALS,
-                Rejection::UnknownCaller => Code::Unauthenticated.of("etcdserver: invalid auth token"),
-                Rejection::Denied => Code::PermissionDenied.of("etcdserver: permission denied"),
+                Rejection::UnknownCaller => INVALID_TOKEN,
+                Rejection::Denied => DENIED,
                 Rejection::LevelTooLow => Code::FailedPrecondition.because(why),
                 Rejection::NoSuchNode => MEMBER_NOT_FOUND,
                 _ => Code::InvalidArgument.because(why),

@@ -114,7 +114,7 @@ pub(super) async fn watch(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Re
 /// Why a watch is canceled, as Go clients expect it, or else the error that ends its stream.
 fn reason(call: &Call, error: Error) -> Result<String, Status> {
     let cancels = matches!(error, Error::Rejected(..) | Error::Store(_)) && !call.has_lost_certificate();
-    let status = Status::from(error);
+    let status = call.for_this_caller(error.into());
     if !cancels {
         return Err(status);
     }

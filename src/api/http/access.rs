@@ -17,6 +17,8 @@ pub(super) enum Access {
     User,
     /// The permission `health`.
     Health,
+    /// The same, unless the node's metrics are open.
+    Metrics,
     /// To read the requested key.
     ReadKey,
     /// To read all keys under the parameter `prefix`.
@@ -43,13 +45,13 @@ pub(super) async fn admit(
     access: Access,
     rest: &str,
 ) -> Result<(), HttpError> {
-    if access == Access::Public {
+    if access == Access::Public || access == Access::Metrics && service.has_open_metrics() {
         return Ok(());
     }
     request.refuse_if_late()?;
     let consistency = match access {
         // The state of a node can be seen even if it reaches no other.
-        Access::Health => Consistency::Local,
+        Access::Health | Access::Metrics => Consistency::Local,
         // A transaction may be a read, too.
         _ if request.is_read() || access == Access::User => request.consistency().unwrap_or(Consistency::Linearizable),
         _ => Consistency::Linearizable,
@@ -68,7 +70,7 @@ pub(super) async fn admit(
 fn required(request: &HttpRequest, access: Access, rest: &str) -> Result<Vec<Required>, HttpError> {
     Ok(vec![match access {
         Access::Public | Access::User => Required::User,
-        Access::Health => Required::Health,
+        Access::Health | Access::Metrics => Required::Health,
         Access::ReadKey => Required::Read(request.key(rest)?.range()),
         Access::ReadPrefix => Required::Read(KeyRange::prefix(&request.bytes("prefix")?)),
         Access::ReadAll => Required::Read(KeyRange::all()),

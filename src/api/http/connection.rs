@@ -7,7 +7,7 @@
 use super::errors::{ErrorCode, HttpError};
 use super::malformed::{self, HEAD_MAX, Muted};
 use super::response::{HttpResponse, is_endless};
-use super::routes::{is_served_beyond_limit, outcome};
+use super::routes::{is_probe, is_served_beyond_limit, outcome};
 use crate::api::etcd::gateway::{self, Client};
 use crate::api::etcd::{AnyBody, grpc};
 use crate::api::listener::{Connection, Rewound, YOUNG, stopped};
@@ -50,8 +50,17 @@ pub(super) async fn serve(
     etcd: Arc<crate::service::Service>,
     connection: Connection,
 ) {
-    let Connection { mut stream, address, certificate, activity, beyond, lacks_tls, idle_timeout, mut stop } =
-        connection;
+    let Connection {
+        mut stream,
+        address,
+        certificate,
+        activity,
+        beyond,
+        lacks_tls,
+        is_for_probes,
+        idle_timeout,
+        mut stop,
+    } = connection;
     let activity = &*activity;
     let client = Client {
         address,
@@ -68,6 +77,9 @@ pub(super) async fn serve(
             *request.uri_mut() = Uri::from_static("*");
         }
         let path = request.uri().path();
+        if is_for_probes && !is_probe(path) {
+            return std::future::ready(only_probes().into_response()).boxed();
+        }
         if !lacks_tls && gateway::below_prefix(path).is_some() {
             return gateway::answer(etcd.clone(), client.clone(), activity, request).boxed();
         }
@@ -82,7 +94,7 @@ pub(super) async fn serve(
         client: client.clone(),
         activity,
         idle_timeout,
-        refusal: refusal.map(|error| error.message),
+        refusal: refusal.or(is_for_probes.then(only_probes)).map(|error| error.message),
         route: &route,
     };
     if lacks_tls {
@@ -176,6 +188,11 @@ pub(super) async fn serve(
             let _ = stream.shutdown().await;
         }
     }
+}
+
+/// 404: the port is not for clients.
+fn only_probes() -> HttpError {
+    HttpError::new(ErrorCode::NotFound, "this port serves only /metrics, /health, /livez and /readyz")
 }
 
 /// 400: the client does not encrypt the connection.

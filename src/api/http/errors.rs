@@ -231,6 +231,7 @@ fn code_of(error: &mvcc::Error) -> Code {
             StoreCode::BadTransaction.into()
         }
         RequestTooLarge | TooManyKeys | ReplyTooLarge(_) => ErrorCode::TooLarge.into(),
+        Alarm(_) => ErrorCode::NotReady.into(),
         EmptyKey | KeyTooLong => ErrorCode::BadKey.into(),
         _ => ErrorCode::BadBody.into(),
     }

@@ -56,7 +56,7 @@ impl From<RoleName> for Role {
 pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&["settled"])?;
     let membership = service.cluster.members(&request.context(), request.flag("settled")?).await?;
-    let member = |ListedMember { node, standing, addresses, store }| {
+    let member = |ListedMember { node, standing, addresses, store, .. }| {
         let (role, then) = match standing {
             Standing::Voter => ("voter", None),
             Standing::Leaving => ("leaving", None),

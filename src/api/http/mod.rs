@@ -32,6 +32,7 @@ mod leases;
 mod malformed;
 mod members;
 mod operator;
+mod probes;
 mod ranges;
 mod records;
 mod request;

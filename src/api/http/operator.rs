@@ -1,48 +1,11 @@
-//! The monitoring routes: a node's liveness, readiness, status and metrics.
+//! The monitoring routes: a node's version, status and metrics.
 
 use super::request::HttpRequest;
 use super::response::{self, Handled, json_of};
 use crate::api::etcd;
-use crate::service::{Consistency, Error, NodeStatus, Service, checked_build};
+use crate::service::{NodeStatus, Service, checked_build};
 use paxos_runtime::cluster::Member;
 use serde_json::{Value, json};
-
-/// `GET /healthz`: 200 while the process answers at all.
-pub(super) async fn healthz(_: &Service, request: &HttpRequest, _: &str) -> Handled {
-    request.allow_parameters(&[])?;
-    Ok(json_of(200, &json!({"alive": true})))
-}
-
-/// `GET /readyz`: 200 if this node is in contact with a quorum, and is up to date.
-pub(super) async fn readyz(service: &Service, request: &HttpRequest, _: &str) -> Handled {
-    request.allow_parameters(&[])?;
-    service.monitor.ready(&request.context()).await?;
-    Ok(json_of(200, &json!({"ready": true})))
-}
-
-/// `GET /livez`: etcd's name for `/healthz`. As there, its parameters don't matter.
-pub(super) async fn livez(_: &Service, _: &HttpRequest, _: &str) -> Handled {
-    Ok(response::response(200, "text/plain; charset=utf-8", b"ok\n".into()))
-}
-
-/// `GET /health`: etcd's form of `/readyz`. With `serializable=true` it needs no quorum, and with
-/// `exclude=NOSPACE` no free space.
-pub(super) async fn health(service: &Service, request: &HttpRequest, _: &str) -> Handled {
-    if service.monitor.is_full() && request.parameter("exclude")? != Some("NOSPACE") {
-        // As at `/readyz`, only users are told why.
-        let is_user = service.admit(&request.context(), Consistency::Local, |_| Ok::<_, Error>(())).await.is_ok();
-        return Ok(json_of(
-            503,
-            &json!({"health": "false", "reason": if is_user { "ALARM NOSPACE" } else { "not ready" }}),
-        ));
-    }
-    let is_local = request.parameter("serializable")? == Some("true");
-    Ok(match if is_local { Ok(()) } else { service.monitor.ready(&request.context()).await } {
-        Ok(()) => json_of(200, &json!({"health": "true", "reason": ""})),
-        Err(error @ Error::Rejected(..)) => return Err(error.into()),
-        Err(error) => json_of(503, &json!({"health": "false", "reason": error.to_string()})),
-    })
-}
 
 /// `GET /version`: the version of etcd whose API this is.
 pub(super) async fn version(_: &Service, _: &HttpRequest, _: &str) -> Handled {
@@ -53,7 +16,9 @@ pub(super) async fn version(_: &Service, _: &HttpRequest, _: &str) -> Handled {
 /// `GET /metrics`: the metrics of this process, for Prometheus.
 pub(super) async fn metrics(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&[])?;
-    Ok(response::metrics_text(service.monitor.metrics(&request.context()).await?))
+    let (mut text, figures) = service.monitor.metrics(&request.context()).await?;
+    etcd::metrics::append_to(&mut text, &figures);
+    Ok(response::metrics_text(text))
 }
 
 /// `GET /status`: the state of this node, as of its latest step.

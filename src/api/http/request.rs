@@ -73,6 +73,7 @@ pub(super) struct HttpRequest {
     /// What is wrong with the header `authorization`. It counts only if there are users.
     pub(super) bad_credentials: Option<HttpError>,
     query: Result<BTreeMap<String, String>, HttpError>,
+    raw_query: String,
     pub(super) headers: HeaderMap,
     body: Result<Body, HttpError>,
 }
@@ -116,7 +117,7 @@ pub(super) fn read_request(service: Arc<Service>) -> impl Filter<Extract = (Http
             let path = path.as_str().to_owned();
             let has_key = || query.split('&').any(|pair| pair.split('=').next() == Some(KEY));
             let names_key = matches!(path.as_str(), "/kvstore" | "/kvstore/") && has_key();
-            let query = parse_query(&query);
+            let (raw_query, query) = (query.clone(), parse_query(&query));
             let timeout =
                 query.as_ref().map_err(Clone::clone).and_then(|query| parse_timeout_ms(query, default_timeout_ms));
             let timeout_ms = timeout.as_ref().map_or(default_timeout_ms, |ms| *ms);
@@ -145,6 +146,7 @@ pub(super) fn read_request(service: Arc<Service>) -> impl Filter<Extract = (Http
                 caller: Caller::new(credentials).at(from),
                 bad_credentials,
                 query,
+                raw_query,
                 headers,
                 body,
             }
@@ -298,6 +300,12 @@ fn is_dot_segment(segment: &str) -> bool {
 }
 
 impl HttpRequest {
+    /// Each value of a parameter that may be repeated, as it was sent.
+    pub(super) fn all_values<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+        let pairs = self.raw_query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+        pairs.filter(move |(other, _)| *other == name).map(|(_, value)| value)
+    }
+
     /// Whether the request changes nothing.
     pub(super) fn is_read(&self) -> bool {
         matches!(self.method, Method::GET | Method::HEAD)

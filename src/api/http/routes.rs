@@ -12,7 +12,7 @@ use super::errors::{ErrorCode, HttpError};
 use super::request::{self, HttpRequest};
 use super::response::{Handled, HttpResponse};
 use super::{
-    backup, cluster, console, keys, leases, members, operator, ranges, sessions, transactions, users, watches,
+    backup, cluster, console, keys, leases, members, operator, probes, ranges, sessions, transactions, users, watches,
 };
 use crate::api::etcd;
 use crate::service::Service;
@@ -64,12 +64,12 @@ pub const ROUTES: &[Route] = &[
     route("/compact", &["POST"], "operator", Access::User, boxed!(ranges::compact)),
     route("/session", &["POST"], "session", Access::OpenSession, boxed!(sessions::open)),
     route("/session/{id}", &["DELETE"], "session", Access::EndSession, boxed!(sessions::end)),
-    route("/healthz", &["GET"], "operator", Access::Public, boxed!(operator::healthz)),
-    route("/readyz", &["GET"], "operator", Access::Public, boxed!(operator::readyz)),
-    route("/livez", &["GET"], "operator", Access::Public, boxed!(operator::livez)),
-    route("/health", &["GET"], "operator", Access::Public, boxed!(operator::health)),
+    route("/healthz", &["GET"], "operator", Access::Public, boxed!(probes::healthz)),
+    route("/readyz", &["GET"], "operator", Access::Public, boxed!(probes::readyz)),
+    route("/livez", &["GET"], "operator", Access::Public, boxed!(probes::livez)),
+    route("/health", &["GET"], "operator", Access::Public, boxed!(probes::health)),
     route("/version", &["GET"], "operator", Access::Public, boxed!(operator::version)),
-    route("/metrics", &["GET"], "operator", Access::Health, boxed!(operator::metrics)),
+    route("/metrics", &["GET"], "operator", Access::Metrics, boxed!(operator::metrics)),
     route("/status", &["GET"], "operator", Access::Health, boxed!(operator::status)),
     route("/config", &["GET"], "operator", Access::Health, boxed!(cluster::config)),
     route("/config", &["PUT"], "operator", Access::Admin, boxed!(cluster::set_config)),
@@ -90,6 +90,8 @@ pub const ROUTES: &[Route] = &[
     route("/", &["GET"], "operator", Access::Public, boxed!(console::page)),
     route("/console/{name}", &["GET"], "operator", Access::Public, boxed!(console::file)),
     route("/restore/status", &["GET"], "restore", Access::ReadAll, boxed!(backup::restore_status)),
+    route("/readyz/{check}", &["GET"], "operator", Access::Public, boxed!(probes::ready_check)),
+    route("/livez/{check}", &["GET"], "operator", Access::Public, boxed!(probes::live_check)),
 ];
 
 const fn route(
@@ -106,6 +108,11 @@ const fn route(
 /// needs them most when the node is busy, and changes the cluster in a session.
 pub(super) fn is_served_beyond_limit(path: &str) -> bool {
     ROUTES.iter().any(|route| matches!(route.kind, "operator" | "session") && route.matches(path).is_some())
+}
+
+/// Whether requests for `path` are served at a port for probes and scrapes.
+pub(super) fn is_probe(path: &str) -> bool {
+    matches!(path.split('/').nth(1), Some("metrics" | "health" | "healthz" | "livez" | "readyz"))
 }
 
 /// The path of the routes that answer for one key.

@@ -2,6 +2,7 @@
 //! client stops reading its response.
 
 use super::eviction::ConnectionActivity;
+use paxos_runtime::memory;
 use rustix::net::sockopt;
 use std::io;
 use std::pin::{Pin, pin};
@@ -27,6 +28,9 @@ fn set_options(socket: &TcpStream) {
     let _ = sockopt::set_tcp_keepidle(socket, SILENCE_MAX);
     let _ = sockopt::set_tcp_keepintvl(socket, QUESTION_INTERVAL);
     let _ = sockopt::set_tcp_keepcnt(socket, QUESTIONS_MAX);
+    // The system would keep megabytes for each client that reads nothing, and a cgroup counts them.
+    #[cfg(target_os = "linux")]
+    let _ = socket2::SockRef::from(socket).set_tcp_notsent_lowat(memory::part(4096, 256 << 10).max(16 << 10) as u32);
 }
 
 /// A socket that tells its [`ConnectionActivity`] what the connection is doing.

@@ -14,6 +14,7 @@ pub(super) use rewound::Rewound;
 use client_socket::{ClientSocket, WriteTimeout};
 use eviction::{OpenConnections, Registered};
 use paxos_runtime::addresses::Listeners;
+use paxos_runtime::config::Audience;
 use paxos_runtime::memory::{self, Pressure};
 use paxos_runtime::telemetry::log_throttle;
 use paxos_runtime::tls::{ClientCertificate, Secured, Tls, Welcomed, of_io};
@@ -38,6 +39,8 @@ pub(super) const YOUNG: Duration = Duration::from_millis(300);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The same while the node is short of memory.
 const SHORT_WRITE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The same once its quota is used up.
+const EXHAUSTED_WRITE_TIMEOUT: Duration = Duration::from_millis(250);
 /// The most connections beyond `connections_max`. A further one ends the oldest without a request.
 const BEYOND_MAX: usize = 64;
 /// The longest time that a connection beyond `connections_max` is open.
@@ -59,6 +62,8 @@ pub(super) struct Connection {
     pub(super) beyond: Option<usize>,
     /// Whether the client must use TLS and does not. The API only tells it so.
     pub(super) lacks_tls: bool,
+    /// Whether it has come to a port that serves only probes and scrapes.
+    pub(super) is_for_probes: bool,
     pub(super) idle_timeout: Duration,
     /// True once the node is to stop.
     pub(super) stop: watch::Receiver<bool>,
@@ -79,10 +84,10 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
     let mut beyond_tasks = VecDeque::<(Arc<ConnectionActivity>, JoinHandle<()>)>::new();
     loop {
         let stream = tokio::select! {
-            stream = listeners.accept() => stream,
+            stream = listeners.accept_at_port() => stream,
             () = stopped(&mut stop) => break,
         };
-        let (stream, address) = match stream {
+        let (stream, address, port) = match stream {
             Ok(accepted) => accepted,
             Err(error) => {
                 log_throttle::warn("cannot take a client's connection", "accept", error);
@@ -90,7 +95,10 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
                 continue;
             }
         };
-        let accepted = Accepted { stream, address, tls: tls.clone(), stop: stop.clone(), registered: open.register() };
+        let tls = tls.clone().filter(|_| !port.is_some_and(|port| port.is_plain));
+        let is_for_probes = port.is_some_and(|port| port.audience == Audience::Probes);
+        let accepted =
+            Accepted { stream, address, tls, is_for_probes, stop: stop.clone(), registered: open.register() };
         let api = api.clone();
         if let Ok(permit) = free.clone().try_acquire_owned() {
             tokio::spawn(accepted.serve_within(permit, api));
@@ -130,8 +138,12 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
 
 /// Resolves when a client that has just begun to read nothing is given up.
 pub(super) async fn until_given_up() {
-    sleep(SHORT_WRITE_TIMEOUT).await;
-    let _ = timeout(WRITE_TIMEOUT - SHORT_WRITE_TIMEOUT, memory::until(|pressure| pressure >= Pressure::Short)).await;
+    sleep(EXHAUSTED_WRITE_TIMEOUT).await;
+    let exhausted = memory::until(|pressure| pressure == Pressure::Exhausted);
+    if timeout(SHORT_WRITE_TIMEOUT - EXHAUSTED_WRITE_TIMEOUT, exhausted).await.is_err() {
+        let short = memory::until(|pressure| pressure >= Pressure::Short);
+        let _ = timeout(WRITE_TIMEOUT - SHORT_WRITE_TIMEOUT, short).await;
+    }
 }
 
 /// Resolves when the node is to stop.
@@ -144,6 +156,7 @@ struct Accepted {
     stream: TcpStream,
     address: SocketAddr,
     tls: Option<Arc<Tls>>,
+    is_for_probes: bool,
     stop: watch::Receiver<bool>,
     registered: Registered,
 }
@@ -157,7 +170,7 @@ impl Accepted {
     }
 
     async fn serve<F: Future<Output = ()>>(self, beyond: Option<usize>, api: impl Fn(Connection) -> F) {
-        let Accepted { stream, address, tls, mut stop, registered } = self;
+        let Accepted { stream, address, tls, is_for_probes, mut stop, registered } = self;
         let activity = registered.activity.clone();
         let idle_timeout = if beyond.is_some() { BEYOND_IDLE_TIMEOUT } else { IDLE_TIMEOUT };
         let stream = WriteTimeout::new(ClientSocket::new(stream, activity.clone()), || Box::pin(until_given_up()));
@@ -182,6 +195,13 @@ impl Accepted {
             }
         };
         let certificate = tls.as_ref().and_then(|tls| ClientCertificate::of(tls, &stream));
-        api(Connection { stream, address, certificate, activity, beyond, lacks_tls, idle_timeout, stop }).await;
+        let invalid = ClientCertificate::until_invalid(tls.as_ref(), &stream);
+        let connection =
+            Connection { stream, address, certificate, activity, beyond, lacks_tls, is_for_probes, idle_timeout, stop };
+        tokio::select! {
+            biased;
+            () = api(connection) => {}
+            why = invalid => log_throttle::warn("a client's connection is closed for its certificate", "handshake", why),
+        }
     }
 }

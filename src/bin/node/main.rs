@@ -32,9 +32,9 @@ use paxos::checked_build;
 use paxos::config::{Config, Listen, NodeConfig, WATCH_PROGRESS};
 use paxos::model::mvcc::{NEWEST_LEVEL, RequestLimits};
 use paxos::storage::process_limits;
-use paxos_runtime::config::OwnLimits;
+use paxos_runtime::config::{OwnLimits, Serving, TlsRules};
 use paxos_runtime::memory;
-use serve::Seat;
+use serve::{Allowed, Seat, TraceFlags};
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -69,6 +69,9 @@ struct Cli {
     /// Ends with status 1 if the store is damaged, instead of asking the peers to repair it.
     #[arg(long, global = true)]
     no_repair: bool,
+    /// Refuses every client that has no certificate of `tls.client_ca` or `tls.ca`, also without users.
+    #[arg(long, global = true)]
+    client_cert_auth: bool,
     /// For fault injection: the journal grows, wraps around and takes checkpoints every few
     /// commits.
     #[arg(long, global = true, hide = true)]
@@ -110,31 +113,6 @@ struct LogFlags {
     /// Logs one JSON object a line.
     #[arg(long, global = true)]
     log_json: bool,
-}
-
-#[derive(Args)]
-struct TraceFlags {
-    /// Writes every step of the replica to files in this directory, for `check replay`.
-    #[arg(long, global = true, value_name = "DIR")]
-    trace: Option<PathBuf>,
-    /// How much of the trace is kept, in MiB. The oldest part is deleted first.
-    #[arg(long, global = true, value_name = "MIB", default_value_t = 1024, value_parser = clap::value_parser!(u64).range(1..1 << 20))]
-    trace_mib: u64,
-}
-
-/// What is risky, and therefore not done unless somebody says so.
-#[derive(Args, Clone, Copy)]
-struct Allowed {
-    /// Allows serving other hosts without TLS. Then whoever reaches the node can read and write
-    /// everything.
-    ///
-    /// A configuration file that the first release could read needs no such flag: its nodes serve
-    /// without TLS, as they always did.
-    #[arg(long, global = true)]
-    insecure: bool,
-    /// Keeps data on a network file system, on which LMDB does not work reliably.
-    #[arg(long, global = true)]
-    allow_network_disk: bool,
 }
 
 #[derive(Subcommand)]
@@ -320,6 +298,8 @@ fn run(cli: Cli) -> Result<(), String> {
     cli.limits.memory_max_mib.into_iter().for_each(|mib| memory::set_quota(mib << 20));
     let limits = OwnLimits { operations: cli.limits.max_txn_ops, bytes: cli.limits.max_request_bytes };
     let with_flags = |config: Config| {
+        let tls = TlsRules { demands_certificate: cli.client_cert_auth, ..TlsRules::default() };
+        let config = config.with_serving(Serving { tls, ..Serving::default() });
         config.with_watch_progress(progress).with_small_journal(cli.small_journal).with_own_limits(limits)
     };
     let start = |requires_init| serve::Start { requires_init, may_repair: !cli.no_repair };

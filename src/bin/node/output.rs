@@ -58,7 +58,7 @@ pub(crate) fn print_line(line: Arguments<'_>) {
 
 /// Says as the last line of the log why the process ends.
 pub(crate) fn say_last(why: &str) {
-    outputs().log.push_last(&format!("node: {why}"));
+    outputs().log.push_last(&format!("{}: {why}", env!("CARGO_BIN_NAME").replace("paxos-node", "node")));
 }
 
 /// Waits a bounded time until everything is written. Must be called before the process ends.

@@ -3,8 +3,8 @@
 use super::output::print_line;
 use super::signals::Signals;
 use super::started_with::{StartedWith, absolute};
-use super::{Allowed, TraceFlags};
 use super::{retired, service_manager};
+use clap::Args;
 use metrics_exporter_prometheus::PrometheusHandle;
 use paxos::addresses::NodeSockets;
 use paxos::config::{Config, NodeConfig, TlsMode, TlsOptions};
@@ -40,6 +40,31 @@ const CONNECTIONS_MIN: usize = 1024;
 const STATUS_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a node of this process that has stopped may still hold its ports and its trace.
 const RELEASE_TIME: Duration = Duration::from_secs(5);
+
+#[derive(Args, Default)]
+pub(crate) struct TraceFlags {
+    /// Writes every step of the replica to files in this directory, for `check replay`.
+    #[arg(long, global = true, value_name = "DIR")]
+    trace: Option<PathBuf>,
+    /// How much of the trace is kept, in MiB. The oldest part is deleted first.
+    #[arg(long, global = true, value_name = "MIB", default_value_t = 1024, value_parser = clap::value_parser!(u64).range(1..1 << 20))]
+    trace_mib: u64,
+}
+
+/// What is risky, and therefore not done unless somebody says so.
+#[derive(Args, Clone, Copy)]
+pub(crate) struct Allowed {
+    /// Allows serving other hosts without TLS. Then whoever reaches the node can read and write
+    /// everything.
+    ///
+    /// A configuration file that the first release could read needs no such flag: its nodes serve
+    /// without TLS, as they always did.
+    #[arg(long, global = true)]
+    pub(crate) insecure: bool,
+    /// Keeps data on a network file system, on which LMDB does not work reliably.
+    #[arg(long, global = true)]
+    pub(crate) allow_network_disk: bool,
+}
 
 /// Runs `work` to its end on a new tokio runtime.
 pub(crate) fn block_on(work: impl Future<Output = Result<(), String>>) -> Result<(), String> {
@@ -94,6 +119,18 @@ pub(crate) struct Start {
 /// Runs one node, whose options come from `file` if there is one. If its store is damaged, the node
 /// runs fenced until its peers grant a repair, and then starts on a new store.
 pub(crate) async fn one_node(
+    config: (Config, Option<&Path>),
+    seat: Seat,
+    start: Start,
+    trace: &TraceFlags,
+    allowed: Allowed,
+) -> Result<(), String> {
+    one_node_until(Signals::listen()?, config, seat, start, trace, allowed).await
+}
+
+/// The same for a process that takes its `signals` already.
+pub(crate) async fn one_node_until(
+    mut signals: Signals,
     (mut config, file): (Config, Option<&Path>),
     seat: Seat,
     Start { requires_init, may_repair }: Start,
@@ -104,7 +141,6 @@ pub(crate) async fn one_node(
     limit_store(&mut config, 1)?;
     let index = seat.index();
     retired::refuse(&config.node(index).map_err(|error| error.to_string())?.data)?;
-    let mut signals = Signals::listen()?;
     // This may wait for a name. A signal ends the process meanwhile.
     let mut sockets = NodeSockets::bind(&config, index).await?;
     if !sockets.are_on_loopback() {
@@ -255,7 +291,7 @@ fn secure(config: &mut Config, root: &Path) -> Result<String, String> {
 /// this program's first release; or TLS is configured but not required everywhere, as during a
 /// migration.
 fn refuse_insecure(config: &Config, seat: Seat, is_wanted: bool) -> Result<(), String> {
-    if config.tls.as_ref().is_some_and(TlsOptions::is_required) {
+    if config.requires_tls() {
         return Ok(());
     }
     let why = "other hosts reach this node, and TLS is not required on every connection: whoever is on the way reads and \

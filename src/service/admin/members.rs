@@ -9,7 +9,7 @@ use crate::service::auth::Audited;
 use crate::service::level::require_settings;
 use crate::service::node::of_replica;
 use crate::service::request::{Context, Error, Unavailable};
-use paxos_model::mvcc::{Command, Required};
+use paxos_model::mvcc::{Command, Label, LabelKind, Maintenance, Required};
 use paxos_model::replica::configuration::{Configuration, Role};
 use paxos_model::replica::message::Act;
 use paxos_model::replica::registration::Promotion;
@@ -21,6 +21,7 @@ use paxos_runtime::node::{Common, Consistency};
 use paxos_runtime::transport;
 use stateright::actor::Id;
 use std::fmt::Debug;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::{timeout, timeout_at};
@@ -42,6 +43,8 @@ pub(crate) struct ListedMember {
     pub(crate) addresses: Member,
     /// The identity of its store, once it has registered one.
     pub(crate) store: Option<String>,
+    /// Its name, and its URLs for peers and for clients, if clients asked and it has them.
+    pub(crate) labels: [Option<Arc<str>>; 3],
 }
 
 /// What a member does at present.
@@ -154,7 +157,21 @@ impl Cluster {
     ) -> Result<Vec<ListedMember>, Error> {
         self.gate.authorize(context, &Required::User, consistency).await?;
         let state = self.auth.authorized_state(context, &Required::User, consistency).await?;
-        Ok(self.listed_members(&Common::of(&state)))
+        let mut members = self.listed_members(&Common::of(&state));
+        for ListedMember { node, labels, .. } in &mut members {
+            // This node puts its own into the log soon after its start.
+            let own = |kind| self.node.deployment.serving.labels.iter().find(|it| (it.node, it.kind) == (*node, kind));
+            let label = |kind| state.machine.label(*node, kind).or_else(|| Some(&own(kind)?.text)).cloned();
+            *labels = [LabelKind::Name, LabelKind::PeerUrls, LabelKind::ClientUrls].map(label);
+        }
+        Ok(members)
+    }
+
+    /// Notes the `urls` by which the operator has named a member, separated by commas.
+    pub(crate) async fn label_peer_urls(&self, context: &Context<'_>, node: u64, urls: String) -> Result<(), Error> {
+        self.auth.authorize_by_quorum(context, &Required::Admin).await?;
+        let label = Label { node, kind: LabelKind::PeerUrls, text: urls.into() };
+        self.node.apply(context, Maintenance::Label(vec![label]).into()).await.map(drop)
     }
 
     fn listed_members(&self, common: &Common) -> Vec<ListedMember> {
@@ -162,7 +179,7 @@ impl Cluster {
         let listed = |(node, addresses)| {
             let store =
                 settings.registration(id(node)).map(|of| of.store.to_string()).filter(|store| !store.is_empty());
-            ListedMember { node, standing: standing(&settings, id(node)), addresses, store }
+            ListedMember { node, standing: standing(&settings, id(node)), addresses, store, labels: Default::default() }
         };
         self.node.members.of(Some(&settings)).into_iter().chain(self.node.members.leaving(common)).map(listed).collect()
     }

@@ -1,5 +1,6 @@
 //! What a node reports: readiness, status, metrics, and a diagnosis of its cluster.
 
+mod alarms;
 pub mod checked_build;
 #[doc(hidden)]
 pub mod diagnosis;
@@ -10,4 +11,4 @@ mod summary;
 mod survey;
 
 pub(crate) use leader::LeaderTracker;
-pub(crate) use status::{Monitor, NodeStatus};
+pub(crate) use status::{Figures, Monitor, NodeStatus};

@@ -47,13 +47,16 @@ impl Sampler {
     }
 
     pub(super) fn vitals(&self) -> Vitals {
-        let tls = self.node.deployment.tls.as_ref();
+        let deployment = &self.node.deployment;
+        let expiries = deployment.tls.iter().chain(&deployment.peer_tls).filter_map(|tls| tls.first_expiry());
         Vitals {
             reading: self.node.vitals().read(),
             connected: self.node.deployment.versions.levels().into_keys().collect(),
-            certificate: tls.and_then(|tls| tls.first_expiry()).map(|(days, file)| Expiry { days, file: file.into() }),
+            certificate: expiries.min().map(|(days, file)| Expiry { days, file: file.into() }),
             exposed: self.node.deployment.is_exposed,
-            tls: tls.is_some_and(|tls| tls.is_required()),
+            tls: deployment.requires_tls,
+            takes_certificates: deployment.takes_certificates,
+            demands_certificates: deployment.demands_certificates,
             users: self.auth.local_users().is_some_and(|users| users.are_enforced()),
             traffic: Traffic {
                 uptime_ms: self.node.about.started.elapsed().as_millis() as u64,

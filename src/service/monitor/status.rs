@@ -12,7 +12,7 @@ use crate::service::watch::Watches;
 use futures_util::future::OptionFuture;
 use metrics_exporter_prometheus::PrometheusHandle;
 use paxos_model::mvcc::{self, Mvcc, Required, Revision};
-use paxos_model::replica::configuration::Configuration;
+use paxos_model::replica::configuration::{Configuration, Role};
 use paxos_runtime::cluster::Member;
 use paxos_runtime::memory;
 use paxos_runtime::node::{Consistency, Status, gauges};
@@ -79,6 +79,17 @@ pub(crate) struct NodeStatus {
     is_loop_late: bool,
 }
 
+/// What etcd's metrics say, and ours don't.
+pub(crate) struct Figures {
+    pub(crate) node: u64,
+    pub(crate) members: Vec<u64>,
+    pub(crate) has_leader: bool,
+    pub(crate) is_learner: bool,
+    pub(crate) store_bytes: u64,
+    /// The `store_bytes` from which values are refused.
+    pub(crate) quota_bytes: u64,
+}
+
 /// A diagnosis, and when it was made.
 type Dated = (Instant, Arc<Diagnosis>);
 
@@ -87,7 +98,7 @@ pub(crate) struct Monitor {
     pub(super) node: Arc<Node>,
     pub(super) auth: Arc<Authorizer>,
     pub(super) gate: Arc<Gate>,
-    store: Arc<Store>,
+    pub(super) store: Arc<Store>,
     watches: Watches,
     metrics: PrometheusHandle,
     sampler: Sampler,
@@ -253,10 +264,15 @@ impl Monitor {
     }
 
     /// The metrics of this process, as the installed recorder renders them.
-    pub(crate) async fn metrics(&self, context: &Context<'_>) -> Result<String, Error> {
+    pub(crate) async fn metrics(&self, context: &Context<'_>) -> Result<(String, Figures), Error> {
+        let status = match self.node.deployment.has_open_metrics {
+            true => (self.own_status(false).await)(),
+            false => self.status(context, false).await?,
+        };
+        let figures = self.figures(&status);
         let NodeStatus {
             about, replica, members, voters, refuses, fenced, store_bytes, revisions, is_loop_late, ..
-        } = self.status(context, false).await?;
+        } = status;
         gauges::tell_node(about.node, &replica, self.node.queued(), store_bytes);
         self.set_store_gauges((!is_loop_late).then(|| revisions.unwrap_or_default()));
         self.set_quorum_gauges(&replica, &voters);
@@ -268,7 +284,33 @@ impl Monitor {
             metrics::tell_refused(about.node, peer, is_refused);
         }
         metrics::tell_process();
-        Ok(self.metrics.render())
+        Ok((self.metrics.render(), figures))
+    }
+
+    fn figures(&self, status: &NodeStatus) -> Figures {
+        let usage = self.node.vitals().space().0;
+        let (used, most) = (usage.used.max(1), usage.limit - usage.limit / 10);
+        let named = self.node.deployment.serving.quota_bytes.filter(|bytes| *bytes <= usage.limit);
+        // Memory or the file system may run out first. Near that, it is the limit that counts.
+        let Memory { data_bytes, data_limit_bytes, .. } = status.memory;
+        let share = data_bytes.zip(data_limit_bytes).map_or(0.0, |(data, most)| data as f64 / most.max(1) as f64);
+        let share = if self.is_full() { 1.0 } else { share };
+        let nearer = if share >= 0.9 { (used as f64 / share) as u64 } else { u64::MAX };
+        Figures {
+            node: status.about.node,
+            members: status.members.keys().copied().collect(),
+            has_leader: status.replica.leader.is_some() && !self.is_excluded(),
+            is_learner: self.is_learner(),
+            store_bytes: used,
+            quota_bytes: named.unwrap_or(most).min(nearer),
+        }
+    }
+
+    /// Whether this node is a member that does not vote.
+    pub(crate) fn is_learner(&self) -> bool {
+        let settings = self.node.common().borrow().settings.clone();
+        let own = stateright::actor::Id::from(self.node.about.node as usize);
+        self.gate.membership(settings).latest().members.get(&own) == Some(&Role::Learner)
     }
 
     /// See [`Gate::cluster_id`].

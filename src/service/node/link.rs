@@ -14,10 +14,11 @@ use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::Act;
 use paxos_runtime::RequestOf;
+use paxos_runtime::cluster::labels;
 use paxos_runtime::cluster::leases::{self, Timers};
 use paxos_runtime::cluster::removal::is_credible;
 use paxos_runtime::cluster::{Member, Members, quotas};
-use paxos_runtime::config::Config;
+use paxos_runtime::config::{Config, Serving};
 use paxos_runtime::machine::{Hosted, PermissionsRecord};
 use paxos_runtime::node::vitals::Vitals;
 use paxos_runtime::node::{BarrierError, ClientAnswer, Common, Consistency, NodeHandle, Overloaded, Status};
@@ -106,7 +107,9 @@ impl MachineHandle for NodeHandle<Mvcc> {
 
     fn maintenance(&self, timers: Timers, config: &Config, number: u64) -> BoxFuture<'static, ()> {
         let leases = leases::run(self.clone(), timers, config.limits(), (config.store_max_mib as u64) << 20);
-        join(leases, quotas::run(self.clone(), number, config.own_limits())).map(drop).boxed()
+        let Serving { labels, kept, .. } = config.serving();
+        let quotas = quotas::run(self.clone(), number, config.own_limits(), kept);
+        join(leases, join(quotas, labels::run(self.clone(), number, labels))).map(drop).boxed()
     }
 }
 

@@ -7,7 +7,7 @@ use paxos_model::replica::Options;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::settings::Settings;
 use paxos_runtime::cluster::{Member, Members};
-use paxos_runtime::config::{Config, OwnLimits, TlsMode, WATCH_PROGRESS};
+use paxos_runtime::config::{Audience, Config, OwnLimits, Port, Serving, TlsMode, WATCH_PROGRESS};
 use paxos_runtime::machine::{Hosted, PermissionsRecord};
 use paxos_runtime::memory::{self, Pressure};
 use paxos_runtime::node::vitals::Vitals;
@@ -51,6 +51,15 @@ pub(crate) struct Deployment {
     pub(crate) transport: Option<(Arc<AddressBook>, Arc<Pins>)>,
     /// The node's certificates, if it uses TLS.
     pub(crate) tls: Option<Arc<Tls>>,
+    /// Those for peers, if they are others.
+    pub(crate) peer_tls: Option<Arc<Tls>>,
+    /// Whether neither peers nor clients can connect without TLS.
+    pub(crate) requires_tls: bool,
+    /// Whether every client has a certificate.
+    pub(crate) demands_certificates: bool,
+    /// Whether whoever connects may read the metrics and the alarms, as in etcd.
+    pub(crate) has_open_metrics: bool,
+    pub(crate) serving: Serving,
     /// The settings in the node's configuration file.
     pub(crate) file: Arc<Settings>,
     /// Whether callers are authorized once the cluster has users.
@@ -73,6 +82,11 @@ impl Default for Deployment {
             versions: Arc::default(),
             transport: None,
             tls: None,
+            peer_tls: None,
+            requires_tls: false,
+            demands_certificates: false,
+            has_open_metrics: false,
+            serving: Serving::default(),
             file: Arc::new(Settings::of_file(&Configuration::of_voters(1), &Options::default())),
             authorizes: false,
             takes_certificates: false,
@@ -86,12 +100,18 @@ impl Default for Deployment {
 impl Deployment {
     /// The deployment of a node that was started with `config`.
     pub(crate) fn of<M: Hosted>(running: &Running<M>, config: &Config, is_exposed: bool) -> Deployment {
-        let tls = config.tls.as_ref();
+        let (tls, serving) = (config.tls.as_ref(), config.serving());
+        let is_open = |port: &Port| port.is_plain && port.audience == Audience::Clients;
         Deployment {
             refused_stores: running.pins.refused.clone(),
             versions: running.pins.versions.clone(),
             transport: Some((running.book.clone(), running.pins.clone())),
             tls: running.tls.clone(),
+            peer_tls: running.peer_tls.clone(),
+            requires_tls: config.requires_tls(),
+            demands_certificates: serving.tls.demands_certificate && !serving.ports.iter().any(is_open),
+            has_open_metrics: serving.is_like_etcd || serving.tls.demands_certificate,
+            serving,
             file: running.settings.clone(),
             authorizes: true,
             takes_certificates: tls.is_some_and(|tls| tls.clients != TlsMode::Off && tls.client_ca.is_some()),

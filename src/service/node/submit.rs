@@ -103,7 +103,8 @@ impl Node {
             let end = context.deadline.min(Instant::now() + MEMORY_WAIT);
             Box::pin(timeout_at(end, relieved)).await.map_err(|_| no_memory())?;
         }
-        match self.act(context.deadline, context.operation(), Act::Apply(command)).await? {
+        let done = self.act(context.deadline, context.operation(), Act::Apply(command)).await;
+        match done.inspect_err(|_| metrics::counter!("paxos_writes_failed_total").increment(1))? {
             Done::Applied(reply) => Ok(reply),
             other => Err(Error::unexpected(&other)),
         }

@@ -186,6 +186,7 @@ impl From<mvcc::Error> for Error {
             mvcc::Error::NoSuchUser => Rejection::NoSuchUser,
             mvcc::Error::IdempotencyKeyReused => Rejection::IdempotencyKeyReused,
             mvcc::Error::RestoreUnfinished => return Unavailable::NotReady.because(error.to_string()),
+            mvcc::Error::Alarm(mvcc::AlarmKind::NoSpace) => return Unavailable::StoreFull.because(error.to_string()),
             _ => return Error::Store(error),
         };
         rejection.because(error.to_string())

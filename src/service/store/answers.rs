@@ -11,7 +11,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout_at;
 
 /// A read of up to so many keys is answered in its own task, and waits for no larger one.
-const FEW_VISITS: usize = 1024;
+pub(super) const FEW_VISITS: usize = 1024;
 /// How many keys or records a page visits, which takes some microseconds.
 pub(crate) const PAGE_VISITS: usize = 128;
 
@@ -20,6 +20,11 @@ static SORTED_KIB: LazyLock<(Semaphore, usize)> = LazyLock::new(|| {
     let kib = memory::part(16, 1 << 30) >> 10;
     (Semaphore::new(kib), kib)
 });
+
+/// The most memory for sorting the records of one answer.
+pub(super) fn sorted_bytes_max() -> u64 {
+    (SORTED_KIB.1 as u64) << 11
+}
 
 /// Something that is read page by page. A clone goes on from the same place.
 pub(crate) trait Paged: Clone + Send + Sync + 'static {
@@ -130,17 +135,17 @@ impl Store {
         drop(state);
         let (returned, listings) =
             self.scan(context, slot, move |store, caller| store.read_lazily(caller, &read)).await?;
-        Ok((result_of_read(Arc::new(returned))?, self.sorted(context, listings).await?))
+        Ok((result_of_read(Arc::new(returned))?, self.sorted(context, listings, sorted_bytes_max()).await?))
     }
 
     /// Sorts those of `listings` that are not in the order of their keys, once there is memory.
-    async fn sorted(&self, context: &Context<'_>, mut listings: Vec<Listing>) -> Result<Stored, Error> {
+    async fn sorted(&self, context: &Context<'_>, mut listings: Vec<Listing>, bytes_max: u64) -> Result<Stored, Error> {
         let ((free, all), bytes) = (&*SORTED_KIB, listings.iter().map(Listing::sort_bytes).sum::<usize>());
         if bytes == 0 {
             return Ok(Stored::of(listings, None));
         }
-        if bytes > all << 11 {
-            return Err(mvcc::Error::ReplyTooLarge((*all as u64) << 11).into());
+        if bytes as u64 > bytes_max {
+            return Err(mvcc::Error::ReplyTooLarge(bytes_max).into());
         }
         // The first few of many keys need not wait for a client that wants all.
         let kib = if bytes <= 2 * FEW_VISITS * size_of::<Record>() { 0 } else { (bytes >> 10).min(*all) };
@@ -171,7 +176,8 @@ impl Store {
         let context = &Context { deadline: context.deadline + crate::service::node::OWN_TIMEOUT, ..context.clone() };
         let expanded = async {
             let (response, listings) = self.scan(context, 0, expand).await??;
-            Ok((response, self.sorted(context, listings).await?))
+            // Keys may have been added since they were counted, and it is too late to refuse.
+            Ok((response, self.sorted(context, listings, 2 * sorted_bytes_max()).await?))
         };
         match expanded.await {
             Ok(value) => Ok(AtRevision { revision, repeated, value }),

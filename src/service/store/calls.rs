@@ -56,6 +56,7 @@ impl Store {
         idempotency_key: Option<IdempotencyKey<'_>>,
     ) -> Result<Arc<Returned>, Error> {
         self.gate.admit_to(context, Consistency::Linearizable, || request.required()).await?;
+        let request = self.bearable(context, request).await?;
         self.gate.submit(context, request, idempotency_key.as_ref()).await
     }
 

@@ -3,6 +3,7 @@
 mod answers;
 mod calls;
 mod checksum;
+mod foresight;
 mod leases;
 mod ranges;
 mod reads;

@@ -25,7 +25,7 @@ fn answers_have_the_form_of_etcd_and_foreign_pages_get_none() {
     let (_, found) = post("/v3/kv/range", json!({}), r#"{"key": "AA==", "rangeEnd": "AA==", "limit": 1}"#);
     let kv = json!({"key": "YQ==", "value": "MQ==", "create_revision": "2", "mod_revision": "2", "version": "1"});
     assert_eq!(found, json!({"header": found["header"], "kvs": [kv], "count": "1"}));
-    let error = |code, message| json!({"code": code, "message": message});
+    let error = |code, message| json!({"error": message, "code": code, "message": message});
     assert_eq!(post("/v3/kv/range", json!({}), ""), (400, error(3, "etcdserver: key is not provided")));
     assert_eq!(post("/v3/kv/nothing", json!({}), ""), (404, error(5, "Not Found")));
     let deep = format!("{{\"x\":{}", "[".repeat(100_000));

@@ -102,6 +102,22 @@ impl Client {
         Client { connection, metadata: Vec::new() }
     }
 
+    /// A client that grants any window, and a function after which it reads nothing from its socket.
+    pub(super) fn stalling(address: &str) -> (Client, impl FnOnce() -> std::net::TcpStream + use<>) {
+        let kept = std::net::TcpStream::connect(address).unwrap();
+        kept.set_nonblocking(true).unwrap();
+        let socket = wait(async { TcpStream::from_std(kept.try_clone().unwrap()) }).unwrap();
+        let mut builder = Builder::new();
+        builder.initial_window_size(1 << 30).initial_connection_window_size(1 << 30);
+        let (connection, driver) = wait(builder.handshake(socket)).unwrap();
+        let driver = RUNTIME.spawn(driver);
+        let stall = move || {
+            driver.abort();
+            kept
+        };
+        (Client { connection, metadata: Vec::new() }, stall)
+    }
+
     pub(super) fn with(&self, name: &'static str, value: &str) -> Client {
         Client { metadata: [&self.metadata[..], &[(name, value.into())]].concat(), ..self.clone() }
     }

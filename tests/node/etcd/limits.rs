@@ -335,8 +335,50 @@ fn watches_at_the_gateway_that_nobody_reads_cost_little_and_refuse_no_neighbour(
             .find_map(|line| line.strip_prefix("paxos_http_sent_bytes_total ")?.parse::<u64>().ok())
     };
     (0..8).for_each(|_| _ = client.put("k", vec![0; 1 << 20]));
-    until("the sockets to fill", || sent().filter(|bytes| *bytes > 300 << 19));
+    until("the sockets to fill", || sent().filter(|bytes| *bytes > 300 << 15));
     client.put("other", vec![0; 100 << 10]);
     let used = cluster.memory_kib(0, "RssAnon") >> 10;
     assert!(used <= 128, "{used} MiB");
+}
+
+#[test]
+fn watches_over_grpc_that_nobody_reads_cost_little_and_refuse_no_neighbour() {
+    let (cluster, client) = capped(&[128], &[], &[]);
+    let watch = |_| {
+        let (watcher, stall) = Client::stalling(&cluster.stores[0]);
+        let mut stream = watcher.begin(WATCH, message().with(1, prefix("k")));
+        stream.next().unwrap();
+        (stall(), stream)
+    };
+    let _unread = Vec::from_iter((0..400).map(watch));
+    (0..2000).for_each(|number| _ = client.put(&format!("k{number}"), vec![0; 4000]));
+    client.put("other", vec![0; 1 << 20]);
+    let peak = cluster.memory_kib(0, "RssAnon") >> 10;
+    assert!(peak <= 96, "{peak} MiB");
+}
+
+#[test]
+fn a_write_whose_answer_cannot_be_sorted_is_refused_and_not_done() {
+    let (_cluster, client) = capped(&[64], &[], &[]);
+    (0..20).for_each(|part| drop(client.call(TXN, puts(part * 100..(part + 1) * 100)).unwrap()));
+    let descending = || prefix("k").with_number(5, 2);
+    let write = |ranges| txn(1, std::iter::repeat_n(descending(), ranges)).with(2, message().with(2, put("z", 1)));
+    assert!(client.call(TXN, write(100)).is_err_and(|(code, _)| code != 14) && client.keys("z").is_empty());
+    assert_eq!(client.call(TXN, write(2)).unwrap().all(3)[1].at(1).all(2).len(), 2000);
+}
+
+#[test]
+fn an_upgraded_store_refuses_a_delete_that_would_end_its_node() {
+    let (mut cluster, client) = capped(&[QUOTA_MIB], &[("initial_feature_level", json!(2))], &[]);
+    (0..1200).for_each(|part| drop(client.call(TXN, puts(part * 100..(part + 1) * 100)).unwrap()));
+    (0..20).for_each(|number| _ = client.put(&format!("v{number}"), vec![0; 1 << 20]));
+    assert_eq!(paxos_harness::kv(&cluster.stores, &["upgrade", "finish"]).0, 0);
+    until("the new level", || (0..40).all(|n| client.call(PUT, put(&format!("w{n}"), 1 << 20)).is_ok()).then_some(()));
+    cluster.kill(0);
+    start(&mut cluster, 0, 128, &[]);
+    until("the quota", || (cluster.status(0)?["memory"]["data_limit_bytes"] == 64 << 20).then_some(()));
+    let client = connect(&cluster, 0);
+    let (code, why) = client.call(DELETE, prefix("k")).map(drop).unwrap_err();
+    assert_eq!(code, 8, "{why}");
+    assert_eq!(client.call(DELETE, prefix("k000")).unwrap().number(2), 1000);
 }

@@ -4,7 +4,7 @@ use super::listeners::Listeners;
 use super::names::{all_addresses, is_ip_address};
 use super::own_host::{self, Peers};
 use super::sockets::Sockets;
-use crate::config::{Config, split};
+use crate::config::{Audience, Config, Port, split};
 use futures_util::future::BoxFuture;
 use rustix::io::Errno;
 use socket2::{Domain, Socket, Type};
@@ -118,6 +118,10 @@ impl ListenAddress {
             Some(listen) => (false, listen),
             None => (true, (config.field(index, name), told.clone())),
         };
+        ListenAddress::of(field, text, is_told).await
+    }
+
+    async fn of(field: String, text: String, is_told: bool) -> Result<ListenAddress, Fault> {
         match all_addresses(text.clone()).await {
             Ok(addresses) => Ok(ListenAddress { field, text, is_told, addresses }),
             Err(error) if is_ip_address(&text) => {
@@ -150,7 +154,30 @@ impl ListenAddress {
     }
 }
 
+async fn try_bind_ports(ports: &[Port]) -> Result<NodeSockets, Fault> {
+    let mut sockets = NodeSockets { peers: Vec::new().into(), datagrams: Vec::new(), clients: Vec::new().into() };
+    let mut taken = Vec::new();
+    for port in ports {
+        let mut listen = ListenAddress::of(port.address.clone(), port.address.clone(), false).await?;
+        // `localhost` and `127.0.0.1` may both be listed.
+        listen.addresses.retain(|address| !taken.contains(&(*address, port.audience, port.is_plain)));
+        taken.extend(listen.addresses.iter().map(|address| (*address, port.audience, port.is_plain)));
+        let is_for_peers = port.audience == Audience::Peers;
+        if !listen.addresses.is_empty() {
+            let (listeners, datagrams) =
+                listen_on(&listen, if is_for_peers { "peers" } else { "clients" }, is_for_peers)?;
+            if is_for_peers { &mut sockets.peers } else { &mut sockets.clients }.add(listeners, port);
+            sockets.datagrams.extend(datagrams);
+        }
+    }
+    Ok(sockets)
+}
+
 async fn try_bind(config: &Config, index: usize) -> Result<NodeSockets, Fault> {
+    let ports = config.serving().ports;
+    if !ports.is_empty() {
+        return try_bind_ports(&ports).await;
+    }
     let (mut rpc, mut http) =
         (ListenAddress::look_up(config, index, "rpc").await?, ListenAddress::look_up(config, index, "store").await?);
     let is_misled = rpc.is_misled() || http.is_misled();

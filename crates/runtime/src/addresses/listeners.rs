@@ -1,5 +1,6 @@
 //! Accepts connections on several addresses as if they were one.
 
+use crate::config::Port;
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
@@ -11,6 +12,8 @@ use tokio::net::{TcpListener, TcpStream};
 #[derive(Debug)]
 pub struct Listeners {
     sockets: Vec<TcpListener>,
+    /// The port of each socket. It is empty if the node has only one.
+    ports: Vec<Port>,
     /// The socket to poll first. It rotates, so that a busy address cannot starve the others.
     first: AtomicUsize,
 }
@@ -29,13 +32,25 @@ impl Listeners {
         self.sockets.iter().all(is_loopback)
     }
 
+    pub(super) fn add(&mut self, other: Listeners, port: &Port) {
+        self.sockets.extend(other.sockets);
+        self.ports.resize(self.sockets.len(), port.clone());
+    }
+
     /// Waits for the next connection. Only one task may wait at a time.
     pub async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
+        self.accept_at_port().await.map(|(stream, from, _)| (stream, from))
+    }
+
+    /// The same, with the port at which the connection has arrived.
+    #[doc(hidden)]
+    pub async fn accept_at_port(&self) -> io::Result<(TcpStream, SocketAddr, Option<&Port>)> {
         let first = self.first.fetch_add(1, Ordering::Relaxed) % self.sockets.len().max(1);
-        let (last, first) = self.sockets.split_at(first);
         poll_fn(|cx| {
-            let accepted = first.iter().chain(last).map(|socket| socket.poll_accept(cx)).find(Poll::is_ready);
-            accepted.unwrap_or(Poll::Pending)
+            let mut all = (first..self.sockets.len())
+                .chain(0..first)
+                .map(|at| self.sockets[at].poll_accept(cx).map_ok(|(stream, from)| (stream, from, self.ports.get(at))));
+            all.find(Poll::is_ready).unwrap_or(Poll::Pending)
         })
         .await
     }
@@ -43,7 +58,7 @@ impl Listeners {
 
 impl From<Vec<TcpListener>> for Listeners {
     fn from(sockets: Vec<TcpListener>) -> Self {
-        Listeners { sockets, first: AtomicUsize::new(0) }
+        Listeners { sockets, ports: Vec::new(), first: AtomicUsize::new(0) }
     }
 }
 

@@ -6,6 +6,8 @@
 
 pub mod desired;
 mod history;
+#[doc(hidden)]
+pub mod labels;
 pub mod leases;
 pub mod level;
 pub mod maintenance;

@@ -42,7 +42,9 @@ pub(super) fn get(address: &str, path: &str, asker: &Asker) -> Result<(u16, Valu
     let by =
         |scheme: &str, agent: Agent| get_by(&agent, &format!("{scheme}://{address}{path}"), asker.token.as_deref());
     let plain = || by("http", Agent::new_with_config(config().build()));
-    let Some(tls) = asker.tls.as_ref().filter(|tls| tls.clients() != TlsMode::Off) else { return plain() };
+    let Some(tls) = asker.tls.as_ref().filter(|tls| tls.clients() != TlsMode::Off && !tls.rules().asks_in_plain) else {
+        return plain();
+    };
     match by("https", tls.agent(address, config())) {
         Err(why) if tls.clients() == TlsMode::Optional => plain().or(Err(why)),
         answer => answer,

@@ -7,7 +7,7 @@ use crate::config::OwnLimits;
 use crate::memory::{self, Pressure};
 use crate::node::NodeHandle;
 use crate::telemetry::log_throttle;
-use paxos_model::mvcc::{Declaration, Maintenance, Mvcc, NEWEST_LEVEL, Retention};
+use paxos_model::mvcc::{AutoCompaction, Declaration, Kept, Maintenance, Mvcc, NEWEST_LEVEL, Retention};
 use paxos_model::replica::message::Act;
 use std::time::Duration;
 use tokio::task::spawn_blocking;
@@ -19,12 +19,13 @@ const PAUSE: Duration = Duration::from_millis(100);
 const STUCK_PAUSE: Duration = Duration::from_secs(1);
 
 /// Runs for the node with this `number` until the task is aborted.
-pub async fn run(node: NodeHandle<Mvcc>, number: u64, own: OwnLimits) {
+pub async fn run(node: NodeHandle<Mvcc>, number: u64, own: OwnLimits, kept: Option<Kept>) {
     let mut common = node.common();
     if common.wait_for(|it| it.settings.as_ref().is_some_and(|it| it.level >= NEWEST_LEVEL)).await.is_err() {
         return;
     }
-    let (begin, mut retention) = (Instant::now(), Retention::default());
+    let (begin, mut compaction) = (Instant::now(), kept.map(AutoCompaction::new));
+    let mut retention = if kept.is_some() { Retention::by_size_only() } else { Retention::default() };
     let mut last_entry = begin;
     loop {
         if let Ok(state) = node.applied_states().next().await
@@ -41,9 +42,13 @@ pub async fn run(node: NodeHandle<Mvcc>, number: u64, own: OwnLimits) {
                 log_throttle::warn("the node or its cluster is short of memory", "memory", detail);
             }
             let leads = node.status().borrow().role == "leader";
+            let asked_for = compaction.as_mut().and_then(|it| it.due(now_ms, &state.machine)).filter(|_| leads);
             let due = if state.machine.declaration(number) != declaration {
                 drop(state);
                 Some(Maintenance::Declare(number, declaration))
+            } else if asked_for.is_some() {
+                drop(state);
+                asked_for
             } else if (leads || is_short) && state.machine.history_bytes() > 0 {
                 let retention = retention.clone();
                 spawn_blocking(move || retention.due(now_ms, &state.machine, quota, is_short)).await.ok().flatten()

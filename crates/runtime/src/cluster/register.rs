@@ -18,23 +18,30 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Compares `own`, the actual addresses and store of node `id`, with the registration that the log
 /// has for it. If they differ, returns the slot since which the cluster's current settings apply,
 /// and the registration to submit. Returns `None` if they agree, or if the node is not a member.
-fn missing(settings: Option<&Settings>, id: Id, own: &Registration) -> Option<(u64, Registration)> {
+fn missing(settings: Option<&Settings>, id: Id, own: &Registration, keeps_rpc: bool) -> Option<(u64, Registration)> {
     let settings = settings.filter(|settings| settings.latest().members.contains_key(&id))?;
     let present = settings.registration(id).cloned().unwrap_or_default();
-    let wanted = Registration { promotion: present.promotion, ..own.clone() };
+    let rpc = if keeps_rpc && !present.rpc.is_empty() { present.rpc.clone() } else { own.rpc.clone() };
+    let wanted = Registration { rpc, promotion: present.promotion, ..own.clone() };
     (present != wanted).then_some((settings.since, wanted))
 }
 
 /// Submits `own`, the addresses and store of node `id`, to the log, and returns once the log has
 /// them. If the registration in the log is changed later, this node does not correct it until it
-/// restarts.
-pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, id: Id, own: Registration, pins: Arc<Pins>) {
+/// restarts. With `keeps_rpc`, it never corrects its address for peers.
+pub(crate) async fn run<M: Hosted>(
+    node: NodeHandle<M>,
+    id: Id,
+    (own, keeps_rpc): (Registration, bool),
+    pins: Arc<Pins>,
+) {
     let mut common = node.common();
     let is_member =
         |common: &Common| common.settings.as_ref().is_some_and(|all| all.latest().members.contains_key(&id));
     while common.wait_for(is_member).await.is_ok() {
-        let (missing_now, may_register) =
-            pins.apply(|identity, view| (missing(view.settings.as_deref(), id, &own), identity.may_register(view)));
+        let (missing_now, may_register) = pins.apply(|identity, view| {
+            (missing(view.settings.as_deref(), id, &own, keeps_rpc), identity.may_register(view))
+        });
         let Some((based_on, registration)) = missing_now else { return pins.roster.registered() };
         if may_register {
             submit_apart(&node, Act::Register { based_on, node: id, registration: registration.into() }).await;

@@ -186,7 +186,7 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
 
     fn asker(&self) -> Result<Asker, String> {
         let (address, _) = self.addresses(self.number).next().unwrap_or_default();
-        let open = |options| tls::open(self.config, options, self.number as u64, &address);
+        let open = |options| tls::open(self.config, (options, self.config.serving().tls), self.number as u64, &address);
         let tls = self.config.tls.as_ref().map(open).transpose()?.map(Arc::new);
         Ok(Asker { tls, token: self.state.executor.machine.token_of_nodes() })
     }

@@ -12,6 +12,7 @@ mod initial_level;
 mod json;
 mod node;
 mod request_limits;
+mod serving;
 mod small_journal;
 mod tls;
 mod transport;
@@ -22,6 +23,8 @@ pub use address::{check as check_address, split};
 pub use node::{Listen, NodeConfig, NodeDetails};
 #[doc(hidden)]
 pub use request_limits::OwnLimits;
+#[doc(hidden)]
+pub use serving::{Audience, Port, Serving, TlsRules};
 pub use tls::{TlsMode, TlsOptions};
 pub use transport::Kind;
 pub use watch_progress::WATCH_PROGRESS;
@@ -104,6 +107,7 @@ options! {
     nodes: Vec<NodeConfig> = Vec::new(),
         check |config| match config.nodes.len() {
             1 | 2 | 3 | 5 | 7 => Ok(()),
+            4 | 6 | 8 | 9 if config.serving().is_like_etcd => Ok(()),
             count => Err(format!("there are {count}; a cluster has 1, 2, 3, 5 or 7")),
         };
 

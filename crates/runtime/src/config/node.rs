@@ -44,6 +44,8 @@ pub struct NodeDetails {
     pub(super) watch_progress: Option<std::time::Duration>,
     /// See [`Config::own_limits`].
     pub(super) own_limits: super::OwnLimits,
+    /// See [`Config::serving`].
+    pub(super) serving: super::Serving,
     /// See [`Config::with_small_journal`].
     pub(super) has_small_journal: bool,
 }

@@ -65,6 +65,10 @@ pub struct Intake {
     pub awaits_restore: bool,
     /// It has as much data as the memory quota of a voter allows.
     pub lacks_memory: bool,
+    /// It is from before the quota, which has not kept memory free for its deletions.
+    pub lacks_headroom: bool,
+    /// For each [`AlarmKind`](paxos_model::mvcc::AlarmKind), whether such an alarm is raised.
+    pub alarms: [bool; 2],
     /// The cluster's limits of a request, if they can be set.
     pub limits: Option<RequestLimits>,
     /// The size of the largest command that any node takes; 0 if the least credit covers it.

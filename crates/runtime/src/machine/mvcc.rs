@@ -9,8 +9,8 @@ use paxos_model::kv::{Kv, Versioned};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::{DEPTH_MAX, KEY_BYTES_MAX, LEASE_BATCH_MAX};
 use paxos_model::mvcc::{
-    AGES_MAX, Command, FRAMING_BYTES_MAX, Item, ItemKey, Maintenance, Mvcc, Position, Query, RequestLimits, TableItem,
-    Users,
+    AGES_MAX, AlarmKind, Command, FRAMING_BYTES_MAX, Item, ItemKey, Maintenance, Mvcc, Position, Query, RequestLimits,
+    TableItem, Users,
 };
 use paxos_model::replica::executor::Executor;
 use std::borrow::Cow;
@@ -45,6 +45,10 @@ impl Hosted for Mvcc {
         Intake {
             awaits_restore: state.machine.check_restored().is_err(),
             lacks_memory: Mvcc::lacks_memory(state),
+            lacks_headroom: state.machine.is_upgraded()
+                && Mvcc::data_bytes_max(state).is_none_or(|most| state.machine.data_bytes() > most + most / 16),
+            alarms: [AlarmKind::NoSpace, AlarmKind::Corrupt]
+                .map(|kind| state.machine.alarms().iter().any(|it| it.kind == kind)),
             limits: state.machine.request_limits(),
             command_bytes: state.machine.request_bytes_max() + AROUND_BYTES,
         }

@@ -15,7 +15,12 @@ impl<T: Send + 'static> Checkpoint<T> {
         if is_deferred {
             return Ok(Checkpoint::Deferred(Some(Box::new(write))));
         }
-        Builder::new().name("checkpoint".into()).spawn(write).map(|thread| Checkpoint::Thread(Some(thread)))
+        let timed = move || {
+            let (begin, ended) = (tokio::time::Instant::now(), write());
+            metrics::histogram!("paxos_checkpoint_seconds").record(begin.elapsed());
+            ended
+        };
+        Builder::new().name("checkpoint".into()).spawn(timed).map(|thread| Checkpoint::Thread(Some(thread)))
     }
 
     pub(super) fn is_finished(&self) -> bool {

@@ -14,15 +14,19 @@ use std::time::Duration;
 pub(super) const LOCK: &str = "lock";
 /// The name of the file in which `node token` leaves the hash of a new token.
 pub const NEW_TOKEN_FILE: &str = "new-token.json";
+/// The name of the file in which `paxos-etcd` notes who a node is, before it has a store.
+#[doc(hidden)]
+pub const BOOTSTRAP_FILE: &str = "bootstrap.json";
 
 /// The files in the directory of a store. The last two belong to the connections with other nodes.
-const FILES: [&str; 9] = [
+const FILES: [&str; 10] = [
     LOCK,
     lmdb_files::FILE,
     lmdb_files::READERS,
     journal::FILE,
     reserve::FILE,
     NEW_TOKEN_FILE,
+    BOOTSTRAP_FILE,
     "started_with.json",
     "peers.json",
     "identity.json",

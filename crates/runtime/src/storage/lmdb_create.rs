@@ -11,7 +11,7 @@ use super::lmdb_files::FILE;
 use super::lmdb_map::{allocate_reader_table, map};
 use super::reserve::SMALL_COMMIT_BYTES;
 use super::schema::Tables;
-use super::{NEW_TOKEN_FILE, OpenError, journal};
+use super::{BOOTSTRAP_FILE, NEW_TOKEN_FILE, OpenError, journal};
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
@@ -64,6 +64,7 @@ fn refuse_remains(path: &Path) -> Result<(), OpenError> {
         // The journal of a store is created before its data file.
         let is_expected = name == LOCK
             || name == NEW_TOKEN_FILE
+            || name == BOOTSTRAP_FILE
             || name == journal::FILE && journal::is_unused(path).map_err(unusable)?;
         if item.file_type().map_err(unusable)?.is_file() && !is_expected {
             let why = format!(

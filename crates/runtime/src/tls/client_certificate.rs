@@ -20,6 +20,19 @@ impl ClientCertificate {
         Some(ClientCertificate { shown: Arc::new(shown), holder })
     }
 
+    /// Resolves when the node must close the connection `stream`, since it demands a certificate, and
+    /// that has expired or was revoked.
+    pub fn until_invalid<S: AsyncRead + AsyncWrite + Unpin>(
+        tls: Option<&Arc<Tls>>,
+        stream: &Secured<S>,
+    ) -> impl Future<Output = String> + use<S> {
+        let shown = Shown::of(tls.filter(|tls| tls.rules().demands_certificate), stream);
+        async move {
+            let Some(shown) = shown else { return std::future::pending().await };
+            shown.until_refused(|now, chain| now.check_peer(chain).or_else(|_| now.check_user(chain))).await
+        }
+    }
+
     /// Whom the certificate belongs to, if it is still valid.
     pub fn holder(&self) -> Option<&Holder> {
         let check = match self.holder {

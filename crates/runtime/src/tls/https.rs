@@ -19,9 +19,14 @@ use ureq::{Agent, Error, Timeout};
 const BUFFER_BYTES: usize = 128 << 10;
 
 /// A client for one request over HTTPS to the node at `address`.
-pub(super) fn agent(material: &Material, has_list: bool, address: &str, config: ConfigBuilder<AgentScope>) -> Agent {
+pub(super) fn agent(
+    material: &Material,
+    connects_itself: bool,
+    address: &str,
+    config: ConfigBuilder<AgentScope>,
+) -> Agent {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
-    if has_list
+    if connects_itself
         && let Ok(name) = ServerName::try_from(host.to_owned())
         && let Some(tls) = material.to_peer(std::slice::from_ref(&name))
     {

@@ -4,7 +4,8 @@
 use super::files::Texts;
 use super::names::{self, Content};
 use super::revocation::{Revoked, UnlessRevoked};
-use crate::config::{TlsMode, TlsOptions};
+use super::rules;
+use crate::config::{TlsMode, TlsOptions, TlsRules};
 use paxos_client::tls::{self as agent, check_pair, provider, root_store};
 use paxos_client::tls_errors::of_refused;
 use std::path::PathBuf;
@@ -17,7 +18,7 @@ use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
 use tokio_rustls::rustls::version::TLS13;
 use tokio_rustls::rustls::{
-    CertificateError, ClientConfig, DEFAULT_VERSIONS, DigitallySignedStruct, Error, ServerConfig, SignatureScheme,
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, ServerConfig, SignatureScheme,
 };
 
 /// Which node this is.
@@ -27,6 +28,7 @@ pub(crate) struct Node {
     pub(crate) number: u64,
     /// The host at which others reach it.
     pub(crate) host: String,
+    pub(crate) rules: TlsRules,
 }
 
 impl Node {
@@ -56,6 +58,7 @@ pub(crate) struct Material {
     peers_verifier: Option<Arc<dyn ClientCertVerifier>>,
     users_verifier: Option<Arc<dyn ClientCertVerifier>>,
     revoked: Arc<Revoked>,
+    verifies_nobody: bool,
     /// For connections of clients.
     pub(super) of_clients: Arc<ServerConfig>,
     /// For questions to other nodes over HTTP.
@@ -100,20 +103,28 @@ impl Material {
         let users_verifier =
             client_verifier(&client_roots, &revoked, true).map_err(|why| texts.wrong("client_ca", why))?;
         let wrong_key = |error: Error| texts.wrong("certificate", of_refused(&error));
+        let TlsRules { verifies_nobody, demands_certificate, .. } = node.rules;
         let of_peers = match &peers_verifier {
             None => None,
             Some(verifier) => {
                 let config = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]);
-                let config = config.map_err(|error| error.to_string())?.with_client_cert_verifier(verifier.clone());
+                let verifier = if verifies_nobody { WebPkiClientVerifier::no_client_auth() } else { verifier.clone() };
+                let config = config.map_err(|error| error.to_string())?.with_client_cert_verifier(verifier);
                 let config = config.with_single_cert(chain.clone(), key.clone_key()).map_err(wrong_key)?;
                 Some(Arc::new(without_resumption(config)))
             }
         };
-        let config = ServerConfig::builder_with_provider(provider()).with_protocol_versions(DEFAULT_VERSIONS);
+        if demands_certificate && (client_roots.is_empty() || options.clients != TlsMode::Required) {
+            return Err(
+                "client_ca: to demand certificates of clients, it must be set, and `clients` be \"required\"".into()
+            );
+        }
+        let (suites, versions) = rules::for_clients(&node.rules).map_err(|why| format!("clients: {why}"))?;
+        let config = ServerConfig::builder_with_provider(suites).with_protocol_versions(&versions);
         let config = config.map_err(|error| error.to_string())?;
         // Nodes ask each other over HTTP, and show their certificates there, too.
         let all: Vec<_> = roots.iter().chain(&client_roots).cloned().collect();
-        let config = match client_verifier(&all, &revoked, false)? {
+        let config = match client_verifier(&all, &revoked, demands_certificate)?.filter(|_| !verifies_nobody) {
             Some(verifier) => config.with_client_cert_verifier(verifier),
             None => config.with_no_client_auth(),
         };
@@ -138,6 +149,7 @@ impl Material {
             peers_verifier,
             users_verifier,
             revoked,
+            verifies_nobody,
             of_clients: Arc::new(of_clients),
             questions: agent::of_node(&roots, &chain, texts.key_text())?,
             chain,
@@ -172,9 +184,14 @@ impl Material {
     /// Verifies a peer's server certificate, which must match one of `names`.
     pub(crate) fn check_server(&self, chain: &Chain, names: &[ServerName<'static>]) -> Result<(), String> {
         let Some((_, verifier)) = &self.to_peers else { return Err("there is no CA for nodes".into()) };
-        let any = AnyName { verifier: verifier.clone(), revoked: self.revoked.clone(), names: names.to_vec() };
+        let any = self.any_name(verifier, names);
         let (first, rest) = chain.split_first().ok_or("there is none")?;
         in_words(any.check(first, rest, &[], UnixTime::now()))
+    }
+
+    fn any_name(&self, verifier: &Arc<WebPkiServerVerifier>, names: &[ServerName<'static>]) -> AnyName {
+        let names = (!self.verifies_nobody).then(|| names.to_vec());
+        AnyName { verifier: verifier.clone(), revoked: self.revoked.clone(), names }
     }
 
     /// Checks the certificate of a node that has connected to this one.
@@ -196,7 +213,7 @@ impl Material {
     pub(super) fn to_peer(&self, names: &[ServerName<'static>]) -> Option<ClientConfig> {
         let (config, verifier) = self.to_peers.as_ref()?;
         let mut config = config.clone();
-        let verifier = AnyName { verifier: verifier.clone(), revoked: self.revoked.clone(), names: names.to_vec() };
+        let verifier = self.any_name(verifier, names);
         config.dangerous().set_certificate_verifier(Arc::new(verifier));
         Some(config)
     }
@@ -238,7 +255,8 @@ fn without_resumption(mut config: ServerConfig) -> ServerConfig {
 struct AnyName {
     verifier: Arc<WebPkiServerVerifier>,
     revoked: Arc<Revoked>,
-    names: Vec<ServerName<'static>>,
+    /// `None` if the operator wants encryption alone, and any certificate will do.
+    names: Option<Vec<ServerName<'static>>>,
 }
 
 impl AnyName {
@@ -249,9 +267,10 @@ impl AnyName {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        let Some(names) = &self.names else { return Ok(ServerCertVerified::assertion()) };
         // The last name is the host, which any CA can certify. So its error has the best remedy.
         let mut last = None;
-        for name in &self.names {
+        for name in names {
             match self.verifier.verify_server_cert(certificate, others, name, ocsp, now) {
                 Ok(verified) => return self.revoked.check(certificate, others).map(|()| verified),
                 Err(error) => last = Some(error),

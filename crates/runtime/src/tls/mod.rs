@@ -5,6 +5,7 @@
 //! | `files.rs` | reads certificates, keys and revocation lists |
 //! | `names.rs` | maps certificates to nodes and users |
 //! | `material.rs` | builds the TLS configurations, and verifies certificates |
+//! | `rules.rs` | limits cipher suites, and the names of callers |
 //! | `https.rs` | asks other nodes over HTTPS |
 //! | `secured.rs` | a plain or encrypted connection |
 //! | `shown.rs` | re-verifies the certificates of open connections |
@@ -26,6 +27,7 @@ mod issuer;
 mod material;
 pub mod names;
 mod revocation;
+mod rules;
 mod secured;
 mod shown;
 mod signed;
@@ -41,7 +43,7 @@ pub(crate) use shown::Shown;
 #[doc(hidden)]
 pub use {client_certificate::ClientCertificate, names::Holder, paxos_client::tls_errors::of_io, secured::Secured};
 
-use crate::config::{Config, TlsMode, TlsOptions, split};
+use crate::config::{Config, TlsMode, TlsOptions, TlsRules, split};
 use crate::telemetry::{log_throttle, metrics};
 use files::Texts;
 use material::Node;
@@ -132,6 +134,11 @@ impl Tls {
         self.present.borrow().clone()
     }
 
+    /// What is demanded beside the signature of a CA.
+    pub fn rules(&self) -> &TlsRules {
+        &self.node.rules
+    }
+
     /// Whether connections between nodes are encrypted.
     pub(crate) fn peers(&self) -> TlsMode {
         self.options.peers
@@ -150,7 +157,17 @@ impl Tls {
 
     /// Whether these certificates belong to peer `number`, whose address has this `host`.
     pub(crate) fn is_node(&self, chain: &Chain, number: u64, host: Option<&str>) -> bool {
-        chain.first().is_some_and(|certificate| material::has_name(certificate, &self.names_of(number, host)))
+        self.rules().takes_any_host
+            || chain.first().is_some_and(|certificate| material::has_name(certificate, &self.names_of(number, host)))
+    }
+
+    /// Whether these certificates belong to a peer at `host`.
+    pub(crate) fn has_host(&self, chain: &Chain, host: &str) -> bool {
+        self.rules().takes_any_host || rules::has_host(chain, host)
+    }
+
+    fn check_names<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: &Secured<S>) -> Result<(), String> {
+        rules::check_names(self.rules(), &stream.certificates().unwrap_or_default())
     }
 
     /// Whether this node's certificate names the node, so that a peer need not know its host.
@@ -170,7 +187,7 @@ impl Tls {
     pub(crate) async fn accept_peer(&self, stream: TcpStream) -> Result<Secured<TcpStream>, String> {
         let config = self.present().of_peers.clone();
         match accept(stream, self.peers(), config).await.map_err(|error| of_io(&error))? {
-            Welcomed::Secured(stream) => Ok(stream),
+            Welcomed::Secured(stream) => self.check_names(&stream).map(|()| stream),
             Welcomed::Refused(_) => Err("it does not use TLS, and must".into()),
         }
     }
@@ -182,7 +199,11 @@ impl Tls {
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let config = self.present().of_clients.clone();
-        accept(stream, self.clients(), Some(config)).await
+        let welcomed = accept(stream, self.clients(), Some(config)).await?;
+        if let Welcomed::Secured(stream) = &welcomed {
+            self.check_names(stream).map_err(io::Error::other)?;
+        }
+        Ok(welcomed)
     }
 
     /// Encrypts a connection to a peer, which must have one of `names`.
@@ -199,7 +220,7 @@ impl Tls {
 
     /// A client for one request over HTTPS to the node at `address`.
     pub(crate) fn agent(&self, address: &str, config: ConfigBuilder<AgentScope>) -> ureq::Agent {
-        https::agent(&self.present(), self.options.revoked.is_some(), address, config)
+        https::agent(&self.present(), self.options.revoked.is_some() || self.rules().verifies_nobody, address, config)
     }
 
     /// Reloads the certificate files if they have changed: all of them, or none if one is unusable.
@@ -296,9 +317,14 @@ impl Tls {
 }
 
 /// The certificates of node `number`, which others reach at `address`.
-pub(crate) fn open(config: &Config, options: &TlsOptions, number: u64, address: &str) -> Result<Tls, String> {
+pub(crate) fn open(
+    config: &Config,
+    (options, rules): (&TlsOptions, TlsRules),
+    number: u64,
+    address: &str,
+) -> Result<Tls, String> {
     let host = split(address).map_or("", |(host, _)| host).to_owned();
-    Tls::open(options, Node { cluster: config.cluster.clone(), number, host })
+    Tls::open(options, Node { cluster: config.cluster.clone(), number, host, rules })
 }
 
 /// Accepts a plain or TLS connection according to `mode`. The handshake has a timeout; the caller
@@ -316,7 +342,9 @@ where
         return Ok(if mode == TlsMode::Optional { Welcomed::Secured(plain) } else { Welcomed::Refused(plain) });
     }
     let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the handshake was not completed in time");
-    let stream = timeout(HANDSHAKE_TIME, TlsAcceptor::from(config).accept(begun)).await.map_err(late)??;
+    let mut stream = timeout(HANDSHAKE_TIME, TlsAcceptor::from(config).accept(begun)).await.map_err(late)??;
+    // Each client that reads nothing keeps this much.
+    stream.get_mut().1.set_buffer_limit(Some(crate::memory::part(16 << 10, 64 << 10).max(17 << 10)));
     Ok(Welcomed::Secured(Secured::Encrypted(Box::new(stream.into()))))
 }
 

@@ -29,7 +29,10 @@ impl Nodes {
                 peers: TlsMode::Required,
                 clients: TlsMode::Off,
             };
-            Tls::open(&options, Node { cluster: CLUSTER.into(), number, host: String::new() })
+            Tls::open(
+                &options,
+                Node { cluster: CLUSTER.into(), number, host: String::new(), rules: Default::default() },
+            )
         };
         (0..count).map(open).collect::<Result<_, _>>().map(Nodes)
     }

@@ -25,7 +25,7 @@ fn options(directory: &Path, name: &str, ca: &str) -> TlsOptions {
 }
 
 fn open(options: &TlsOptions, number: u64) -> Result<Tls, String> {
-    Tls::open(options, Node { cluster: CLUSTER.into(), number, host: "10.0.0.1".into() })
+    Tls::open(options, Node { cluster: CLUSTER.into(), number, host: "10.0.0.1".into(), rules: Default::default() })
 }
 
 /// Lets `client` connect to `server`, and returns what each makes of the other.

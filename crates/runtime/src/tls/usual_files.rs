@@ -74,7 +74,7 @@ impl Files {
 }
 
 fn open(options: &TlsOptions) -> Result<Tls, String> {
-    Tls::open(options, Node { cluster: "orders".into(), number: 0, host: "10.0.0.1".into() })
+    Tls::open(options, Node { cluster: "orders".into(), number: 0, host: "10.0.0.1".into(), rules: Default::default() })
 }
 
 #[test]

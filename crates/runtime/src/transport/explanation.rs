@@ -18,7 +18,8 @@ pub(super) fn of_fence(fence: Fence) -> String {
     match fence {
         Fence::OtherStore { witness, .. } => format!(
             "node {} knows another store under its number. If its disk is not mounted, mount it. If the disk is lost, stop this node, \
-             empty its data directory, and run `kv member replace`, or `node replace` at a peer",
+             empty its data directory, and run `kv member replace`, or `node replace` at a peer. With etcd's flags, run `etcdctl \
+             member remove` and `member add` instead",
             usize::from(witness)
         ),
         Fence::SecondCluster { witness } => format!(

@@ -10,6 +10,7 @@
 //! | [`Hosts`] | certificates that name only hosts |
 //! | the draft of the highest feature level, the request for a repair | feature level 3 |
 //! | whether it reads reports of space, its cluster's [`Predecessors`] | the same |
+//! | the digest of its founders | the same |
 //!
 //! An answer has `Ok` before its `Hello`, or else is a [`Rejection`]. A caller that sent an
 //! addendum, and is refused for a store, gets a whole handshake after the rejection: it may be
@@ -54,6 +55,8 @@ pub(super) struct Handshake {
     /// Whether the sender reads a report after a message: see [`paxos_model::replica::room`].
     pub(super) reads_reports: bool,
     pub(super) predecessors: Predecessors,
+    /// See [`Serving::founders`](crate::config::Serving::founders).
+    pub(super) founders: u64,
 }
 
 fn append(bytes: Vec<u8>, part: &impl Serialize) -> Vec<u8> {
@@ -74,6 +77,7 @@ impl Handshake {
             successor: None,
             reads_reports: false,
             predecessors: Predecessors::default(),
+            founders: 0,
         };
         if rest.is_empty() {
             return Some(read);
@@ -90,7 +94,9 @@ impl Handshake {
                 let (draft, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
                 let (successor, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
                 (read.hosts, read.draft, read.successor) = (hosts, draft, successor);
-                (read.reads_reports, read.predecessors) = postcard::from_bytes(rest).unwrap_or_default();
+                let (of_level_3, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+                (read.reads_reports, read.predecessors) = of_level_3;
+                read.founders = postcard::from_bytes(rest).unwrap_or_default();
             }
         }
         Some(read)
@@ -104,8 +110,10 @@ impl Handshake {
         // A handshake that is too long is refused. The newest members are the least known.
         let mut hosts = self.hosts.clone();
         loop {
-            let whole =
-                append(bytes.clone(), &(&hosts, self.draft, self.successor, self.reads_reports, &self.predecessors));
+            let whole = append(
+                bytes.clone(),
+                &(&hosts, self.draft, self.successor, self.reads_reports, &self.predecessors, self.founders),
+            );
             if whole.len() <= HELLO_MAX || hosts.pop_first().is_none() {
                 return whole;
             }
@@ -165,7 +173,7 @@ mod tests {
         assert_eq!(Handshake::read(&[first.as_slice(), &[0x80]].concat()), None);
         let with_hosts = |count| Handshake { hosts: (0..count).map(|n| (n, "h".repeat(250))).collect(), ..own.clone() };
         assert_eq!(Handshake::read(&with_hosts(3).write(Vec::new())), Some(with_hosts(3)));
-        let drafted = Handshake { draft: 7, successor: Some(u128::MAX), ..with_hosts(1) };
+        let drafted = Handshake { draft: 7, founders: 9, successor: Some(u128::MAX), ..with_hosts(1) };
         assert_eq!(Handshake::read(&drafted.write(Vec::new())), Some(drafted));
         let crowded = with_hosts(64).write(Vec::new());
         assert!(crowded.len() <= HELLO_MAX && Handshake::read(&crowded).unwrap().hosts.contains_key(&63));

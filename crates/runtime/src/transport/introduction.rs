@@ -68,6 +68,7 @@ impl AddressBook {
             successor: greeting.successor,
             reads_reports: true,
             predecessors: pins.predecessors(),
+            founders: pins.roster.founders(),
         }
     }
 

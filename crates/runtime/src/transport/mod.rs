@@ -27,6 +27,8 @@ mod explanation;
 mod follow;
 mod handshake;
 mod introduction;
+#[doc(hidden)]
+pub mod joining;
 mod network;
 mod peer_queue;
 pub(crate) mod pin_files;

@@ -75,6 +75,8 @@ pub(crate) struct Own {
     pub(crate) snapshot_every_max: u64,
     /// The hosts of peers that neither the log nor another peer names.
     pub(crate) peer_hosts: BTreeMap<u64, String>,
+    /// See [`Serving::founders`](crate::config::Serving::founders).
+    pub(crate) founders: u64,
 }
 
 /// What a node tells of itself in its introduction, beside its versions.
@@ -114,6 +116,10 @@ impl Roster {
     /// Notes that the log has the address of this node.
     pub(crate) fn registered(&self) {
         self.is_registered.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn founders(&self) -> u64 {
+        self.own.founders
     }
 
     /// The address that the configuration has for this node.

@@ -10,6 +10,7 @@ use super::address_book::AddressBook;
 use super::codec::{self, Hello, MESSAGE_MAX, Seal};
 use super::handshake::Handshake;
 use super::introduction::Refused;
+use super::joining;
 use super::peer_queue::{PeerQueueEnd, PeerQueues};
 use super::pins::{Pins, id};
 use super::probe::rival_answers;
@@ -18,9 +19,10 @@ use super::rejection::Rejection;
 use super::tcp_frames::{HELLO_MAX, read, write};
 use super::versions::{NEWEST, Versions};
 use crate::addresses::{Listeners, Name};
+use crate::config::split;
 use crate::machine::Hosted;
 use crate::node::NodeHandle;
-use crate::telemetry::log_throttle::{LossReasons, dropped};
+use crate::telemetry::log_throttle::{self, LossReasons, dropped};
 use crate::tls::{self, Material, Secured, Shown};
 use paxos_model::identity::Contact;
 use stateright::actor::Id;
@@ -74,6 +76,9 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
     let arrived = pins.arrivals.of(node);
     pins.roster.started().await;
     let mut reached_at = None;
+    let [own, peer] = [book.me.from, node].map(|number| number.to_string());
+    let failures = metrics::counter!("paxos_peer_connect_failures_total", "node" => own, "peer" => peer);
+    failures.increment(0);
     loop {
         let call = Call { node, address: &address, is_probe: false };
         let (why, moved_to) = match reach(call, &mut name, reached_at, patience, &book, &pins).await {
@@ -122,6 +127,7 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
                 }
             }
             Err(NotReached { why, late }) => {
+                failures.increment(1);
                 patience = if late { (patience * 2).min(HELLO_TIME) } else { ANSWER_TIME };
                 (why, pins.roster.address_after(node, &address, &book))
             }
@@ -314,8 +320,8 @@ async fn receive<M: Hosted>(
     let (peer, stream) = {
         let listening = to.upgrade()?;
         match timeout(HELLO_TIME, welcome(stream, &listening.book, &listening.pins)).await {
-            Ok(Ok((peer, _))) if peer.is_probe() => return None,
-            Ok(Ok((peer, stream))) => {
+            Ok(Ok(None)) => return None,
+            Ok(Ok(Some((peer, stream)))) => {
                 let node = peer.hello.from;
                 if listening.connections(|connections| connections.introduced(number, id(node))) {
                     dropped(
@@ -387,8 +393,12 @@ async fn receive_frames<M: Hosted>(
 }
 
 /// Performs the handshake on an incoming connection: reads and answers the peer's introduction.
-/// Returns that introduction, and the connection.
-async fn welcome(stream: TcpStream, book: &AddressBook, pins: &Pins) -> Result<(Handshake, Secured<TcpStream>), Fault> {
+/// Returns that introduction and the connection, if messages follow.
+async fn welcome(
+    stream: TcpStream,
+    book: &AddressBook,
+    pins: &Pins,
+) -> Result<Option<(Handshake, Secured<TcpStream>)>, Fault> {
     let fault = |error: io::Error| ("introduction", tls::of_io(&error));
     stream.set_nodelay(true).map_err(fault)?;
     let mut stream = match &pins.tls {
@@ -396,6 +406,19 @@ async fn welcome(stream: TcpStream, book: &AddressBook, pins: &Pins) -> Result<(
         None => Secured::plain(stream),
     };
     let hello = read(&mut stream, Seal::NONE, HELLO_MAX).await.map_err(fault)?;
+    let proves = |stream: &Secured<_>, address: &str| match (&pins.tls, stream.certificates()) {
+        (Some(tls), Some(chain)) => split(address).is_some_and(|(host, _)| tls.has_host(&chain, host)),
+        _ => true,
+    };
+    if let Some(address) = joining::question_in(&hello) {
+        if !proves(&stream, &address) {
+            return Err((
+                "certificate",
+                format!("it asks to join at {address:?}, which its certificate does not name"),
+            ));
+        }
+        return write(&mut stream, &joining::answer(&address, book, pins)).await.map(|()| None).map_err(fault);
+    }
     let peer = Handshake::read(&hello).ok_or_else(|| ("introduction", "it is no handshake".to_owned()))?;
     let hello = &peer.hello;
     // Before anything is remembered of the peer.
@@ -409,6 +432,17 @@ async fn welcome(stream: TcpStream, book: &AddressBook, pins: &Pins) -> Result<(
             pins.apply_in(book.me.nodes, |identity, view| identity.overhear(&peer.greeting(), view));
         }
         names = Err(Rejection::Certificate(hello.from));
+    }
+    let is_of_this_name = (hello.protocol, &hello.cluster) == (book.me.protocol, &book.me.cluster);
+    let founders = [peer.founders, pins.roster.founders()];
+    if is_of_this_name && !founders.contains(&0) && founders[0] != founders[1] {
+        let why = format_args!("the node at {:?} was first started with another --initial-cluster", peer.told.address);
+        log_throttle::warn("a node of another cluster calls", "founders", why);
+        names = Err(Rejection::Namesake(hello.cluster.clone()));
+    }
+    if is_of_this_name && names.is_err() && !peer.is_probe() {
+        let is_proven = proves(&stream, &peer.told.address);
+        pins.apply_in(book.me.nodes, |identity, view| identity.heed_stray_call(&peer.greeting(), is_proven, view));
     }
     let mut contact = Contact::new(pins.roster.is_address_of(hello.from, &peer.told.address, book), false);
     let checked = match names {
@@ -445,7 +479,7 @@ async fn welcome(stream: TcpStream, book: &AddressBook, pins: &Pins) -> Result<(
     let answered = write(&mut stream, &Handshake::write_answer(&verdict, own.as_ref())).await;
     checked.map_err(|refused| (refused.rejection(hello).name(), book.explain(&refused, hello, pins)))?;
     answered.map_err(fault)?;
-    Ok((peer, stream))
+    Ok((!peer.is_probe()).then_some((peer, stream)))
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@
 //! - Another cluster fences only a disk that bootstrapped implicitly, and only if the witness has
 //!   the same address for that node number. If each cluster has such evidence against the other,
 //!   the younger one is fenced.
+//! - A call for another number is evidence against an implicit disk at that number's address.
 //! - At level 0 clusters have no ID. There, an implicitly bootstrapped disk is fenced by evidence of
 //!   an older disk with its node number.
 
@@ -84,6 +85,26 @@ impl Identity {
             let mut heard = self.clone();
             heard.heed(peer, Contact::default(), view);
             self.record.fence = heard.record.fence;
+        }
+    }
+
+    /// Handles a call that has reached this node's address, and is refused for its numbers or names.
+    ///
+    /// A wiped member may start with other flags, as node 0 of a cluster of one. Its peers go on
+    /// calling its old number there. `is_proven` says whether the caller has shown that it is at
+    /// the address that it claims, or needs no certificate.
+    #[doc(hidden)]
+    pub fn heed_stray_call(&mut self, peer: &Greeting, is_proven: bool, view: &View) {
+        let is_witness = |told: &&Testimony| !told.is_excluded && told.history != History::Blank;
+        let Some(told) = peer.testimony.as_ref().filter(is_witness).filter(|it| it.is_at_its_address) else { return };
+        let Known::Pinned { holder, .. } = told.of_receiver else { return };
+        if self.is_excluded() || self.record.origin != Origin::Implicit || holder.store() == Some(self.record.store) {
+            return;
+        }
+        if view.history == History::Blank {
+            self.record.fence = Some(Fence::OtherStore { witness: peer.node, holder: Some(holder) });
+        } else if is_proven && told.created < self.record.created && self.is_foreign(peer, view) {
+            self.record.fence = Some(Fence::SecondCluster { witness: peer.node });
         }
     }
 

@@ -38,7 +38,8 @@
 //!    slot from which the lost disk's votes cannot matter (`replacement.rs`).
 //!
 //! A disk that is damaged, and still has its record, is replaced without the operator
-//! (`repair.rs`). A cluster that `node recover` has replaced is fenced (`succession.rs`).
+//! (`repair.rs`). A cluster that `node recover` has replaced is fenced (`succession.rs`). A new
+//! member that was not told its number asks for it (`joining.rs`).
 //!
 //! A copy of a disk has the same disk ID as the original. So each start also gets a random number,
 //! a *run*, and peers refuse a disk that lacks the last run they saw (`runs.rs`). If a whole cluster
@@ -50,7 +51,8 @@
 //!    an address that only the log has if [`Calling::calls`] says so.
 //! 2. In a handshake the dialer sends [`Identity::greet`]. The listener passes that to
 //!    [`Identity::meet`], and answers with the verdict and its own message. The dialer passes both
-//!    to [`Identity::answered`]. Messages flow only if neither side refuses.
+//!    to [`Identity::answered`]. Messages flow only if neither side refuses. A call that the
+//!    listener cannot take as one for itself goes to [`Identity::heed_stray_call`].
 //! 3. When the replica's [`View`] changes, it calls [`Identity::observe`]. After any change it asks
 //!    [`Identity::admit`] again for each open connection.
 //! 4. It hands the replica only the inputs that [`Identity::participation`] takes.
@@ -73,6 +75,7 @@ mod admission;
 mod dialing;
 mod fencing;
 mod handshake;
+mod joining;
 mod opening;
 mod participation;
 #[doc(hidden)]
@@ -87,6 +90,8 @@ pub use admission::{Holder, Pin, Refusal};
 pub use dialing::{ABANDONED_MAX, Abandoned, Addresses, Calling};
 pub use fencing::Fence;
 pub use handshake::{Contact, Greeting, Known, Testimony};
+#[doc(hidden)]
+pub use joining::Vacancy;
 pub use opening::Opened;
 pub use participation::Participation;
 pub use replacement::{Step, is_pair};

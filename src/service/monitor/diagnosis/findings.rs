@@ -91,6 +91,11 @@ const NO_MEMORY: Kind = (
     "memory_full",
     "Delete keys. Or give the voter with the smallest quota more memory, or a higher `--memory-max-mib`.",
 );
+const ADMITS_EVERYBODY: Kind = (
+    Critical,
+    "admits_everybody",
+    "Start the node with `--client-cert-auth`, and without a port that lacks TLS. Or enforce users: `node token`.",
+);
 const REFUSED: Kind = (Warning, "store_refused", "Mount the right disk, or run `kv member replace`.");
 const SILENT: Kind = (
     Warning,
@@ -298,10 +303,10 @@ impl Rules<'_> {
             let mib = |bytes: Option<u64>| bytes.map_or("?".into(), |bytes| (bytes >> 20).to_string());
             let Memory { used_bytes, quota_bytes, data_bytes, data_limit_bytes, .. } = status.memory;
             let [used, quota, data, most] = [used_bytes, Some(quota_bytes), data_bytes, data_limit_bytes].map(mib);
-            let why = format!(
-                "it refuses values, and serves reads and deletes. It uses {used} of {quota} MiB, and the data takes \
-                 {data} of the {most} MiB that the smallest voter allows"
-            );
+            let mut why = format!("it refuses values, and serves reads and deletes. It uses {used} of {quota} MiB");
+            if data_limit_bytes.is_some() {
+                why += &format!(", and the data takes {data} of the {most} MiB that the smallest voter allows");
+            }
             self.add(NO_MEMORY, &[node], format!("node {node} is out of memory"), why);
         }
         for peer in &status.refuses {
@@ -439,7 +444,13 @@ impl Rules<'_> {
             NO_USERS,
             "no users are enforced at",
             "other hosts can read and change everything",
-            exposed_without(|it| it.users),
+            exposed_without(|it| it.users || it.takes_certificates),
+        );
+        self.add_where(
+            ADMITS_EVERYBODY,
+            "clients need no certificate at",
+            "it has a CA for clients, but one without a certificate can read and change everything",
+            |it| it.vitals.as_ref().is_some_and(|it| it.takes_certificates && !it.demands_certificates && !it.users),
         );
     }
 

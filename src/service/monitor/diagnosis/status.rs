@@ -65,6 +65,8 @@ pub(crate) struct Vitals {
     pub(crate) certificate: Option<Expiry>,
     pub(crate) exposed: bool,
     pub(crate) tls: bool,
+    pub(crate) takes_certificates: bool,
+    pub(crate) demands_certificates: bool,
     pub(crate) users: bool,
     pub(crate) traffic: Traffic,
 }

@@ -56,6 +56,7 @@ fn each_fault_has_its_finding_and_no_other() {
         (1, "vitals has_files_aside", json!(true), "repaired", 1),
         (1, "vitals disk_error", json!("why"), "disk_error", 1),
         (1, "vitals connected", json!([0]), "broken_link", 1),
+        (1, "vitals takes_certificates", json!(true), "admits_everybody", 1),
         (1, "vitals exposed", json!(true), "no_tls no_users", 1),
         (1, "vitals certificate", json!({"days": 31, "file": "ca"}), "", 1),
         (1, "vitals certificate", json!({"days": 30, "file": "ca"}), "certificate", 1),

@@ -16,6 +16,7 @@ use super::world::Seat;
 pub fn scopes() -> Vec<IdentityScope> {
     let mut scopes = vec![
         lost_after_growth(),
+        wiped_and_alone(),
         two_disks_lost("two-disks-lost", "Two of three founders come back with empty disks.", true),
         two_disks_lost("two-disks-lost-at-level-0", "As two-disks-lost, where clusters have no ID.", false),
         lost_without_witness(),
@@ -132,6 +133,22 @@ fn lost_after_growth() -> IdentityScope {
         ],
         witnesses: vec![NEW_STORE_FENCED, SECOND_CLUSTER_FENCED],
         ..scope("lost-after-growth", description, Seat::cluster(3, 1, true), &script)
+    }
+}
+
+/// `kubeadm upgrade` leaves each member with flags that name only itself.
+fn wiped_and_alone() -> IdentityScope {
+    let description = "A member that joined is wiped, and starts at its address as node 0 of a cluster of one.";
+    let mut seats = Seat::cluster(3, 1, true);
+    seats.push(Seat { addresses: vec![3], site: 1, in_place_of: Some(2), ..seats[0].clone() });
+    let grown: [&[Action]; 4] = [&founded("0", Implicit), &[Chores(g("0"))], &joined("01"), &joined("012")];
+    IdentityScope {
+        moves: vec![
+            (1, vec![Empty(3, Implicit), Empty(3, Init)]),
+            (4, vec![Listen, Call(0, 3), Call(1, 3), write("3"), read("3"), write("013"), Restart(3)]),
+        ],
+        witnesses: vec![NEW_STORE_FENCED, SECOND_CLUSTER_FENCED, WRITE_ANSWERED],
+        ..scope("wiped-and-alone", description, seats, &[&grown.concat(), &[Stop(2)]])
     }
 }
 

@@ -285,7 +285,7 @@ impl World {
     /// `host` has answered a client.
     fn judge_answer(&mut self, host: usize) {
         let Past { lineage, has_heard, .. } = *self.past(host);
-        if matches!(lineage, Some(Lineage::Second(_))) {
+        if matches!(lineage, Some(Lineage::Second(_))) || self.seat(host).in_place_of.is_some() {
             self.findings.require(ONE_CLUSTER_SERVES, !has_heard, || {
                 format!("host {host} serves a second cluster, and has heard a witness of the first")
             });
@@ -354,6 +354,8 @@ impl World {
             Some(COPY_FENCED)
         } else if matches!(past.lineage, Some(Lineage::Second(_))) {
             Some(SECOND_CLUSTER_FENCED)
+        } else if self.seat(host).in_place_of.is_some() && past.has_heard {
+            Some(if self.is_blank(host) { NEW_STORE_FENCED } else { SECOND_CLUSTER_FENCED })
         } else if site.removed.contains_key(&node) {
             Some(REMOVED_FENCED)
         } else if may_be_lost_disk || past.is_successor && !(past.is_admitted && past.has_voted) {

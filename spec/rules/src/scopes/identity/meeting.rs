@@ -95,6 +95,10 @@ impl<'a> Meeting<'a> {
     /// Every host calls every other one, and again as long as that opens or changes anything.
     pub(super) fn connect(&mut self) {
         self.waiting.clear();
+        for (caller, callee) in self.group.iter().flat_map(|a| self.group.iter().map(|b| (*a, *b))).collect::<Vec<_>>()
+        {
+            self.call_astray(caller, callee);
+        }
         for _ in 0..CALLS_MAX {
             let mut pairs: Vec<_> = self.group.iter().flat_map(|a| self.group.iter().map(|b| (*a, *b))).collect();
             pairs.retain(|(caller, callee)| self.may_call(*caller, *callee));
@@ -146,8 +150,22 @@ impl<'a> Meeting<'a> {
         self.world.seat(host).addresses.get(self.world.seat(peer).node) == Some(&peer)
     }
 
+    /// `caller` calls the member in whose place `callee` listens, if there is one.
+    fn call_astray(&mut self, caller: usize, callee: usize) {
+        let Some(meant) = self.world.seat(callee).in_place_of.filter(|meant| !self.world.is_up(*meant)) else { return };
+        if !self.group.contains(&caller) || !self.group.contains(&callee) || !self.is_at_its_address(caller, meant) {
+            return;
+        }
+        let (identity, told) = (&self.world.hosts[caller].process().identity, Contact::new(true, false));
+        let greeting = identity.greet(self.world.node(meant), told, &self.world.view(caller));
+        self.world.note_stray_call(caller, callee, meant);
+        let view = self.world.view(callee);
+        self.world.hosts[callee].process_mut().identity.heed_stray_call(&greeting, true, &view);
+    }
+
     /// One handshake.
     pub(super) fn call(&mut self, caller: usize, callee: usize) {
+        self.call_astray(caller, callee);
         if !self.may_call(caller, callee) {
             return;
         }

@@ -258,6 +258,14 @@ impl World {
         known != [None, None] && !known.contains(&Some(self.past(peer).store))
     }
 
+    /// `caller` has called the number of `meant`, and has reached `callee`.
+    pub(super) fn note_stray_call(&mut self, caller: usize, callee: usize, meant: usize) {
+        let knows_it = self.past(caller).met.contains_key(&self.node(meant));
+        let is_witness = knows_it && !self.is_blank(caller) && !self.is_fenced(caller);
+        let past = self.past_mut(callee);
+        past.has_heard |= is_witness && past.founding == Some(Founding::Implicit);
+    }
+
     /// `host` is about to take the greeting of `peer`, and its verdict if `peer` was called.
     pub(super) fn note_greeting(&mut self, host: usize, peer: usize, verdict: Option<Result<(), Refusal>>) {
         if self.past(host).lineage.zip(self.past(peer).lineage).is_some_and(|(own, other)| own != other) {

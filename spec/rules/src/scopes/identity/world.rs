@@ -39,6 +39,9 @@ pub struct Seat {
     /// Whether it runs an earlier release until it is upgraded. Such a node only pins stores: it
     /// neither gives testimony nor takes any.
     pub is_release: bool,
+    /// The host at whose address it listens while that one is down.
+    #[doc(hidden)]
+    pub in_place_of: Option<usize>,
 }
 
 impl Seat {
@@ -46,7 +49,7 @@ impl Seat {
     pub fn cluster(nodes: usize, file: usize, is_marked: bool) -> Vec<Seat> {
         let seat = |node| {
             let (file, addresses) = (if node < file { file } else { 0 }, (0..nodes).collect());
-            Seat { node, file, addresses, site: 0, is_marked, is_release: false }
+            Seat { node, file, addresses, site: 0, is_marked, is_release: false, in_place_of: None }
         };
         (0..nodes).map(seat).collect()
     }

@@ -3,11 +3,13 @@
 use super::{COMPLETE, OTHER, OWN, PEER, SINCE, Tables};
 use paxos_model::identity::Holder::{Expected, Met, Registered};
 use paxos_model::identity::Origin::{Awaiting, Existing, Explicit, Implicit};
-use paxos_model::identity::{Fence, History, Holder, Known, Refusal};
+use paxos_model::identity::{Fence, History, Holder, Known, Refusal, Vacancy};
 
 pub(super) fn cases(tables: &Tables<'_>) {
     other_stores(tables);
     unproven_callers(tables);
+    stray_calls(tables);
+    vacancies(tables);
     removals(tables);
     verdicts(tables);
     own_log(tables);
@@ -81,6 +83,47 @@ fn unproven_callers(tables: &Tables<'_>) {
     let admitted = blank.given(|c| c.says(Holder::Admitted(OWN)));
     admitted.is("it is said to be admitted", (None, true));
     admitted.case("it is fenced", |c| c.record.fence = other_store(None), (other_store(None), true));
+}
+
+fn stray_calls(tables: &Tables<'_>) {
+    let t = tables.ask("the fences after a stray call, if the caller is unproven and proven", |c| {
+        [false, true].map(|is_proven| {
+            let mut identity = c.identity();
+            identity.heed_stray_call(&c.greeting(), is_proven, &c.view);
+            identity.record().fence
+        })
+    });
+    let t = t.given(|c| (c.told.is_at_its_address, _) = (true, c.says(Met(OTHER))));
+    t.is("a member of the same cluster", [None; 2]);
+    let foreign = t.given(|c| c.peer.cluster = Some(8));
+    foreign.is("an older cluster", [None, second_cluster()]);
+    foreign.case("it is not older", |c| c.told.created = c.record.created, [None; 2]);
+    foreign.case("the node is fenced", |c| c.record.fence = other_store(None), [other_store(None); 2]);
+    let blank = t.given(|c| _ = c.blank());
+    blank.is("a blank store", [other_store(Some(Met(OTHER))); 2]);
+    for (store, t) in [("blank", blank), ("bootstrapped", foreign)] {
+        t.case(&format!("a {store} store was initialized"), |c| c.record.origin = Explicit, [None; 2]);
+        t.case(&format!("a {store} store has joined"), |c| c.record.origin = Existing, [None; 2]);
+        t.case("the caller is fenced", |c| c.told.is_excluded = true, [None; 2]);
+        t.case("the caller is blank", |c| c.told.history = History::Blank, [None; 2]);
+        t.case("the caller has another address for that number", |c| c.told.is_at_its_address = false, [None; 2]);
+        t.case("the caller has removed that number", |c| c.told.of_receiver = Known::Removed, [None; 2]);
+        t.case("the caller has pinned this very store", |c| c.says(Met(OWN)), [None; 2]);
+    }
+}
+
+fn vacancies(tables: &Tables<'_>) {
+    let t = tables.ask("the answer to a new node at a:1", |c| c.identity().vacancy("a:1", &c.view));
+    t.is("no member is there", Vacancy::Unknown);
+    t.case("the node has no settings", |c| _ = c.blank(), Vacancy::Unknown);
+    let registered = t.given(|c| _ = c.registers(2, OTHER));
+    registered.is("the member has registered a store", Vacancy::Taken(2.into()));
+    let added = registered.given(|c| c.settings().registered[0].1.store = "".into());
+    added.is("the member was only added", Vacancy::Open(2.into(), 7));
+    added.case("it is elsewhere", |c| c.settings().registered[0].1.rpc = "a:2".into(), Vacancy::Unknown);
+    added.case("the node has met its store", |c| c.settings().registered[0].0 = 1.into(), Vacancy::Taken(1.into()));
+    added.case("it was removed again", |c| _ = c.members(&[0, 1], &[]), Vacancy::Unknown);
+    added.case("the node is fenced", |c| c.record.fence = other_store(None), Vacancy::Unknown);
 }
 
 fn removals(tables: &Tables<'_>) {

@@ -31,6 +31,7 @@ mod capacity;
 mod cases;
 mod catalogue;
 mod locks;
+mod operators;
 mod owners;
 mod pair;
 mod quotas;

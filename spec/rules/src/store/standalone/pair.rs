@@ -119,7 +119,7 @@ impl Pair {
         fields::note("Command", || command);
         let needs = match command {
             Command::Maintain(it) if matches!(**it, Maintenance::Ages(_) | Maintenance::Declare(..)) => 3,
-            Command::Call(it) if matches!(it.request, Request::LimitRequests(_)) => 3,
+            Command::Call(it) if matches!(it.request, Request::LimitRequests(_) | Request::Alarm { .. }) => 3,
             _ => 2 * u32::from(command.released().is_none()),
         };
         same!(Mvcc::command_level(command), needs, "the feature level that the command needs");
@@ -230,6 +230,7 @@ impl Pair {
         for (node, declaration) in &reference.declared {
             same!(machine.declaration(*node), *declaration, "the declaration of node {node}");
         }
+        same!(machine.alarms(), &reference.alarms[..], "the alarms");
         same!(machine.floor(), reference.floor, "the floor");
         same!(machine.tombstones(), reference.deleted.len(), "the number of tombstones");
         same!(machine.oldest_remembered(), reference.oldest_remembered(), "the oldest idempotency key");

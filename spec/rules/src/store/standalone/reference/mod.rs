@@ -20,9 +20,9 @@ use paxos_model::kv::{FLOOR_MAX, Kv, StoreKey, VERSION_MAX};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::{LEASE_BATCH_MAX, REMEMBERED_BYTES_MAX, REQUEST_BYTES_MAX, TTL_MAX, TTL_MIN};
 use paxos_model::mvcc::{
-    Bytes, Call, Caller, Command, Declaration, Error, IdempotencyKey, KeyRange, Lease, LeaseId, Maintenance, Mvcc,
-    Operation, Read, Record, Reply, Request, RequestLimits, Response, Restore, Returned, Revision, TxnResponse,
-    Versions, WithLease, Write,
+    Alarm, AlarmKind, Bytes, Call, Caller, Command, Declaration, Error, IdempotencyKey, KeyRange, Lease, LeaseId,
+    Maintenance, Mvcc, Operation, Read, Record, Reply, Request, RequestLimits, Response, Restore, Returned, Revision,
+    TxnResponse, Versions, WithLease, Write,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -76,6 +76,7 @@ pub(crate) struct Reference {
     spared: Option<Revision>,
     pub(super) request_limits: RequestLimits,
     pub(super) declared: BTreeMap<u64, Declaration>,
+    pub(super) alarms: Vec<Alarm>,
 }
 
 /// What a record counts towards the size of the history.
@@ -214,9 +215,27 @@ impl Reference {
         Returned { revision: self.revision, result, repeated: false, attempt: 0, required: Vec::new() }
     }
 
+    fn refuse_in_alarm(&self, kind: AlarmKind, applies: bool) -> Result<(), Error> {
+        refuse_if(applies && self.alarms.iter().any(|alarm| alarm.kind == kind), Error::Alarm(kind))
+    }
+
+    fn refuse_in_alarms(&self, request: &Request) -> Result<(), Error> {
+        let (touches_keys, adds) = match request {
+            Request::Write(write) => (true, !write.value.is_empty()),
+            Request::Txn(txn) => (true, txn.all_operations().any(|it| matches!(it, Operation::Put(_)))),
+            Request::Grant { .. } | Request::Restore(_) => (true, true),
+            Request::Compact(_) | Request::Revoke(_) => (true, false),
+            _ => (false, false),
+        };
+        self.refuse_in_alarm(AlarmKind::Corrupt, touches_keys)?;
+        self.refuse_in_alarm(AlarmKind::NoSpace, adds)
+    }
+
     pub(crate) fn read(&self, caller: &Caller, read: &Read) -> Returned {
         let allowed =
             self.authorize(caller, &users::required_to_read(read)).and_then(|()| self.refuse_while_restoring());
+        let reads_keys = !matches!(read, Read::Lease { .. } | Read::Leases);
+        let allowed = allowed.and_then(|()| self.refuse_in_alarm(AlarmKind::Corrupt, reads_keys));
         self.returned(allowed.and_then(|()| match read {
             Read::Get(key) => keys::validate_key(key).map(|()| Response::Record(self.get(key))),
             Read::Range(range) => {
@@ -282,6 +301,7 @@ impl Reference {
                 return Ok(Returned { revision: done.revision, repeated: true, ..first });
             }
         }
+        self.refuse_in_alarms(&call.request)?;
         let response = self.perform_among_owners(&call.caller, &call.request)?;
         self.commit();
         let is_large = sizes::response(&response) > REMEMBERED_BYTES_MAX;
@@ -328,6 +348,11 @@ impl Reference {
             Request::Revoke(id) => {
                 refuse_if(!self.leases.contains_key(id), Error::LeaseNotFound)?;
                 self.revoke(*id);
+            }
+            Request::Alarm { alarm, is_raised } => {
+                refuse_if(self.level < 3, Error::LevelTooLow)?;
+                self.alarms.retain(|raised| *is_raised || raised != alarm);
+                self.alarms.extend((*is_raised && !self.alarms.contains(alarm)).then_some(*alarm));
             }
             Request::SetHistory(bytes) => self.history_bytes_max = *bytes,
             Request::LimitRequests(limits) => {

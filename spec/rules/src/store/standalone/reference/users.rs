@@ -278,7 +278,9 @@ pub(super) fn required(request: &Request) -> Vec<Required> {
             entries.iter().map(|entry| Required::Write(KeyRange::one((*entry.key).into()))).collect()
         }
         Request::Restore(Restore::Users { accounts, .. }) if !accounts.is_empty() => vec![Required::Admin],
-        Request::Users { .. } | Request::SetHistory(_) | Request::LimitRequests(_) => vec![Required::Admin],
+        Request::Users { .. } | Request::SetHistory(_) | Request::LimitRequests(_) | Request::Alarm { .. } => {
+            vec![Required::Admin]
+        }
         Request::Compact(_) | Request::Restore(_) => vec![Required::Write(KeyRange::all())],
         other => unknown(other),
     };

@@ -1,0 +1,98 @@
+//! What etcd's flags can say of a node, and no configuration file. [`Config`] can gain no field, so
+//! it is stored in the first element of [`Config::details`].
+
+use super::{Config, NodeDetails, TlsMode, TlsOptions};
+use paxos_model::mvcc::{Kept, Label};
+
+/// How a node serves, beyond its configuration file.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Serving {
+    /// Whether the node is operated as etcd is. Then the log alone has its address for peers, a
+    /// member may move before it answers there, and its metrics need no user.
+    pub is_like_etcd: bool,
+    /// Where it listens. If there are none, its own options say so.
+    pub ports: Vec<Port>,
+    /// The rules for the certificates of [`Config::tls`].
+    pub tls: TlsRules,
+    /// The certificates for peers, if they are not those of [`Config::tls`].
+    pub peer_tls: Option<(TlsOptions, TlsRules)>,
+    /// What it says of itself and of the other founders.
+    pub labels: Vec<Label>,
+    /// A digest of the founders, which all of them must have. 0 matches any.
+    pub founders: u64,
+    /// How much of the history is kept, if not by the store's own rule.
+    pub kept: Option<Kept>,
+    /// The size from which it is to refuse values, if the operator has named one.
+    pub quota_bytes: Option<u64>,
+}
+
+/// An address at which a node listens.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Port {
+    /// `host:port`.
+    pub address: String,
+    /// Whom it serves there.
+    pub audience: Audience,
+    /// Whether clients connect without TLS there, whatever [`Config::tls`] says.
+    pub is_plain: bool,
+}
+
+/// Whom a port serves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Audience {
+    /// Other nodes.
+    Peers,
+    /// Clients, with every route.
+    Clients,
+    /// Only probes of health, and scrapes of metrics.
+    Probes,
+}
+
+/// What is demanded of connections with TLS, beside a signature of the CA.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TlsRules {
+    /// Whether a client without a certificate is refused.
+    pub demands_certificate: bool,
+    /// Unless it is empty: the common names of which the certificate of a caller must have one.
+    pub allowed_names: Vec<String>,
+    /// The same for its hosts.
+    pub allowed_hosts: Vec<String>,
+    /// Whether a peer that calls may have a certificate for any host.
+    pub takes_any_host: bool,
+    /// Whether TLS only encrypts, and no certificate is checked.
+    pub verifies_nobody: bool,
+    /// The cipher suites of TLS 1.2 that clients may use, by their standard names. `None` is all.
+    pub tls12_suites: Option<Vec<String>>,
+    /// Whether clients cannot use TLS 1.3.
+    pub lacks_tls13: bool,
+    /// Whether other nodes are asked without TLS at their addresses for clients.
+    pub asks_in_plain: bool,
+}
+
+impl Config {
+    /// How this node serves.
+    #[doc(hidden)]
+    pub fn serving(&self) -> Serving {
+        self.details.first().map(|details| details.serving.clone()).unwrap_or_default()
+    }
+
+    /// The same configuration with another [`Config::serving`].
+    #[doc(hidden)]
+    pub fn with_serving(mut self, serving: Serving) -> Config {
+        self.details.resize_with(self.details.len().max(1), NodeDetails::default);
+        self.details[0].serving = serving;
+        self
+    }
+
+    /// Whether neither peers nor clients can connect without TLS.
+    #[doc(hidden)]
+    pub fn requires_tls(&self) -> bool {
+        let Serving { ports, peer_tls, .. } = self.serving();
+        let has_plain_port = ports.iter().any(|port| port.is_plain && port.audience == Audience::Clients);
+        self.tls.as_ref().is_some_and(|tls| {
+            tls.clients == TlsMode::Required
+                && !has_plain_port
+                && (tls.peers == TlsMode::Required || peer_tls.is_some())
+        })
+    }
+}

@@ -1,0 +1,53 @@
+//! Applies the [`TlsRules`] that go beyond the signature of a CA.
+
+use super::material::{Chain, has_name};
+use super::names::Content;
+use crate::config::TlsRules;
+use paxos_client::tls::provider;
+use std::sync::Arc;
+use tokio_rustls::rustls::crypto::CryptoProvider;
+use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::rustls::version::{TLS12, TLS13};
+use tokio_rustls::rustls::{SupportedCipherSuite, SupportedProtocolVersion};
+
+/// The cipher suites and the versions that clients may use.
+pub(super) fn for_clients(
+    rules: &TlsRules,
+) -> Result<(Arc<CryptoProvider>, Vec<&'static SupportedProtocolVersion>), String> {
+    let is_allowed = |suite: &SupportedCipherSuite| match (suite.tls13(), &rules.tls12_suites) {
+        (Some(_), _) => !rules.lacks_tls13,
+        (None, None) => true,
+        // Go also has names without the hash.
+        (None, Some(names)) => suite
+            .suite()
+            .as_str()
+            .is_some_and(|own| names.iter().any(|name| own == name || own.strip_suffix("_SHA256") == Some(name))),
+    };
+    let mut provider = Arc::unwrap_or_clone(provider());
+    provider.cipher_suites.retain(is_allowed);
+    let mut versions = vec![&TLS13, &TLS12];
+    versions.retain(|version| provider.cipher_suites.iter().any(|suite| suite.version() == *version));
+    if versions.is_empty() {
+        return Err("no cipher suite is left: TLS 1.2 needs ECDHE, with AES-GCM or ChaCha20-Poly1305".into());
+    }
+    Ok((Arc::new(provider), versions))
+}
+
+/// Whether a caller's certificate, which was verified before, names this `host`.
+pub(super) fn has_host(chain: &Chain, host: &str) -> bool {
+    let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
+    chain.first().zip(name.ok()).is_some_and(|(certificate, name)| has_name(certificate, &[name]))
+}
+
+/// Refuses a caller whose certificate has none of the allowed names or hosts.
+pub(super) fn check_names(rules: &TlsRules, chain: &Chain) -> Result<(), String> {
+    let TlsRules { allowed_names, allowed_hosts, .. } = rules;
+    let subject = || chain.first().and_then(|certificate| Content::of(certificate).ok()).map(|it| it.subject);
+    if !allowed_names.is_empty() && !subject().is_some_and(|name| allowed_names.contains(&name)) {
+        return Err(format!("its certificate has none of the allowed common names {allowed_names:?}"));
+    }
+    if !allowed_hosts.is_empty() && !allowed_hosts.iter().any(|host| has_host(chain, host)) {
+        return Err(format!("its certificate has none of the allowed hosts {allowed_hosts:?}"));
+    }
+    Ok(())
+}

@@ -1,0 +1,53 @@
+//! etcd's `--auto-compaction-retention`: the operator says how much of the history to keep, in
+//! place of the rule by age of [`super::Retention`]. The rule by size still holds.
+
+use super::record::Revision;
+use super::{Maintenance, Mvcc};
+use std::collections::VecDeque;
+
+/// The time between two compactions by the number of revisions, in milliseconds.
+const REVISIONS_PAUSE_MS: u64 = 300_000;
+/// A revision is kept for at most this part of the retention longer than it must be.
+const STEPS: u64 = 10;
+
+/// How much of the history is kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Kept {
+    /// The revisions of so many milliseconds.
+    Time(u64),
+    /// So many revisions before the present one.
+    Revisions(u64),
+}
+
+/// The samples of one node: which revision it had when, in milliseconds since its start.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct AutoCompaction {
+    kept: Kept,
+    samples: VecDeque<(u64, Revision)>,
+}
+
+impl AutoCompaction {
+    /// For a node that has just started.
+    pub fn new(kept: Kept) -> AutoCompaction {
+        AutoCompaction { kept, samples: VecDeque::new() }
+    }
+
+    /// Samples `store` if it is time, and then returns the trim that is due. Take the state before
+    /// you read the clock.
+    pub fn due(&mut self, now_ms: u64, store: &Mvcc) -> Option<Maintenance> {
+        let (pause, age, behind) = match self.kept {
+            Kept::Time(ms) => (ms / STEPS, ms, 0),
+            Kept::Revisions(count) => (REVISIONS_PAUSE_MS, 0, count),
+        };
+        if now_ms - self.samples.back().map_or(0, |(at, _)| *at) < pause {
+            return None;
+        }
+        self.samples.push_back((now_ms, store.revision()));
+        let is_old = |(at, _): &(u64, Revision)| now_ms - at >= age;
+        while self.samples.get(1).is_some_and(is_old) {
+            self.samples.pop_front();
+        }
+        let oldest = self.samples.front().filter(|sample| is_old(sample))?.1.saturating_sub_unsigned(behind);
+        (oldest > store.compacted().max(1)).then(|| Maintenance::Trim(oldest - 1))
+    }
+}

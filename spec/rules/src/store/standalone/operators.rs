@@ -1,0 +1,124 @@
+//! What operators of etcd expect of the store: labels of members, alarms and auto-compaction.
+
+use super::requests::{call, call_by, delete, first_token, get, keys, put, txn};
+use super::{Case, Check, Pair, at_level_2, raised, snapshot};
+use paxos_model::kv::Kv;
+use paxos_model::machine::StateMachine;
+use paxos_model::mvcc::{
+    Alarm, AlarmKind, AutoCompaction, Caller, Command, Error, Kept, Label, LabelKind, Maintenance, Mvcc, Range, Read,
+    Reply, Request, Restore, Retention, Txn,
+};
+
+pub(super) const CASES: [Case; 4] = [
+    ("members get labels", labels),
+    ("alarms are raised and disarmed", alarms),
+    ("there are many alarms", many_alarms),
+    ("the operator says how much history is kept", auto_compaction),
+];
+
+fn label(node: u64, kind: LabelKind, text: &str) -> Command {
+    Maintenance::Label(vec![Label { node, kind, text: text.into() }]).into()
+}
+
+fn error_of(store: &mut Mvcc, command: &Command) -> Option<Error> {
+    if let Reply::Returned(returned) = store.apply(command) { returned.result.clone().err() } else { None }
+}
+
+fn labels() -> Check {
+    use LabelKind::{ClientUrls, Name, PeerUrls};
+    let first = label(0, Name, "a");
+    same!(error_of(&mut at_level_2(), &first), Some(Error::LevelTooLow), "the refusal of a label at level 2");
+    same!(Mvcc::command_level(&first), 3, "the level of a label");
+    let (mut store, longest) = (raised(), "u".repeat(2048));
+    let too_long = format!("{longest}u");
+    let steps = [(0, Name, "a"), (u64::MAX, Name, "b"), (0, PeerUrls, &longest), (0, Name, "c"), (0, Name, &too_long)];
+    for (node, kind, text) in steps {
+        let (before, command) = (store.clone(), label(node, kind, text));
+        snapshot::travels(&command, Mvcc::size(&command))?;
+        store.apply(&command);
+        snapshot::check(&before, &store)?;
+    }
+    let asked = [(0, Name), (u64::MAX, Name), (0, PeerUrls), (0, ClientUrls)];
+    let texts = |store: &Mvcc| asked.map(|(node, kind)| store.label(node, kind).map(|text| text.to_string()));
+    let [a, b, urls] = ["c", "b", &longest].map(|text| Some(text.to_owned()));
+    (1..254).for_each(|node| drop(store.apply(&label(node, ClientUrls, ""))));
+    same!(texts(&store), [a.clone(), b, urls.clone(), None], "the labels");
+    store.apply(&label(254, ClientUrls, ""));
+    same!(texts(&store), [a, None, urls, None], "the labels after one too many");
+    Ok(())
+}
+
+fn alarm(member: u64, kind: AlarmKind, is_raised: bool) -> Request {
+    Request::Alarm { alarm: Alarm { member, kind }, is_raised }
+}
+
+fn alarms() -> Check {
+    use AlarmKind::{Corrupt, NoSpace};
+    let raise = call(alarm(1, NoSpace, true));
+    same!(error_of(&mut at_level_2(), &raise), Some(Error::LevelTooLow), "the refusal of an alarm at level 2");
+    same!(Mvcc::command_level(&raise), 3, "the level of an alarm");
+    let mut pair = Pair::raised(&Kv::default())?;
+    pair.apply(&call(Request::Grant { id: 1, ttl: 5 }))?;
+    let changes = [(1, NoSpace, true), (1, NoSpace, true), (u64::MAX, NoSpace, true), (1, Corrupt, true)];
+    let ends = [(1, NoSpace, false), (u64::MAX, NoSpace, false), (2, Corrupt, false), (1, Corrupt, false)];
+    for (member, kind, is_raised) in changes.into_iter().chain(ends) {
+        let before = pair.clone();
+        pair.apply(&call(alarm(member, kind, is_raised)))?;
+        pair.inspect(&before, &Default::default())?;
+        let others =
+            [Request::Grant { id: 2, ttl: 5 }, Request::Renew(vec![1]), Request::Revoke(1), Request::Compact(1)];
+        let others = others.into_iter().chain([Request::Restore(Restore::Begin { revision: 9, clock: 0 })]).map(call);
+        for command in others.chain([txn([put("a", "x")]), txn([delete("a", "")])]) {
+            pair.clone().apply(&command)?;
+        }
+        let is_corrupt = pair.machine.alarms().iter().any(|alarm| alarm.kind == Corrupt);
+        let range = Read::Range(Range::of(keys("a", "")));
+        let reads = [Read::Get("a".into()), range, Read::Txn(Txn::of(vec![get(keys("a", ""), 0)])), Read::Leases];
+        let refused = reads.map(|read| pair.machine.read(&Caller::Anonymous, &read).result.is_err());
+        same!(refused, [is_corrupt, is_corrupt, is_corrupt, false], "the reads that are refused");
+    }
+    pair.apply(&first_token("one", true))?;
+    ["stranger", "r"].into_iter().try_for_each(|token| pair.apply(&call_by(token, alarm(1, NoSpace, true))).map(drop))
+}
+
+fn many_alarms() -> Check {
+    let mut store = raised();
+    for (member, refusal) in (0..128).chain([5]).map(|it| (it, None)).chain([(128, Some(Error::RequestTooLarge))]) {
+        let command = call(alarm(u64::MAX - member, AlarmKind::NoSpace, true));
+        same!(error_of(&mut store, &command), refusal, "the refusal of alarm {member}");
+    }
+    snapshot::check(&raised(), &store)
+}
+
+fn auto_compaction() -> Check {
+    // There is a write before each time. A row has the times, and the oldest revision after each.
+    for (kept, rows) in [
+        (
+            Kept::Time(1000),
+            &[(99, -1), (100, -1), (199, -1), (200, -1), (1099, -1), (1199, 3), (1299, 5), (9000, 8)][..],
+        ),
+        (Kept::Time(1000), &[(100, -1), (1100, 2)]),
+        (Kept::Revisions(2), &[(0, -1), (1, -1), (299_999, -1), (300_000, 3), (599_999, 3), (600_000, 5)]),
+        (Kept::Revisions(1), &[(300_000, -1), (600_000, 2)]),
+        (Kept::Revisions(u64::MAX), &[(300_000, -1)]),
+    ] {
+        let (mut store, mut compaction) = (raised(), AutoCompaction::new(kept));
+        for (now_ms, oldest) in rows {
+            store.apply(&txn([put("a", "x")]));
+            compaction.due(*now_ms, &store).into_iter().for_each(|due| drop(store.apply(&due.into())));
+            same!(store.compacted(), *oldest, "the oldest revision after {now_ms} ms, with {kept:?}");
+        }
+    }
+    let (mut store, mut compaction) = (raised(), AutoCompaction::new(Kept::Time(10)));
+    store.apply(&txn([put("a", "x")]));
+    let due = [1, 11, 21].map(|ms| compaction.due(ms, &store).map(|due| store.apply(&due.into())).is_some());
+    same!(due, [false, true, false], "the trims of an idle store");
+    let value = "v".repeat(8 << 20);
+    (0..10).for_each(|_| drop(store.apply(&txn([put("a", &value)]))));
+    let by_age = [Retention::default(), Retention::by_size_only()].map(|mut retention| {
+        retention.observe(0, store.revision());
+        retention.due(300_000, &store, u64::MAX, false).is_some()
+    });
+    same!(by_age, [true, false], "whether old revisions go by themselves, without and with auto-compaction");
+    Ok(())
+}

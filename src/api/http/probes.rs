@@ -1,0 +1,99 @@
+//! The probes of a node's liveness and readiness, in our form and in etcd's.
+
+use super::errors::{ErrorCode, HttpError};
+use super::request::HttpRequest;
+use super::response::{self, Handled, HttpResponse, json_of};
+use crate::service::{Consistency, Error, Service};
+use paxos_model::mvcc::AlarmKind;
+use serde_json::json;
+
+/// The checks of `/readyz` and of `/livez`, by etcd's names.
+const READY: &[&str] = &["data_corruption", "serializable_read", "linearizable_read", "non_learner"];
+const LIVE: &[&str] = &["serializable_read"];
+
+/// `GET /healthz`: 200 while the process answers at all.
+pub(super) async fn healthz(_: &Service, request: &HttpRequest, _: &str) -> Handled {
+    request.allow_parameters(&[])?;
+    Ok(json_of(200, &json!({"alive": true})))
+}
+
+/// `GET /readyz`: 200 if this node is in contact with a quorum, and is up to date. It has etcd's
+/// form with one of etcd's parameters, and at a node with etcd's flags unless JSON is asked for.
+pub(super) async fn readyz(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+    let has = |name| request.all_values(name).next().is_some();
+    if has("verbose") || has("exclude") || service.is_like_etcd() && !has("timeout_ms") {
+        return run(service, request, READY).await;
+    }
+    request.allow_parameters(&[])?;
+    service.monitor.ready(&request.context()).await?;
+    Ok(json_of(200, &json!({"ready": true})))
+}
+
+/// `GET /readyz/{check}`.
+pub(super) async fn ready_check(service: &Service, request: &HttpRequest, check: &str) -> Handled {
+    run(service, request, &[known(READY, check)?]).await
+}
+
+/// `GET /livez`: etcd's name for `/healthz`.
+pub(super) async fn livez(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+    run(service, request, LIVE).await
+}
+
+/// `GET /livez/{check}`.
+pub(super) async fn live_check(service: &Service, request: &HttpRequest, check: &str) -> Handled {
+    run(service, request, &[known(LIVE, check)?]).await
+}
+
+fn known(checks: &[&'static str], check: &str) -> Result<&'static str, HttpError> {
+    let unknown = || HttpError::new(ErrorCode::NotFound, format!("the checks are {}", checks.join(", ")));
+    checks.iter().copied().find(|known| *known == check).ok_or_else(unknown)
+}
+
+fn text(status: u16, text: String) -> HttpResponse {
+    response::response(status, "text/plain; charset=utf-8", text.into_bytes())
+}
+
+/// Runs the `checks` that the request does not exclude. As in etcd, other parameters don't matter.
+async fn run(service: &Service, request: &HttpRequest, checks: &[&str]) -> Handled {
+    let (mut lines, mut has_failed) = (String::new(), false);
+    for check in checks.iter().filter(|check| !request.all_values("exclude").any(|name| name == **check)) {
+        let failure = match *check {
+            "data_corruption" if service.monitor.has_alarm(AlarmKind::Corrupt) => {
+                Some("alarm activated: CORRUPT".into())
+            }
+            "non_learner" if service.monitor.is_learner() => Some("not supported for learner".into()),
+            "linearizable_read" => match service.monitor.ready(&request.context()).await {
+                Err(error @ Error::Rejected(..)) => return Err(error.into()),
+                ready => ready.err().map(|error| error.to_string()),
+            },
+            // A restart would help no node that still answers.
+            _ => None,
+        };
+        has_failed |= failure.is_some();
+        lines += &failure.map_or_else(|| format!("[+]{check} ok\n"), |why| format!("[-]{check} failed: {why}\n"));
+    }
+    Ok(match (has_failed, request.all_values("verbose").next()) {
+        (true, _) => text(503, lines + "\n"),
+        (false, Some(_)) => text(200, lines + "ok\n"),
+        (false, None) => text(200, "ok\n".into()),
+    })
+}
+
+/// `GET /health`: etcd's older form of `/readyz`. With `serializable=true` it needs no quorum, and
+/// with `exclude=NOSPACE` no free space.
+pub(super) async fn health(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+    for (kind, name) in [(AlarmKind::NoSpace, "NOSPACE"), (AlarmKind::Corrupt, "CORRUPT")] {
+        if service.monitor.has_alarm(kind) && !request.all_values("exclude").any(|excluded| excluded == name) {
+            // As at `/readyz`, only users are told why.
+            let admitted = service.admit(&request.context(), Consistency::Local, |_| Ok::<_, Error>(())).await;
+            let reason = admitted.map_or("not ready".into(), |()| format!("ALARM {name}"));
+            return Ok(json_of(503, &json!({"health": "false", "reason": reason})));
+        }
+    }
+    let is_local = request.all_values("serializable").any(|value| value == "true");
+    Ok(match if is_local { Ok(()) } else { service.monitor.ready(&request.context()).await } {
+        Ok(()) => json_of(200, &json!({"health": "true", "reason": ""})),
+        Err(error @ Error::Rejected(..)) => return Err(error.into()),
+        Err(error) => json_of(503, &json!({"health": "false", "reason": error.to_string()})),
+    })
+}

@@ -1,0 +1,152 @@
+//! Reads the flags as etcd does: from the command line and the environment, or from a file alone.
+
+use super::table::{self, Fate, Flag};
+use super::yaml;
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::time::Duration;
+
+pub(crate) type Values = BTreeMap<&'static str, String>;
+
+pub(crate) enum Parsed {
+    Help,
+    Version,
+    Flags(Flags),
+}
+
+/// The flags that were given.
+pub(crate) struct Flags {
+    values: Values,
+    /// Lines for the log.
+    pub(crate) notes: Vec<String>,
+}
+
+/// Go's `strconv.ParseBool`.
+fn truth(text: &str) -> Option<bool> {
+    match text {
+        "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
+        "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
+        _ => None,
+    }
+}
+
+/// Go's `time.ParseDuration`, such as `1h30m`.
+pub(crate) fn duration(mut text: &str) -> Option<Duration> {
+    let mut seconds = (!text.is_empty()).then_some(0.0)?;
+    while !text.is_empty() && text != "0" {
+        let is_number = |it: char| it.is_ascii_digit() || it == '.';
+        let (number, rest) = text.split_at(text.find(|it| !is_number(it))?);
+        let unit;
+        (unit, text) = rest.split_at(rest.find(is_number).unwrap_or(rest.len()));
+        let units = [("ns", 1e-9), ("us", 1e-6), ("µs", 1e-6), ("ms", 1e-3), ("s", 1.0), ("m", 60.0), ("h", 3600.0)];
+        seconds += number.parse::<f64>().ok()? * units.iter().find(|it| it.0 == unit)?.1;
+    }
+    Duration::try_from_secs_f64(seconds).ok()
+}
+
+fn is_same(flag: Flag, one: &str, other: &str) -> bool {
+    one == other || flag.is_switch() && truth(one) == truth(other)
+}
+
+pub(crate) fn parse(
+    words: impl Iterator<Item = OsString>,
+    environment: impl Iterator<Item = (OsString, OsString)>,
+) -> Result<Parsed, String> {
+    let words: Result<Vec<String>, _> = words.map(OsString::into_string).collect();
+    let mut words = words.map_err(|word| format!("the argument {word:?} is not UTF-8"))?.into_iter();
+    let (mut values, mut notes) = (Values::new(), Vec::new());
+    while let Some(word) = words.next() {
+        let Some(given) = word.strip_prefix("--").or(word.strip_prefix('-')) else {
+            return Err(format!("{word:?} is not a valid flag. There are no commands, and a switch takes `=false`"));
+        };
+        let (name, value) = given.split_once('=').map_or((given, None), |(name, value)| (name, Some(value)));
+        let flag = match name {
+            "" => continue,
+            "h" | "help" => return Ok(Parsed::Help),
+            "version" => return Ok(Parsed::Version),
+            _ => table::find(name).ok_or_else(|| format!("flag provided but not defined: -{name}. See --help"))?,
+        };
+        let value =
+            value.map(str::to_owned).or_else(|| if flag.is_switch() { Some("true".into()) } else { words.next() });
+        values.insert(flag.name, value.ok_or_else(|| format!("flag needs an argument: -{name}"))?);
+    }
+    for (variable, value) in environment {
+        let variable = variable.to_string_lossy();
+        let Some(name) = variable.strip_prefix("ETCD_").filter(|_| !value.is_empty()) else { continue };
+        match table::find(&name.to_lowercase().replace('_', "-")) {
+            None => notes.push(format!("the variable {variable} is none of etcd's, and is ignored")),
+            Some(flag) if values.contains_key(flag.name) => notes.push(format!("--{} overrides {variable}", flag.name)),
+            Some(flag) => {
+                values.insert(flag.name, value.into_string().map_err(|_| format!("{variable} is not UTF-8"))?);
+            }
+        }
+    }
+    values.values_mut().for_each(|value| *value = value.trim().to_owned());
+    if let Some(file) = values.remove("config-file").filter(|file| !file.is_empty()) {
+        let of_file = yaml::read(&file, &mut notes).map_err(|why| format!("{file}: {why}"))?;
+        for flag in table::all() {
+            let in_force = of_file.get(flag.name).map_or(flag.default, String::as_str);
+            match values.get(flag.name).filter(|value| !is_same(flag, value, in_force)) {
+                Some(_) if flag.row.protects => {
+                    return Err(format!("--{} would be ignored, since only {file} counts: put it there", flag.name));
+                }
+                Some(_) => notes.push(format!("--{} is ignored, since only {file} counts", flag.name)),
+                None => {}
+            }
+        }
+        values = of_file;
+    }
+    values.retain(|_, value| !value.is_empty());
+    for flag in table::all().filter(|flag| values.contains_key(flag.name)) {
+        if flag.is_switch() && truth(&values[flag.name]).is_none() {
+            return Err(format!("--{} is {:?}, and must be true or false", flag.name, values[flag.name]));
+        }
+        notes.extend((flag.row.fate == Fate::Ignored).then(|| format!("--{} is ignored: {}", flag.name, flag.row.why)));
+    }
+    Ok(Parsed::Flags(Flags { values, notes }))
+}
+
+impl Flags {
+    /// The value of a flag, unless it was left out or empty.
+    pub(crate) fn given(&self, name: &str) -> Option<&str> {
+        assert!(table::find(name).is_some(), "there is no flag {name}");
+        self.values.get(name).map(String::as_str)
+    }
+
+    /// Its value, or else its default.
+    pub(crate) fn text(&self, name: &str) -> &str {
+        self.given(name).or(table::find(name).map(|flag| flag.default)).unwrap_or_default()
+    }
+
+    /// Whether it was given, and with another value than its default.
+    pub(crate) fn is_changed(&self, name: &str) -> bool {
+        table::find(name).is_some_and(|flag| !is_same(flag, self.text(name), flag.default))
+    }
+
+    pub(crate) fn wrong(&self, name: &str, wanted: &str) -> String {
+        format!("--{name} is {:?}, and must be {wanted}", self.text(name))
+    }
+
+    pub(crate) fn is_set(&self, name: &str) -> bool {
+        truth(self.text(name)) == Some(true)
+    }
+
+    pub(crate) fn number(&self, name: &str) -> Result<u64, String> {
+        self.text(name).parse().map_err(|_| self.wrong(name, "a whole number, 0 or more"))
+    }
+
+    pub(crate) fn one_of(&self, name: &str, allowed: &[&'static str]) -> Result<&'static str, String> {
+        let found = allowed.iter().find(|it| it.eq_ignore_ascii_case(self.text(name)));
+        found.copied().ok_or_else(|| self.wrong(name, &format!("one of {allowed:?}")))
+    }
+
+    /// The parts of its value between commas.
+    pub(crate) fn list(&self, name: &str) -> Vec<String> {
+        self.text(name).split(',').map(str::trim).filter(|part| !part.is_empty()).map(str::to_owned).collect()
+    }
+
+    pub(crate) fn refuse_unsupported(&self) -> Result<(), String> {
+        let refused = table::all().find(|flag| flag.row.fate == Fate::Refused && self.is_changed(flag.name));
+        refused.map_or(Ok(()), |flag| Err(format!("--{} is refused: {}", flag.name, flag.row.why)))
+    }
+}

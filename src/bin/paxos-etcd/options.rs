@@ -1,0 +1,150 @@
+//! Makes the configuration of a node of etcd's flags, and of what its first start has decided.
+
+use super::bootstrap::{self, Bootstrap, Directory};
+use super::flags::{self, Flags};
+use super::security;
+use super::serve::Seat;
+use super::urls::{self, Url};
+use paxos::config::{Config, Listen, NodeConfig, OwnLimits, Serving};
+use paxos::model::mvcc::{Kept, LABEL_BYTES_MAX, Label, LabelKind, RequestLimits};
+use std::time::Duration;
+
+/// A smaller store has no room for its log.
+const STORE_MIB_MIN: u64 = 8;
+
+/// A limit of requests, if it was given.
+fn limit(flags: &Flags, name: &str, most: usize) -> Result<Option<usize>, String> {
+    let wanted = flags.number(name)?;
+    if wanted > most as u64 {
+        tracing::warn!("--{name} is lowered to {most}, the most that this store takes");
+    }
+    Ok(Some(wanted.min(most as u64) as usize).filter(|limit| *limit > 0 && flags.given(name).is_some()))
+}
+
+fn kept(flags: &Flags) -> Result<Option<Kept>, String> {
+    const FLAG: &str = "auto-compaction-retention";
+    let kept = if flags.one_of("auto-compaction-mode", &["periodic", "revision"])? == "revision" {
+        Kept::Revisions(flags.number(FLAG)?)
+    } else {
+        let text = flags.text(FLAG);
+        let time = flags::duration(text).or_else(|| flags::duration(&format!("{text}h")));
+        Kept::Time(time.ok_or_else(|| flags.wrong(FLAG, "a number of hours, or a time such as 30m"))?.as_millis() as u64)
+    };
+    Ok(Some(kept).filter(|kept| !matches!(kept, Kept::Time(0) | Kept::Revisions(0))))
+}
+
+/// Sets the options that are the same for all nodes. Returns the quota, if one was given.
+fn tune(flags: &Flags, config: &mut Config) -> Result<Option<u64>, String> {
+    let (heartbeat, election) = (flags.number("heartbeat-interval")?, flags.number("election-timeout")?);
+    if heartbeat == 0 || election > 50_000 || election / 5 < heartbeat {
+        return Err("--election-timeout must be at least 5 times --heartbeat-interval, and at most 50000 ms".into());
+    }
+    if flags.given("heartbeat-interval").or(flags.given("election-timeout")).is_some() {
+        (config.resend_ms, config.election_timeout_ms) = (heartbeat, [election, 2 * election]);
+    }
+    // etcd's own time for a request.
+    config.request_timeout_ms = (5000 + 2 * election as u32).min(paxos::TIMEOUT_MS_MAX);
+    // A negative quota stands for none.
+    let quota =
+        if flags.text("quota-backend-bytes").starts_with('-') { 0 } else { flags.number("quota-backend-bytes")? };
+    if quota > 0 {
+        // A store refuses values at nine tenths of its size.
+        let mib = (quota / 9).saturating_mul(10).div_ceil(1 << 20).max(STORE_MIB_MIN);
+        config.store_max_mib = mib.min(paxos::storage::STORE_MIB_MAX as u64) as usize;
+    }
+    Ok(Some(quota).filter(|quota| *quota > 0))
+}
+
+fn watch_progress(flags: &Flags) -> Result<Option<Duration>, String> {
+    let names = ["watch-progress-notify-interval", "experimental-watch-progress-notify-interval"];
+    let Some(name) = names.into_iter().find(|name| flags.given(name).is_some()) else { return Ok(None) };
+    let time = flags::duration(flags.text(name)).ok_or_else(|| flags.wrong(name, "a time such as 5s"))?;
+    Ok((!time.is_zero()).then(|| time.clamp(Duration::from_millis(100), Duration::from_secs(86_400))))
+}
+
+fn first_address(urls: &str) -> Result<String, String> {
+    Ok(Url::parse("initial-cluster", urls.split(',').next().unwrap_or_default())?.address)
+}
+
+fn labels(name: &str, client_urls: &[Url], bootstrap: &Bootstrap) -> Vec<Label> {
+    let label = |node, kind, text: &str| Label { node, kind, text: text.into() };
+    let mut labels = vec![
+        label(bootstrap.node, LabelKind::Name, name),
+        label(bootstrap.node, LabelKind::PeerUrls, &bootstrap.peer_urls),
+        label(bootstrap.node, LabelKind::ClientUrls, &urls::joined(client_urls)),
+    ];
+    for (node, (name, urls)) in (0..).zip(&bootstrap.founders).filter(|(node, _)| *node != bootstrap.node) {
+        labels.extend([label(node, LabelKind::Name, name), label(node, LabelKind::PeerUrls, urls)]);
+    }
+    labels
+}
+
+/// The founders, each at the address that the present flags have for its name. A copy of a cluster
+/// that was given new addresses must not call the old ones.
+fn founders(flags: &Flags, bootstrap: &Bootstrap, own: &NodeConfig) -> Result<Vec<NodeConfig>, String> {
+    let present = urls::initial_cluster(flags)?;
+    let founder = |(node, (name, urls)): (u64, &(String, String))| {
+        let rpc = present.get(name).map_or_else(|| first_address(urls), |urls| Ok(urls[0].address.clone()))?;
+        // Where clients reach another founder is known once it has started.
+        let store = format!("{}:0", paxos::config::split(&rpc).map_or("", |(host, _)| host));
+        let other = NodeConfig { data: format!("the data of node {node}").into(), rpc, store, transport: None };
+        Ok(if node == bootstrap.node { own.clone() } else { other })
+    };
+    (0..).zip(&bootstrap.founders).map(founder).collect()
+}
+
+/// The configuration of the node, and which node it is. A new member first asks its cluster.
+pub(crate) async fn configure(flags: &Flags) -> Result<(Config, Seat), String> {
+    let (directory, name, mut config) = (Directory::open(flags)?, flags.text("name"), Config::default());
+    if name.len() > LABEL_BYTES_MAX {
+        return Err(flags.wrong("name", &format!("at most {LABEL_BYTES_MAX} bytes long")));
+    }
+    let advertises = flags.given("advertise-client-urls").is_some();
+    let client_urls = urls::of(flags, if advertises { "advertise-client-urls" } else { "listen-client-urls" })?;
+    let (quota_bytes, kept, ports) = (tune(flags, &mut config)?, kept(flags)?, urls::ports(flags)?);
+    let limits = OwnLimits {
+        operations: limit(flags, "max-txn-ops", RequestLimits::CEILING.operations)?,
+        bytes: limit(flags, "max-request-bytes", RequestLimits::CEILING.bytes)?,
+    };
+    let progress = watch_progress(flags)?.unwrap_or(paxos::config::WATCH_PROGRESS);
+    let hosts = |urls: &[Url]| Vec::from_iter(urls.iter().map(|url| url.host().trim_matches(['[', ']']).to_owned()));
+    let peer_urls = urls::of(flags, "initial-advertise-peer-urls")?;
+    let peer_tls = security::of_peers(flags, &ports, (&directory.member("fixtures/peer"), hosts(&peer_urls)))?;
+    let (options, tls) =
+        security::of_clients(flags, &ports, (&directory.member("fixtures/client"), hosts(&client_urls)))?.unzip();
+    let mut serving = Serving { is_like_etcd: true, ports, peer_tls, kept, quota_bytes, ..Serving::default() };
+    (config.tls, serving.tls) = (options, tls.unwrap_or_default());
+    serving.tls.asks_in_plain = !client_urls[0].is_https;
+
+    let bootstrap = match directory.remembered(flags)? {
+        Some(bootstrap) => bootstrap,
+        None => Bootstrap::of_flags(flags, &config.clone().with_serving(serving.clone())).await?,
+    };
+    (serving.labels, serving.founders) = (labels(name, &client_urls, &bootstrap), bootstrap.digest_of_founders());
+    let is_listed = |url: &Url| flags.list("initial-cluster").iter().any(|it| it.ends_with(&url.address));
+    // After `member update`, the flags have the address at which the node is now.
+    let has_moved = flags.given("initial-advertise-peer-urls").is_some()
+        && !bootstrap.peer_urls.split(',').any(|url| url.ends_with(&format!("//{}", peer_urls[0].address)))
+        && (is_listed(&peer_urls[0]) || !flags.text("initial-cluster").contains(&bootstrap.peer_urls));
+    let rpc = if has_moved { peer_urls[0].address.clone() } else { first_address(&bootstrap.peer_urls)? };
+    let own = NodeConfig { data: directory.store(), rpc, store: client_urls[0].address.clone(), transport: None };
+    let (config, seat) = if bootstrap.founders.is_empty() {
+        let config = config.of_joining(bootstrap.cluster.clone(), own, Listen::default());
+        let config = config.and_then(|config| config.with_peer_hosts(bootstrap.hosts.clone()));
+        (config.map_err(|error| error.to_string())?, Seat::Joins(bootstrap.node, bootstrap.cluster_id))
+    } else {
+        let (cluster, nodes) = (bootstrap.cluster.clone(), founders(flags, &bootstrap, &own)?);
+        (Config { cluster, nodes, ..config }, Seat::InFile(bootstrap.node as usize))
+    };
+    let config = config.with_serving(serving).with_own_limits(limits).with_watch_progress(progress);
+    config.validate().map_err(|error| error.to_string())?;
+    directory.remember(&bootstrap)?;
+    if !bootstrap.founders.is_empty() {
+        let file = serde_json::json!({"cluster": config.cluster, "nodes": config.nodes, "store_max_mib": config.store_max_mib});
+        // Only `node recover` reads it, so a full disk must not keep the node from starting.
+        if let Err(why) = bootstrap::write(&directory.member("nodes.json"), file.to_string().as_bytes()) {
+            tracing::warn!("{why}");
+        }
+    }
+    Ok((config, seat))
+}

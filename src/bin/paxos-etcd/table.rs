@@ -1,0 +1,197 @@
+//! What becomes of each flag of etcd 3.5 and 3.6. `--help` prints this table, and a test compares it
+//! with `docs/etcd-flags.md`.
+
+/// What becomes of a flag that is given.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fate {
+    Honoured,
+    /// With a line in the log. No flag about security is.
+    Ignored,
+    /// Unless it has its default value.
+    Refused,
+}
+
+/// Flags with the same fate, and the same reason for it.
+pub(crate) struct Row {
+    pub(crate) fate: Fate,
+    /// Each is `name=default`. A flag whose default is `true` or `false` needs no value.
+    pub(crate) flags: &'static str,
+    pub(crate) why: &'static str,
+    /// Whether they are about security.
+    pub(crate) protects: bool,
+}
+
+const fn row(fate: Fate, flags: &'static str, why: &'static str) -> Row {
+    Row { fate, flags, why, protects: false }
+}
+
+const fn security(fate: Fate, flags: &'static str, why: &'static str) -> Row {
+    Row { fate, flags, why, protects: true }
+}
+
+use Fate::{Honoured, Ignored, Refused};
+
+pub(crate) const ROWS: &[Row] = &[
+    row(Honoured, "config-file= name=default data-dir=", "as in etcd"),
+    row(
+        Honoured,
+        "initial-advertise-peer-urls=http://localhost:2380 initial-cluster= initial-cluster-state=new \
+         initial-cluster-token=etcd-cluster",
+        "they decide who a member is only on an empty directory",
+    ),
+    row(
+        Honoured,
+        "listen-peer-urls=http://localhost:2380 listen-client-urls=http://localhost:2379 listen-client-http-urls= \
+         listen-metrics-urls= advertise-client-urls=",
+        "any number of URLs with http or https. Peers call the first of a member's URLs",
+    ),
+    row(Honoured, "heartbeat-interval=100 election-timeout=1000", "without both, the node's own times hold"),
+    row(Honoured, "quota-backend-bytes=0", "0 leaves the limit to the memory quota"),
+    row(Honoured, "max-txn-ops=128 max-request-bytes=1572864", "up to 65,536 operations and 10 MiB"),
+    row(Honoured, "auto-compaction-mode=periodic auto-compaction-retention=0", "0 keeps five minutes at least"),
+    row(
+        Honoured,
+        "watch-progress-notify-interval=0s experimental-watch-progress-notify-interval=0s log-level=info \
+         log-format=json",
+        "as in etcd",
+    ),
+    row(Honoured, "memory-max-mib=0 allow-network-disk=false", "not etcd's: as for `node`"),
+    security(
+        Honoured,
+        "cert-file= key-file= trusted-ca-file= client-cert-auth=false client-crl-file= client-cert-allowed-hostname= \
+         auto-tls=false self-signed-cert-validity=1",
+        "as in etcd, a CA alone demands certificates of clients",
+    ),
+    security(
+        Honoured,
+        "peer-cert-file= peer-key-file= peer-trusted-ca-file= peer-client-cert-auth=false peer-crl-file= \
+         peer-cert-allowed-cn= peer-cert-allowed-hostname= peer-auto-tls=false \
+         peer-skip-client-san-verification=false experimental-peer-skip-client-san-verification=false",
+        "a peer's certificate needs a CA, and both usages: server and client",
+    ),
+    security(Honoured, "cipher-suites= tls-min-version=TLS1.2 tls-max-version=", "for clients; peers use TLS 1.3"),
+    security(
+        Refused,
+        "client-cert-file= client-key-file= peer-client-cert-file= peer-client-key-file=",
+        "a node calls others with the certificate that it serves with: give that both usages",
+    ),
+    security(
+        Refused,
+        "auth-token=simple auth-token-ttl=300 bcrypt-cost=10",
+        "users have random tokens that do not expire, and no passwords: see `kv user`",
+    ),
+    security(
+        Refused,
+        "cors=* host-whitelist=*",
+        "there is no such list. Web pages of other sites can neither write nor read answers",
+    ),
+    security(
+        Refused,
+        "discovery-insecure-transport=true discovery-insecure-skip-tls-verify=false discovery-cert= discovery-key= \
+         discovery-cacert= discovery-user= discovery-password=",
+        "there is no discovery: name the members with --initial-cluster",
+    ),
+    row(
+        Refused,
+        "discovery= discovery-srv= discovery-token= discovery-endpoints=",
+        "there is no discovery: name the members with --initial-cluster",
+    ),
+    row(Refused, "force-new-cluster=false", "`node recover` makes a new cluster from the data of one member"),
+    row(Refused, "proxy=off", "there is no proxy: give clients the URLs of the members"),
+    row(
+        Ignored,
+        "discovery-fallback= discovery-proxy= discovery-srv-name= discovery-dial-timeout= discovery-request-timeout= \
+         discovery-keepalive-time= discovery-keepalive-timeout= proxy-failure-wait= proxy-refresh-interval= \
+         proxy-dial-timeout= proxy-write-timeout= proxy-read-timeout=",
+        "there is no discovery and no proxy",
+    ),
+    row(Ignored, "enable-v2=false v2-deprecation= experimental-enable-v2v3=", "the API of v2 is not served"),
+    row(
+        Ignored,
+        "wal-dir= snapshot-count= snapshot-catchup-entries= experimental-snapshot-catchup-entries= max-snapshots= \
+         max-wals= backend-batch-interval= backend-batch-limit= backend-bbolt-freelist-type= \
+         bootstrap-defrag-threshold-megabytes= experimental-bootstrap-defrag-threshold-megabytes= \
+         experimental-stop-grpc-service-on-defrag=false compaction-batch-limit= experimental-compaction-batch-limit= \
+         compaction-sleep-interval= experimental-compaction-sleep-interval= memory-mlock=false \
+         experimental-memory-mlock=false experimental-txn-mode-write-with-shared-buffer=true unsafe-no-fsync=false",
+        "the store has neither etcd's WAL nor bbolt, keeps all in the data directory, and always syncs",
+    ),
+    row(
+        Ignored,
+        "initial-election-tick-advance=true pre-vote=true strict-reconfig-check=true max-learners= \
+         experimental-max-learners= raft-read-timeout= raft-write-timeout= downgrade-check-time= \
+         experimental-downgrade-check-time=",
+        "nodes always ask before an election, and check the quorum before a change of members",
+    ),
+    row(
+        Ignored,
+        "experimental-initial-corrupt-check=false corrupt-check-time= experimental-corrupt-check-time= \
+         experimental-compact-hash-check-enabled=false compact-hash-check-time= experimental-compact-hash-check-time= \
+         experimental-enable-lease-checkpoint=false experimental-enable-lease-checkpoint-persist=false feature-gates=",
+        "nodes always check their files, compare their states, and keep the ages of leases",
+    ),
+    row(
+        Ignored,
+        "max-concurrent-streams= grpc-keepalive-min-time= grpc-keepalive-interval= grpc-keepalive-timeout= \
+         socket-reuse-port=false socket-reuse-address=false enable-grpc-gateway=true",
+        "each connection has a share of the memory, may ping at will, and may use the gateway",
+    ),
+    row(
+        Ignored,
+        "logger= log-outputs= enable-log-rotation=false log-rotation-config-json= warning-apply-duration= \
+         experimental-warning-apply-duration= warning-unary-request-duration= \
+         experimental-warning-unary-request-duration= metrics= enable-pprof=false",
+        "the log goes to the standard error, all metrics are served, and there is no profiler",
+    ),
+    row(
+        Ignored,
+        "enable-distributed-tracing=false distributed-tracing-address= distributed-tracing-service-name= \
+         distributed-tracing-instance-id= distributed-tracing-sampling-rate= \
+         experimental-enable-distributed-tracing=false experimental-distributed-tracing-address= \
+         experimental-distributed-tracing-service-name= experimental-distributed-tracing-instance-id= \
+         experimental-distributed-tracing-sampling-rate=",
+        "there is no distributed tracing",
+    ),
+];
+
+/// One flag.
+#[derive(Clone, Copy)]
+pub(crate) struct Flag {
+    pub(crate) name: &'static str,
+    pub(crate) default: &'static str,
+    pub(crate) row: &'static Row,
+}
+
+impl Flag {
+    pub(crate) fn is_switch(self) -> bool {
+        matches!(self.default, "true" | "false")
+    }
+}
+
+impl Row {
+    fn each(&'static self) -> impl Iterator<Item = Flag> {
+        let flags = self.flags.split_whitespace().filter_map(|flag| flag.split_once('='));
+        flags.map(move |(name, default)| Flag { name, default, row: self })
+    }
+}
+
+pub(crate) fn all() -> impl Iterator<Item = Flag> {
+    ROWS.iter().flat_map(Row::each)
+}
+
+pub(crate) fn find(name: &str) -> Option<Flag> {
+    all().find(|flag| flag.name == name)
+}
+
+pub(crate) fn help() -> String {
+    let mut text = "Usage: paxos-etcd [FLAGS]\n\n\
+        Runs a node of a replicated key-value store that serves etcd's API. It takes etcd's flags, its\n\
+        variables ETCD_*, or the YAML file of --config-file. An ignored flag gets a line in the log. A\n\
+        refused one ends the start, unless it has etcd's default value.\n"
+        .to_owned();
+    for row in ROWS {
+        text += &format!("\n{}: {}\n", format!("{:?}", row.fate).to_lowercase(), row.why);
+        text.extend(row.each().map(|flag| format!("  --{}\n", flag.name)));
+    }
+    text
+}

@@ -1,0 +1,74 @@
+//! Reads etcd's configuration file. Its keys are the flags, except in two sections about TLS.
+
+use super::flags::Values;
+use super::table;
+use std::path::Path;
+use yaml_rust2::{Yaml, YamlLoader};
+
+/// The flag that `key` stands for in the section for clients or for peers.
+fn flag_in(section: &str, key: &str) -> String {
+    match (section, key) {
+        ("client-transport-security", "allowed-hostname") => "client-cert-allowed-hostname".into(),
+        ("client-transport-security", _) => key.into(),
+        (_, "allowed-cn" | "allowed-hostname") => format!("peer-cert-{key}"),
+        _ => format!("peer-{key}"),
+    }
+}
+
+/// `value` as it would stand on the command line.
+fn text_of(name: &str, value: &Yaml) -> Result<String, String> {
+    Ok(match value {
+        Yaml::Null => String::new(),
+        // Go reads a number as nanoseconds.
+        Yaml::Integer(number) if name.ends_with("notify-interval") => format!("{number}ns"),
+        Yaml::Integer(number) => number.to_string(),
+        Yaml::Boolean(is_true) => is_true.to_string(),
+        // These are truth values in the YAML of etcd's library.
+        Yaml::String(text) if table::find(name).is_some_and(table::Flag::is_switch) => match &*text.to_lowercase() {
+            "y" | "yes" | "on" => "true".into(),
+            "n" | "no" | "off" => "false".into(),
+            other => other.into(),
+        },
+        // Templates write large numbers with an exponent.
+        Yaml::Real(text) if text.contains(['e', 'E']) => value.as_f64().map_or(text.clone(), |it| it.to_string()),
+        Yaml::String(text) | Yaml::Real(text) => text.trim().into(),
+        Yaml::Array(parts) => parts.iter().map(|part| text_of(name, part)).collect::<Result<Vec<_>, _>>()?.join(","),
+        _ => return Err(format!("{name} must be a value or a list")),
+    })
+}
+
+fn entries(map: &Yaml) -> Result<Vec<(&str, &Yaml)>, String> {
+    let wrong = "it must consist of lines such as `name: value`";
+    match map {
+        Yaml::Null => Ok(Vec::new()),
+        Yaml::Hash(map) => map.iter().map(|(key, value)| Ok((key.as_str().ok_or(wrong)?, value))).collect(),
+        _ => Err(wrong.into()),
+    }
+}
+
+/// The flags in `file`. Adds a line to `notes` for each key that stands for none.
+pub(crate) fn read(file: &str, notes: &mut Vec<String>) -> Result<Values, String> {
+    let text = text_file::read(Path::new(file)).map_err(|why| format!("it cannot be read: {why}"))?;
+    let documents = YamlLoader::load_from_str(&text).map_err(|error| format!("it is no YAML: {error}"))?;
+    let mut values = Values::new();
+    for (key, value) in entries(documents.first().unwrap_or(&Yaml::Null))? {
+        if let "client-transport-security" | "peer-transport-security" = key {
+            for (inner, value) in entries(value).map_err(|why| format!("{key}: {why}"))? {
+                let text = text_of(inner, value)?;
+                match table::find(&flag_in(key, inner)).filter(|flag| flag.row.protects) {
+                    Some(flag) => drop(values.insert(flag.name, text)),
+                    None if text.is_empty() => {}
+                    None => return Err(format!("{key} has the unknown key {inner:?}")),
+                }
+            }
+        } else if let Some(flag) = table::find(key) {
+            values.insert(flag.name, text_of(key, value)?);
+        } else if key == "discovery-config" || key.contains("security") {
+            return Err(format!("the key {key:?} is not supported"));
+        } else {
+            notes.push(format!("the key {key:?} of {file} is none of etcd's flags, and is ignored"));
+        }
+    }
+    values.retain(|_, value| !value.is_empty());
+    Ok(values)
+}

@@ -1,0 +1,29 @@
+//! Alarms: those that an administrator has raised in the log, and that of a node which is full.
+
+use super::status::Monitor;
+use crate::service::request::{Context, Error};
+use paxos_model::mvcc::{Alarm, AlarmKind, Request, Required, Revision};
+use paxos_runtime::node::Consistency;
+
+impl Monitor {
+    /// Whether this node refuses what an alarm of this kind does.
+    pub(crate) fn has_alarm(&self, kind: AlarmKind) -> bool {
+        self.node.vitals().intake().alarms[kind as usize] || kind == AlarmKind::NoSpace && self.is_full()
+    }
+
+    /// The raised alarms, as this node has applied them. They are part of its health.
+    pub(crate) async fn alarms(&self, context: &Context<'_>) -> Result<(Revision, Vec<Alarm>), Error> {
+        let state = if self.node.deployment.has_open_metrics {
+            self.node.applied_state(context.deadline, 0).await?
+        } else {
+            self.gate.authorize(context, &Required::User, Consistency::Local).await?;
+            self.auth.authorized_state(context, &Required::User, Consistency::Local).await?
+        };
+        Ok((state.machine.revision(), state.machine.alarms().to_vec()))
+    }
+
+    /// Raises or disarms an alarm.
+    pub(crate) async fn set_alarm(&self, context: &Context<'_>, alarm: Alarm, is_raised: bool) -> Result<(), Error> {
+        self.store.set(context, Request::Alarm { alarm, is_raised }).await
+    }
+}

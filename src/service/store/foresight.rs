@@ -1,0 +1,70 @@
+//! Refuses a write that this node could not bear, while that is still possible: before it is
+//! proposed. The keys are counted in the present state, so all this is an estimate.
+
+use super::answers::{FEW_VISITS, sorted_bytes_max};
+use super::calls::Store;
+use crate::service::request::{Context, Error, Unavailable};
+use paxos_model::mvcc::{self, KeyRange, Mvcc, Operation, Record, Request, Txn};
+use paxos_runtime::memory;
+
+/// The memory that the deletion of a key takes until the history is trimmed, in bytes.
+const DELETION_BYTES: u64 = 512;
+
+/// The number of keys in a range.
+type Count<'a> = &'a dyn Fn(&KeyRange) -> u64;
+
+/// The greatest sum of `weight` over the operations that `txn` may perform.
+fn heaviest(txn: &Txn, weight: &dyn Fn(&Operation) -> u64) -> u64 {
+    let of = |operation: &Operation| match operation {
+        Operation::Txn(nested) => heaviest(nested, weight),
+        other => weight(other),
+    };
+    let sum = |branch: &[Operation]| branch.iter().map(of).fold(0, u64::saturating_add);
+    sum(&txn.success).max(sum(&txn.failure))
+}
+
+fn deleted_keys(request: &Request, count: Count<'_>) -> u64 {
+    let Request::Txn(txn) = request else { return 0 };
+    heaviest(txn, &|operation| if let Operation::Delete(delete) = operation { count(&delete.keys) } else { 0 })
+}
+
+fn sort_bytes(request: &Request, count: Count<'_>) -> u64 {
+    let Request::Txn(txn) = request else { return 0 };
+    let records = heaviest(txn, &|operation| match operation {
+        Operation::Range(range) if !range.count_only && !range.is_in_key_order() => {
+            count(&range.keys).min(range.most() as u64)
+        }
+        _ => 0,
+    });
+    records.saturating_mul(2 * size_of::<Record>() as u64)
+}
+
+impl Store {
+    /// Returns `request`, unless its answer could not be sorted, or its deletions would get this
+    /// node killed. Only a store from before the quota can have too much data for the latter.
+    pub(super) async fn bearable(&self, context: &Context<'_>, request: Request) -> Result<Request, Error> {
+        let at_most = |keys: &KeyRange| if keys.is_one() { 1 } else { u64::MAX };
+        let lacks_headroom = self.node.vitals().intake().lacks_headroom;
+        let is_large = move |request: &Request, count: Count<'_>| {
+            let deleted = if lacks_headroom { deleted_keys(request, count) } else { 0 };
+            (sort_bytes(request, count) > sorted_bytes_max(), Some(deleted).filter(|keys| *keys > FEW_VISITS as u64))
+        };
+        if is_large(&request, &at_most) == (false, None) {
+            return Ok(request);
+        }
+        let count = move |store: &Mvcc, _: &_| (is_large(&request, &|keys| store.count(keys) as u64), request);
+        let ((sorts_too_much, deleted), request) = Box::pin(self.scan(context, 0, count)).await?;
+        if sorts_too_much {
+            return Err(mvcc::Error::ReplyTooLarge(sorted_bytes_max()).into());
+        }
+        let most = deleted.map_or(0, |_| memory::left() / DELETION_BYTES);
+        match deleted.filter(|keys| *keys > most) {
+            None => Ok(request),
+            Some(keys) => Err(Unavailable::StoreFull.because(format!(
+                "this node has no memory to delete {keys} keys at once: delete up to {} at a time; the request was \
+                 not carried out",
+                (most / 2).max(FEW_VISITS as u64)
+            ))),
+        }
+    }
+}

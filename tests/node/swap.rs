@@ -1,0 +1,293 @@
+//! `paxos-etcd`, started as etcd is. `tests/etcd/kubeadm.py` runs it under kubeadm.
+
+use super::security::{node, tls};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use paxos_harness::programs::workspace;
+use paxos_harness::{Cluster, program, request, text, until};
+use serde_json::{Value, json};
+use std::fs;
+use std::process::{Command, Stdio};
+
+/// Members `m0`, `m1` and so on, of which none runs at first.
+struct Members {
+    cluster: Cluster,
+    peers: Vec<String>,
+}
+
+impl Members {
+    fn new(count: usize) -> Members {
+        let mut cluster = Cluster::new(count, &[]);
+        Members { peers: (0..count).map(|_| format!("http://{}", cluster.address())).collect(), cluster }
+    }
+
+    fn list(&self, members: impl IntoIterator<Item = usize>) -> String {
+        Vec::from_iter(members.into_iter().map(|n| format!("m{n}={}", self.peers[n]))).join(",")
+    }
+
+    /// Each flag of member `n`, with its value.
+    fn flags(&self, n: usize, list: &str) -> Vec<(&'static str, String)> {
+        let clients = format!("http://{}", self.cluster.stores[n]);
+        vec![
+            ("name", format!("m{n}")),
+            ("listen-peer-urls", self.peers[n].clone()),
+            ("initial-advertise-peer-urls", self.peers[n].clone()),
+            ("listen-client-urls", clients.clone()),
+            ("advertise-client-urls", clients),
+            ("initial-cluster", list.into()),
+        ]
+    }
+
+    fn etcd(&self) -> Command {
+        let mut command = Command::new(program("paxos-etcd"));
+        command.current_dir(self.cluster.directory.path()).stdin(Stdio::null());
+        command
+    }
+
+    fn command(&self, n: usize, list: &str, more: &[&str]) -> Command {
+        let mut command = self.etcd();
+        command.args(self.flags(n, list).iter().map(|(name, value)| format!("--{name}={value}"))).args(more);
+        command
+    }
+
+    fn start(&mut self, n: usize, list: &str, more: &[&str]) {
+        self.cluster.start_as(n, &mut self.command(n, list, more));
+    }
+
+    fn get(&self, n: usize, path: &str) -> (u16, Value) {
+        self.cluster.ask(n, "GET", path, None).map_or((0, Value::Null), |answer| (answer.status, answer.body))
+    }
+
+    fn until_ready(&self, n: usize) {
+        until("a member to be ready", || (self.get(n, "/readyz") == (200, json!("ok\n"))).then_some(()));
+    }
+
+    fn post(&self, n: usize, path: &str, body: Value) -> Value {
+        self.cluster.ask(n, "POST", &format!("/v3/{path}"), Some(body)).unwrap().body
+    }
+
+    fn put(&self, n: usize, key: &str) -> Value {
+        self.post(n, "kv/put", json!({"key": STANDARD.encode(key), "value": "MQ=="}))
+    }
+
+    fn has(&self, n: usize, key: &str) -> bool {
+        self.post(n, "kv/range", json!({"key": STANDARD.encode(key)}))["count"] == "1"
+    }
+
+    fn until_listed(&self, at: usize, members: &[usize]) -> Vec<Value> {
+        let wanted = Vec::from_iter(
+            members
+                .iter()
+                .map(|n| json!([format!("m{n}"), [self.peers[*n]], [format!("http://{}", self.cluster.stores[*n])]])),
+        );
+        until("the members to be listed", || {
+            let listed = self.post(at, "cluster/member/list", json!({}))["members"].as_array()?.clone();
+            let shown = listed.iter().map(|it| json!([it["name"], it["peerURLs"], it["clientURLs"]]));
+            shown.eq(wanted.iter().cloned()).then_some(listed)
+        })
+    }
+
+    fn log(&self, n: usize) -> String {
+        fs::read_to_string(self.cluster.log(n)).unwrap()
+    }
+}
+
+#[track_caller]
+fn assert_refused(mut command: Command, why: &str) {
+    let output = command.output().unwrap();
+    let said = text(&output.stderr);
+    assert!(!output.status.success() && said.contains(why), "{why:?} is not in: {said}");
+}
+
+#[test]
+fn flags_variables_and_a_file_start_one_cluster() {
+    let mut members = Members::new(3);
+    let (list, probes) = (members.list([2, 0, 1]), members.cluster.address());
+    members.start(0, &list, &["--snapshot-count", "10000", &format!("--listen-metrics-urls=http://{probes}")]);
+    let mut command = members.etcd();
+    let variable = |name: &str| format!("ETCD_{}", name.to_uppercase().replace('-', "_"));
+    command.envs(members.flags(1, &list).into_iter().map(|(name, value)| (variable(name), value)));
+    members.cluster.start_as(1, &mut command);
+    let lines = members.flags(2, &list).into_iter().map(|(name, value)| format!("{name}: '{value}'\r\n"));
+    let file = format!("\u{feff}# saved on Windows\r\n{}max-txn-ops: 1\r\n", String::from_iter(lines));
+    fs::write(members.cluster.directory.path().join("etcd.yaml"), file).unwrap();
+    let mut command = members.etcd();
+    members.cluster.start_as(2, command.args(["--config-file", "etcd.yaml"]));
+
+    (0..3).for_each(|n| members.until_ready(n));
+    members.until_listed(1, &[0, 1, 2]);
+    let get = json!({"request_range": {"key": "YQ=="}});
+    let refusal = members.post(2, "kv/txn", json!({"success": [get, get]}));
+    assert_eq!(refusal["error"], "etcdserver: too many operations in txn request");
+    assert!(members.log(0).contains("--snapshot-count is ignored"));
+    let probe = |path| request(&format!("http://{probes}{path}"), "GET", None).unwrap();
+    assert_eq!(["/livez", "/readyz", "/health", "/kvstore/"].map(|path| probe(path).status), [200, 200, 200, 404]);
+    assert!(probe("/metrics").body.as_str().unwrap().contains("\netcd_server_has_leader 1\n"));
+    let checks = "[+]data_corruption ok\n[+]serializable_read ok\n[+]linearizable_read ok\n[+]non_learner ok\nok\n";
+    assert_eq!(members.get(0, "/readyz?verbose"), (200, json!(checks)));
+}
+
+#[test]
+fn members_join_and_move_and_a_wiped_one_founds_no_second_cluster() {
+    const EXISTING: &[&str] = &["--initial-cluster-state=existing"];
+    let mut members = Members::new(3);
+    members.start(0, &members.list([0]), &[]);
+    members.until_ready(0);
+    members.put(0, "old");
+    for n in 1..3 {
+        let added = members.post(0, "cluster/member/add", json!({"peerURLs": [members.peers[n]], "isLearner": true}));
+        members.start(n, &members.list(0..=n), EXISTING);
+        until("the promotion", || {
+            members.post(0, "cluster/member/promote", json!({"ID": added["member"]["ID"]})).get("header").cloned()
+        });
+        members.until_ready(n);
+    }
+    let listed = members.until_listed(2, &[0, 1, 2]);
+
+    members.peers[1] = format!("http://{}", members.cluster.address());
+    members.post(0, "cluster/member/update", json!({"ID": listed[1]["ID"], "peerURLs": [members.peers[1]]}));
+    assert!(members.cluster.terminate(1).success());
+    // The flags of `kubeadm upgrade`.
+    members.start(1, &members.list([1]), &[]);
+    members.until_ready(1);
+    members.until_listed(0, &[0, 1, 2]);
+    assert!(members.has(1, "old"));
+
+    members.cluster.kill(2);
+    fs::remove_dir_all(members.cluster.directory.path().join("m2.etcd")).unwrap();
+    assert_refused(members.command(2, &members.list(0..3), EXISTING), "has already been bootstrapped");
+    members.start(2, &members.list([2]), &[]);
+    until("the fence", || members.log(2).contains("fenced").then_some(()));
+    assert!(members.put(2, "split")["error"].is_string() && members.get(2, "/readyz").0 == 503);
+    assert!(members.put(1, "new")["header"].is_object());
+}
+
+#[test]
+fn founders_with_different_lists_form_no_cluster() {
+    let mut members = Members::new(3);
+    members.start(0, &members.list(0..2), &[]);
+    members.start(1, &members.list(0..3), &[]);
+    until("the refusal", || members.log(0).contains("--initial-cluster").then_some(()));
+    assert_eq!([0, 1].map(|n| members.get(n, "/readyz").0), [503; 2]);
+}
+
+#[test]
+fn the_files_of_etcd_are_left_alone_and_ours_are_in_its_way() {
+    let mut members = Members::new(1);
+    let (list, member) = (members.list([0]), members.cluster.directory.path().join("m0.etcd/member"));
+    for file in ["snap/db", "wal/0000000000000000-0000000000000000.wal"].map(|file| member.join(file)) {
+        fs::create_dir_all(file.parent().unwrap()).unwrap();
+        fs::write(&file, "data").unwrap();
+        assert_refused(members.command(0, &list, &[]), "kv import");
+        assert_eq!((fs::read_to_string(&file).unwrap().as_str(), fs::read_dir(&member).unwrap().count()), ("data", 1));
+        fs::remove_dir_all(&member).unwrap();
+    }
+    members.start(0, &list, &[]);
+    assert!(member.join("snap").is_file());
+}
+
+#[test]
+fn a_flag_that_would_not_protect_ends_the_start() {
+    let members = Members::new(1);
+    fs::write(members.cluster.directory.path().join("empty.yaml"), "").unwrap();
+    for (flags, why) in [
+        ("--client-cert-auth", "has no effect"),
+        ("--peer-trusted-ca-file=ca.pem", "has no effect"),
+        ("--auth-token=jwt", "is refused"),
+        ("--force-new-cluster", "node recover"),
+        ("--config-file=empty.yaml --client-cert-auth", "would be ignored"),
+        ("--client-cert-auth false", "is not a valid flag"),
+        ("--client-cert-auth=maybe", "true or false"),
+        ("--klient-cert-auth", "not defined"),
+        ("--name=other", "has no member"),
+    ] {
+        assert_refused(members.command(0, &members.list([0]), &Vec::from_iter(flags.split(' '))), why);
+    }
+    assert!(!members.cluster.directory.path().join("m0.etcd").exists());
+    let version = text(&members.etcd().arg("--version").output().unwrap().stdout);
+    assert!(version.starts_with("etcd Version: 3.5.30\nThis is paxos-etcd"), "{version}");
+}
+
+#[test]
+fn the_manual_has_every_flag_with_its_fate() {
+    let help = text(&Command::new(program("paxos-etcd")).arg("--help").output().unwrap().stdout);
+    let rows = help.split("\n\n").skip(2).map(|group| {
+        let mut lines = group.lines();
+        let (fate, why) = lines.next().unwrap().split_once(": ").unwrap();
+        format!("| {} | {fate} | {why} |", Vec::from_iter(lines.map(|it| format!("`{}`", it.trim()))).join(" "))
+    });
+    let page = fs::read_to_string(workspace().join("docs/etcd-flags.md")).unwrap();
+    assert_eq!(Vec::from_iter(page.lines().filter(|line| line.starts_with("| `--"))), Vec::from_iter(rows));
+}
+
+#[test]
+fn an_alarm_holds_at_all_members_and_over_a_restart_until_it_is_disarmed() {
+    let mut members = Members::new(2);
+    let list = members.list(0..2);
+    (0..2).for_each(|n| members.start(n, &list, &[]));
+    (0..2).for_each(|n| members.until_ready(n));
+    for (kind, refusal) in [("NOSPACE", "database space exceeded"), ("CORRUPT", "corrupt cluster")] {
+        let alarm = |action| json!({"action": action, "memberID": "7", "alarm": kind});
+        members.post(0, "maintenance/alarm", alarm("ACTIVATE"));
+        members.cluster.kill(1);
+        members.start(1, &list, &[]);
+        until("the refusal", || members.put(1, "k")["error"].as_str()?.contains(refusal).then_some(()));
+        let listed = members.post(1, "maintenance/alarm", json!({}));
+        assert_eq!(listed["alarms"], json!([{"memberID": "7", "alarm": kind}]));
+        assert_eq!(members.get(1, "/health"), (503, json!({"health": "false", "reason": format!("ALARM {kind}")})));
+        members.post(1, "maintenance/alarm", alarm("DEACTIVATE"));
+        until("a value to be taken", || members.put(0, "k").get("header").cloned());
+    }
+}
+
+#[test]
+fn the_history_is_compacted_by_revisions() {
+    let mut members = Members::new(1);
+    members.start(0, &members.list([0]), &["--auto-compaction-mode=revision", "--auto-compaction-retention=3"]);
+    members.until_ready(0);
+    (0..10).for_each(|_| _ = members.put(0, "a"));
+    let is_compacted =
+        |revision| members.post(0, "kv/range", json!({"key": "YQ==", "revision": revision}))["error"].is_string();
+    until("the compaction", || is_compacted(7).then_some(()));
+    assert!(!is_compacted(8));
+}
+
+#[test]
+fn a_certificate_of_the_ca_or_nothing() {
+    let mut cluster = Cluster::new(1, &[("tls", tls("required", "required"))]);
+    super::security::certify(&cluster);
+    let url = format!("https://{}", cluster.stores[0]);
+    let directory = cluster.directory.path().to_owned();
+    let ask = |user: &str, path: &str, more: &[&str]| {
+        let mut curl = Command::new("curl");
+        curl.current_dir(&directory).args(["-s", "--noproxy", "*", "--cacert", "tls/ca.pem"]).args(more);
+        if !user.is_empty() {
+            curl.args(["--cert", &format!("tls/user-{user}.pem"), "--key", &format!("tls/user-{user}.key")]);
+        }
+        text(&curl.arg(format!("{url}{path}")).output().unwrap().stdout)
+    };
+    let range = |user| ask(user, "/v3/kv/range", &["-d", r#"{"key": "YQ=="}"#]);
+    let assert_only_ada_reads = || {
+        until("an answer", || range("ada").contains("header").then_some(()));
+        assert_eq!([range(""), range("gone")], ["", ""]);
+        assert!(!ask("ada", "/diagnosis", &[]).contains("admits_everybody"));
+    };
+
+    cluster.start(0);
+    until("an answer to anybody", || range("").contains("header").then_some(()));
+    assert!(ask("", "/diagnosis", &[]).contains("admits_everybody"));
+    cluster.kill(0);
+    cluster.start_with(0, &["--client-cert-auth"]);
+    assert_only_ada_reads();
+    node(&cluster, &["token", "config.json", "0"]);
+    until("etcd's error", || range("ada").contains("etcdserver: permission denied").then_some(()));
+    assert!(ask("ada", "/health", &[]).contains("true"));
+    cluster.kill(0);
+
+    let peer = format!("http://{}", cluster.address());
+    let mut etcd = Command::new(program("paxos-etcd"));
+    etcd.current_dir(&directory).args(["--listen-client-urls", &url, "--listen-peer-urls", &peer]);
+    etcd.args(["--initial-advertise-peer-urls", &peer, "--cert-file=tls/node0.pem", "--key-file=tls/node0.key"]);
+    cluster.start_as(0, etcd.args(["--trusted-ca-file=tls/ca.pem", "--client-crl-file=tls/revoked.pem"]));
+    assert_only_ada_reads();
+}
