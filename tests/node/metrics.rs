@@ -68,6 +68,10 @@ fn every_metric_of_the_table_is_there_and_none_else() {
     for line in text.lines().filter(|line| !line.starts_with('#') && !line.is_empty()) {
         let name = line.split(['{', ' ']).next().expect("a name");
         let base = ["_bucket", "_sum", "_count"].iter().find_map(|suffix| name.strip_suffix(suffix)).unwrap_or(name);
+        if name.starts_with("etcd_") || name.starts_with("grpc_") {
+            assert!([name, base].iter().any(|it| METRICS_PAGE.contains(&format!("`{it}`"))), "{name} is in no table");
+            continue;
+        }
         let metric = METRICS.iter().find(|metric| metric.name == name || metric.name == base);
         let metric = metric.unwrap_or_else(|| panic!("{name} is not in the table"));
         let labels = line.split_once('{').map_or("", |(_, rest)| rest.split_once('}').expect("labels end").0);
@@ -98,7 +102,8 @@ fn every_metric_of_the_table_is_there_and_none_else() {
 fn every_counter_is_there_from_the_first_scrape() {
     let cluster = Cluster::started(1, &[]);
     let text = metrics(&cluster, 0);
-    for metric in METRICS.iter().filter(|metric| metric.kind == Kind::Counter) {
+    // This node has no peer.
+    for metric in METRICS.iter().filter(|metric| metric.kind == Kind::Counter && !metric.labels.contains("peer")) {
         assert!(text.contains(&format!("# TYPE {} counter\n", metric.name)), "there is no {}", metric.name);
     }
     for kind in paxos::http::ROUTES.iter().map(|route| route.kind).chain(["other"]) {
