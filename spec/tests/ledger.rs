@@ -226,7 +226,7 @@ fn every_rule_of_a_replay_has_its_row() {
 fn every_name_in_backquotes_exists() {
     let crates = ["client", "consensus", "digest", "model", "rules", "runtime", "spec", "storage", "store"];
     let packages = set(crates.map(|name| format!("paxos-{name}")));
-    let programs = set(["paxos-check", "paxos-kv", "paxos-logcat", "paxos-node"]);
+    let programs = set(["paxos-check", "paxos-etcd", "paxos-kv", "paxos-logcat", "paxos-node"]);
     let values = set(["new-number", "no-op", "too-late"]);
     let known = [scope_names(), mutant_names(), properties(), packages, programs, values, set(replay::names())];
     let known: BTreeSet<String> = known.into_iter().flatten().collect();

@@ -130,6 +130,11 @@ impl Service {
         self.node.deployment.serving.is_like_etcd
     }
 
+    /// See [`Serving::refuses_logins`](paxos_runtime::config::Serving::refuses_logins).
+    pub(crate) fn refuses_logins(&self) -> bool {
+        self.node.deployment.serving.refuses_logins
+    }
+
     /// Whether peers encrypt their connections, if the node knows that apart from its clients.
     pub(crate) fn encrypts_peers(&self) -> Option<bool> {
         self.is_like_etcd().then(|| self.node.deployment.peer_tls.is_some())

@@ -192,6 +192,7 @@ fn the_table_of_routes_in_the_documentation_is_that_of_the_node() {
     for route in paxos::http::ROUTES {
         let path =
             route.path.replace("{key}", "KEY").replace("{id}", "ID").replace("{node}", "N").replace("{name}", "NAME");
+        let path = path.replace("{check}", "NAME");
         served.extend(route.methods.iter().map(|method| (path.clone(), *method)));
     }
     let mut documented: Vec<(String, &str)> = Vec::new();

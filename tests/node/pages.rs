@@ -24,7 +24,8 @@ const OPTIONS_OF_OTHERS: &str = "--all-targets --bin --example --features --git 
 /// The same for etcd's programs and Kubernetes.
 const OPTIONS_OF_ETCD: &str = "--advertise-client-urls --bump-revision --data-dir --endpoints --etcd-cafile \
     --etcd-certfile --etcd-keyfile --etcd-servers --listen-client-urls --listen-peer-urls --load --mark-compacted --rev";
-const NAMES_OF_OTHERS: &str = "AuthDisable AuthEnable RangeStream RESOURCE_EXHAUSTED INVALID_ARGUMENT HttpClient HttpURLConnection net/http proxy_next_upstream retryPost";
+const NAMES_OF_OTHERS: &str = "AuthDisable AuthEnable RangeStream RESOURCE_EXHAUSTED INVALID_ARGUMENT HttpClient HttpURLConnection net/http proxy_next_upstream retryPost \
+    ETCD_DATA_DIR member/fixtures member/nodes.json member/paxos member/snap";
 /// The first directories of absolute paths. Any other path that begins with `/` is a route.
 const ROOTS: &str = "dev etc opt proc tmp usr var";
 
@@ -245,6 +246,8 @@ fn every_option_that_a_page_names_belongs_to_some_program() {
             known.extend(options_in_rust(&source));
         }
     }
+    let of_etcd = Command::new(program("paxos-etcd")).arg("--help").output().unwrap();
+    known.extend(words(&text(&of_etcd.stdout), "-").map(String::from));
     for page in pages() {
         // A dash or a line of a table is no option.
         let options = words(&page.text, "-")

@@ -193,7 +193,7 @@ fn a_flag_that_would_not_protect_ends_the_start() {
     for (flags, why) in [
         ("--client-cert-auth", "has no effect"),
         ("--peer-trusted-ca-file=ca.pem", "has no effect"),
-        ("--auth-token=jwt", "is refused"),
+        ("--cors=http://localhost", "is refused"),
         ("--force-new-cluster", "node recover"),
         ("--config-file=empty.yaml --client-cert-auth", "would be ignored"),
         ("--client-cert-auth false", "is not a valid flag"),
@@ -241,15 +241,44 @@ fn an_alarm_holds_at_all_members_and_over_a_restart_until_it_is_disarmed() {
 }
 
 #[test]
-fn the_history_is_compacted_by_revisions() {
+fn the_history_is_compacted_as_the_flag_says() {
     let mut members = Members::new(1);
-    members.start(0, &members.list([0]), &["--auto-compaction-mode=revision", "--auto-compaction-retention=3"]);
+    members.start(0, &members.list([0]), &["--auto-compaction-retention=1s"]);
     members.until_ready(0);
     (0..10).for_each(|_| _ = members.put(0, "a"));
     let is_compacted =
         |revision| members.post(0, "kv/range", json!({"key": "YQ==", "revision": revision}))["error"].is_string();
-    until("the compaction", || is_compacted(7).then_some(()));
-    assert!(!is_compacted(8));
+    until("the compaction", || is_compacted(10).then_some(()));
+    assert!(!is_compacted(11));
+}
+
+#[test]
+fn a_founder_comes_late_with_the_state_existing_and_a_failed_start_decides_nothing() {
+    let mut members = Members::new(3);
+    let list = members.list(0..3);
+    let taken = std::net::TcpListener::bind(&members.cluster.stores[2]).unwrap();
+    assert_refused(members.command(2, &members.list([2]), &[]), "cannot listen");
+    drop(taken);
+    (0..2).for_each(|n| members.start(n, &list, &["--initial-cluster-token=ours"]));
+    members.until_ready(0);
+    members.put(0, "old");
+    members.start(2, &list, &["--initial-cluster-state=existing"]);
+    members.until_ready(2);
+    assert!(members.has(2, "old"));
+    members.cluster.kill(2);
+    assert_refused(members.command(1, &list, &["--data-dir=m2.etcd"]), "store of another member");
+}
+
+#[test]
+fn no_login_succeeds_whose_token_should_expire() {
+    let mut members = Members::new(1);
+    members.start(0, &members.list([0]), &["--auth-token=jwt,priv-key=key.pem,sign-method=RS256,ttl=10m"]);
+    members.until_ready(0);
+    let token = node(&members.cluster, &["token", "m0.etcd/member/nodes.json", "0"]);
+    let login = json!({"name": "admin", "password": token.split_whitespace().last()});
+    let refusal =
+        until("users", || Some(members.post(0, "auth/authenticate", login.clone())).filter(|it| it["code"] != 9));
+    assert!(refusal["error"].as_str().unwrap().contains("tokens that expire"), "{refusal}");
 }
 
 #[test]

@@ -8,6 +8,9 @@ use super::status::{Code, Status, WRONG_PASSWORD};
 pub(super) async fn authenticate(call: &Call, request: AuthenticateRequest) -> Result<AuthenticateResponse, Status> {
     let known = call.service().users.is_token_of(&call.context(), &request.name, &request.password).await?;
     match known.value {
+        Some(true) if call.service().refuses_logins() => {
+            Err(Code::Unimplemented.of("--auth-token or --auth-token-ttl asks for tokens that expire, and none does"))
+        }
         Some(true) => Ok(AuthenticateResponse { header: call.header(known.revision), token: request.password }),
         Some(false) => Err(WRONG_PASSWORD),
         None => Err(Code::FailedPrecondition.of("etcdserver: authentication is not enabled")),

@@ -19,7 +19,7 @@ use paxos_runtime::memory::{self, Pressure};
 use paxos_runtime::telemetry::log_throttle;
 use paxos_runtime::tls::{ClientCertificate, Secured, Tls, Welcomed, of_io};
 use std::collections::VecDeque;
-use std::io;
+use std::io::ErrorKind::{ConnectionReset, UnexpectedEof};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -185,7 +185,8 @@ impl Accepted {
                 match accepted {
                     Ok(Ok(Welcomed::Secured(stream))) => (stream, false),
                     Ok(Ok(Welcomed::Refused(stream))) => (stream, true),
-                    Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => return,
+                    // A probe of the port.
+                    Ok(Err(error)) if matches!(error.kind(), UnexpectedEof | ConnectionReset) => return,
                     Ok(Err(error)) => {
                         log_throttle::warn("the TLS handshake of a client failed", "handshake", of_io(&error));
                         return;

@@ -97,6 +97,10 @@ impl Directory {
     pub(crate) fn remembered(&self, flags: &Flags) -> Result<Option<Bootstrap>, String> {
         let (store, path) = (self.store(), self.store().join(FILE));
         let unusable = |why: String| format!("{}: {why}. Bring it back, or replace this member", path.display());
+        // A start that has failed before it made a store has decided nothing.
+        if fs::read_dir(&store).is_ok_and(|mut files| files.all(|it| it.is_ok_and(|it| it.file_name() == FILE))) {
+            return Ok(None);
+        }
         match fs::read(&path) {
             Ok(bytes) => serde_json::from_slice(&bytes).map(Some).map_err(|error| unusable(error.to_string())),
             Err(error) if error.kind() != ErrorKind::NotFound => Err(unusable(error.to_string())),
@@ -151,12 +155,17 @@ impl Bootstrap {
                 "--initial-cluster and --listen-peer-urls must have all URLs with http, or all with https".into()
             );
         }
+        let token = flags.text("initial-cluster-token");
+        let founder = Bootstrap {
+            cluster: if token.len() <= CLUSTER_NAME_MAX { token.into() } else { format!("{:x}", digest(token)) },
+            node: members.keys().take_while(|other| *other != name).count() as u64,
+            peer_urls,
+            founders: members.iter().map(|(name, urls)| (name.clone(), urls::joined(urls))).collect(),
+            cluster_id: 0,
+            hosts: [].into(),
+        };
         if flags.one_of("initial-cluster-state", &["new", "existing"])? == "new" {
-            let token = flags.text("initial-cluster-token");
-            let cluster = if token.len() <= CLUSTER_NAME_MAX { token.into() } else { format!("{:x}", digest(token)) };
-            let node = members.keys().take_while(|other| *other != name).count() as u64;
-            let founders = members.into_iter().map(|(name, urls)| (name, urls::joined(&urls))).collect();
-            return Ok(Bootstrap { cluster, node, peer_urls, founders, cluster_id: 0, hosts: [].into() });
+            return Ok(founder);
         }
         let others = members.iter().filter(|(other, _)| *other != name).flat_map(|(_, urls)| urls);
         let others = Vec::from_iter(others.map(|url| url.address.clone()));
@@ -164,9 +173,13 @@ impl Bootstrap {
             return Err("--initial-cluster-state is existing, and --initial-cluster has no other member to ask".into());
         }
         let own = Vec::from_iter(own.into_iter().map(|url| url.address));
-        let Place { cluster, cluster_id, node, hosts } = find_place(&others, &own, config).await?;
+        let place = find_place(&others, &own, (founder.digest_of_founders(), founder.node), config).await?;
+        let Place { cluster, cluster_id, node, hosts } = place;
         tracing::info!(cluster, node, "this node joins a cluster");
-        Ok(Bootstrap { cluster, node, peer_urls, founders: Vec::new(), cluster_id, hosts })
+        Ok(match cluster_id {
+            Some(cluster_id) => Bootstrap { cluster, node, founders: Vec::new(), cluster_id, hosts, ..founder },
+            None => Bootstrap { cluster, ..founder },
+        })
     }
 
     /// A number that only founders with the same list have; 0 for a node that has joined.

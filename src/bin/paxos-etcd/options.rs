@@ -24,7 +24,9 @@ fn limit(flags: &Flags, name: &str, most: usize) -> Result<Option<usize>, String
 fn kept(flags: &Flags) -> Result<Option<Kept>, String> {
     const FLAG: &str = "auto-compaction-retention";
     let kept = if flags.one_of("auto-compaction-mode", &["periodic", "revision"])? == "revision" {
-        Kept::Revisions(flags.number(FLAG)?)
+        // As in etcd, a time counts by its nanoseconds.
+        let of_time = |why| flags::duration(flags.text(FLAG)).map(|time| time.as_nanos() as u64).ok_or(why);
+        Kept::Revisions(flags.number(FLAG).or_else(of_time)?)
     } else {
         let text = flags.text(FLAG);
         let time = flags::duration(text).or_else(|| flags::duration(&format!("{text}h")));
@@ -114,12 +116,19 @@ pub(crate) async fn configure(flags: &Flags) -> Result<(Config, Seat), String> {
         security::of_clients(flags, &ports, (&directory.member("fixtures/client"), hosts(&client_urls)))?.unzip();
     let mut serving = Serving { is_like_etcd: true, ports, peer_tls, kept, quota_bytes, ..Serving::default() };
     (config.tls, serving.tls) = (options, tls.unwrap_or_default());
+    serving.refuses_logins = flags.is_changed("auth-token") || flags.given("auth-token-ttl").is_some();
     serving.tls.asks_in_plain = !client_urls[0].is_https;
 
     let bootstrap = match directory.remembered(flags)? {
         Some(bootstrap) => bootstrap,
         None => Bootstrap::of_flags(flags, &config.clone().with_serving(serving.clone())).await?,
     };
+    if (0..).zip(&bootstrap.founders).any(|(node, founder)| node != bootstrap.node && founder.0 == name) {
+        return Err(format!(
+            "{} holds the store of another member than {name:?}. A member never starts on a copy of another's",
+            directory.store().display()
+        ));
+    }
     (serving.labels, serving.founders) = (labels(name, &client_urls, &bootstrap), bootstrap.digest_of_founders());
     let is_listed = |url: &Url| flags.list("initial-cluster").iter().any(|it| it.ends_with(&url.address));
     // After `member update`, the flags have the address at which the node is now.

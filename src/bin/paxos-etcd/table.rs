@@ -43,7 +43,7 @@ pub(crate) const ROWS: &[Row] = &[
         Honoured,
         "listen-peer-urls=http://localhost:2380 listen-client-urls=http://localhost:2379 listen-client-http-urls= \
          listen-metrics-urls= advertise-client-urls=",
-        "any number of URLs with http or https. Peers call the first of a member's URLs",
+        "any number of URLs with http or https, and no Unix socket. Peers call the first of a member's URLs",
     ),
     row(Honoured, "heartbeat-interval=100 election-timeout=1000", "without both, the node's own times hold"),
     row(Honoured, "quota-backend-bytes=0", "0 leaves the limit to the memory quota"),
@@ -76,9 +76,9 @@ pub(crate) const ROWS: &[Row] = &[
         "a node calls others with the certificate that it serves with: give that both usages",
     ),
     security(
-        Refused,
+        Honoured,
         "auth-token=simple auth-token-ttl=300 bcrypt-cost=10",
-        "users have random tokens that do not expire, and no passwords: see `kv user`",
+        "no password is stored, and no token expires. So with a TTL or jwt, `Authenticate` is refused",
     ),
     security(
         Refused,

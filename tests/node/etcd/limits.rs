@@ -373,7 +373,7 @@ fn an_upgraded_store_refuses_a_delete_that_would_end_its_node() {
     (0..1200).for_each(|part| drop(client.call(TXN, puts(part * 100..(part + 1) * 100)).unwrap()));
     (0..20).for_each(|number| _ = client.put(&format!("v{number}"), vec![0; 1 << 20]));
     assert_eq!(paxos_harness::kv(&cluster.stores, &["upgrade", "finish"]).0, 0);
-    until("the new level", || (0..40).all(|n| client.call(PUT, put(&format!("w{n}"), 1 << 20)).is_ok()).then_some(()));
+    until("the new level", || cluster.status(0)?["memory"]["data_limit_bytes"].as_u64());
     cluster.kill(0);
     start(&mut cluster, 0, 128, &[]);
     until("the quota", || (cluster.status(0)?["memory"]["data_limit_bytes"] == 64 << 20).then_some(()));

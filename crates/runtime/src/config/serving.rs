@@ -10,6 +10,8 @@ pub struct Serving {
     /// Whether the node is operated as etcd is. Then the log alone has its address for peers, a
     /// member may move before it answers there, and its metrics need no user.
     pub is_like_etcd: bool,
+    /// Whether `Authenticate` is refused, since the operator wants its tokens to expire.
+    pub refuses_logins: bool,
     /// Where it listens. If there are none, its own options say so.
     pub ports: Vec<Port>,
     /// The rules for the certificates of [`Config::tls`].

@@ -33,6 +33,8 @@ struct Answer {
     cluster: String,
     /// The hosts of members, which their certificates must name.
     hosts: BTreeMap<u64, String>,
+    /// The digest of the founders, and the members that have registered no store.
+    unstarted: (u64, Vec<u64>),
 }
 
 /// What a node needs to join.
@@ -40,8 +42,8 @@ struct Answer {
 pub struct Place {
     /// The name of the cluster.
     pub cluster: String,
-    /// Its ID.
-    pub cluster_id: u64,
+    /// Its ID. `None` if the node is a founder that has never run: it starts as the others did.
+    pub cluster_id: Option<u64>,
     /// The number of the node.
     pub node: u64,
     /// The hosts of members.
@@ -55,12 +57,18 @@ pub(super) fn question_in(frame: &[u8]) -> Option<String> {
 
 /// This node's answer to the question for `address`.
 pub(super) fn answer(address: &str, book: &AddressBook, pins: &Pins) -> Vec<u8> {
-    let vacancy = pins.apply(|identity, view| identity.vacancy(address, view));
+    let (vacancy, unstarted) = pins.apply(|identity, view| {
+        let unstarted = view.settings.iter().flat_map(|settings| {
+            let members = settings.latest().members.keys();
+            members.filter(|node| settings.registration(**node).is_none()).map(|node| usize::from(*node) as u64)
+        });
+        (identity.vacancy(address, view), (pins.roster.founders(), Vec::from_iter(unstarted)))
+    });
     let mut hosts = if pins.tls.is_some() { pins.roster.hosts(book) } else { BTreeMap::new() };
     let own = pins.roster.host(book.me.from, book).or_else(|| Some(split(&pins.roster.own_address())?.0.to_owned()));
     loop {
         hosts.extend(own.clone().map(|host| (book.me.from, host)));
-        let answer = Answer { vacancy, cluster: book.me.cluster.clone(), hosts };
+        let answer = Answer { vacancy, cluster: book.me.cluster.clone(), hosts, unstarted: unstarted.clone() };
         let bytes = postcard::to_stdvec(&answer).expect("an answer has a form in bytes");
         if bytes.len() <= HELLO_MAX {
             return bytes;
@@ -84,9 +92,14 @@ async fn ask(member: &str, own: &str, tls: Option<&Tls>) -> Result<Answer, Strin
     answer.and_then(|answer| postcard::from_bytes(&answer).ok()).ok_or_else(|| foreign.into())
 }
 
-/// Asks `members` for the place of the node that has one of the peer addresses `own`, and the certificates
-/// for peers of `config`.
-pub async fn find_place(members: &[String], own: &[String], config: &Config) -> Result<Place, String> {
+/// Asks `members` for the place of the node that has one of the peer addresses `own`, and the
+/// certificates for peers of `config`. If it is a `founder`, it has that digest and that number.
+pub async fn find_place(
+    members: &[String],
+    own: &[String],
+    founder: (u64, u64),
+    config: &Config,
+) -> Result<Place, String> {
     let first = own.first().ok_or("the node has no address for peers")?;
     let questions = Vec::from_iter(members.iter().flat_map(|member| own.iter().map(move |own| (member, own))));
     let tls =
@@ -95,16 +108,24 @@ pub async fn find_place(members: &[String], own: &[String], config: &Config) -> 
     loop {
         let asked =
             questions.iter().map(async |(member, own)| timeout(ANSWER_TIME, ask(member, own, tls.as_ref())).await);
-        let (mut said, mut taken) = (Vec::new(), None);
+        let (mut said, mut taken, mut awaited) = (Vec::new(), None, None);
         for ((member, own), answer) in questions.iter().zip(join_all(asked).await) {
             match answer.unwrap_or_else(|_| Err("no answer in time".into())) {
-                Ok(Answer { vacancy: Vacancy::Open(node, cluster_id), cluster, hosts }) => {
-                    return Ok(Place { cluster, cluster_id, node: usize::from(node) as u64, hosts });
+                Ok(Answer { vacancy: Vacancy::Open(node, cluster_id), cluster, hosts, .. }) => {
+                    return Ok(Place { cluster, cluster_id: Some(cluster_id), node: usize::from(node) as u64, hosts });
                 }
                 Ok(Answer { vacancy: Vacancy::Taken(node), .. }) => taken = Some(usize::from(node)),
+                Ok(Answer { cluster, hosts, unstarted: (digest, nodes), .. })
+                    if digest == founder.0 && nodes.contains(&founder.1) =>
+                {
+                    awaited = Some(Place { cluster, cluster_id: None, node: founder.1, hosts });
+                }
                 Ok(_) => said.push(format!("{member} knows no member at {own}: add it with `etcdctl member add`")),
                 Err(why) => said.push(format!("{member}: {why}")),
             }
+        }
+        if let Some(place) = awaited.filter(|_| taken.is_none()) {
+            return Ok(place);
         }
         let said = said.join("; ");
         match taken {

@@ -29,6 +29,14 @@ fn labels() -> Check {
     let first = label(0, Name, "a");
     same!(error_of(&mut at_level_2(), &first), Some(Error::LevelTooLow), "the refusal of a label at level 2");
     same!(Mvcc::command_level(&first), 3, "the level of a label");
+    let mut pair = Pair::raised(&Kv::default())?;
+    let three = [(0, Name, "b"), (1, PeerUrls, "url"), (u64::MAX, ClientUrls, "")];
+    let three = three.map(|(node, kind, text)| Label { node, kind, text: text.into() });
+    for command in [first, Maintenance::Label(three.into()).into()] {
+        let before = pair.clone();
+        pair.apply(&command)?;
+        pair.inspect(&before, &Default::default())?;
+    }
     let (mut store, longest) = (raised(), "u".repeat(2048));
     let too_long = format!("{longest}u");
     let steps = [(0, Name, "a"), (u64::MAX, Name, "b"), (0, PeerUrls, &longest), (0, Name, "c"), (0, Name, &too_long)];

@@ -119,6 +119,7 @@ impl Pair {
         fields::note("Command", || command);
         let needs = match command {
             Command::Maintain(it) if matches!(**it, Maintenance::Ages(_) | Maintenance::Declare(..)) => 3,
+            Command::Maintain(it) if matches!(**it, Maintenance::Label(_)) => 3,
             Command::Call(it) if matches!(it.request, Request::LimitRequests(_) | Request::Alarm { .. }) => 3,
             _ => 2 * u32::from(command.released().is_none()),
         };

@@ -451,6 +451,7 @@ impl Reference {
                 refuse_if(self.level < 3, Error::LevelTooLow)?;
                 self.declared.insert(*node, *declaration);
             }
+            Maintenance::Label(_) => refuse_if(self.level < 3, Error::LevelTooLow)?,
             Maintenance::Ages(_) => {
                 refuse_if(self.level < 3, Error::LevelTooLow)?;
                 self.last_serial += 1;
