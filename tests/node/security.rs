@@ -207,6 +207,7 @@ fn each_route_answers_those_who_have_the_right_to_it() {
     // What is answered with something else than "no": anonymous, reader, writer, watcher.
     let others_see = |path: &str, method: &str| match (path, method) {
         ("/healthz" | "/readyz" | "/livez" | "/health" | "/version" | "/" | "/console/{name}", _) => [true; 4],
+        ("/readyz/{check}" | "/livez/{check}", _) => [true; 4],
         ("/metrics" | "/status" | "/diagnosis" | "/config" | "/members", "GET") => [false, false, false, true],
         ("/kvstore/{key}", "GET") => [false, true, true, false],
         ("/kvstore/{key}", _) | ("/session" | "/session/{id}", _) => [false, false, true, false],

@@ -320,3 +320,25 @@ fn a_certificate_of_the_ca_or_nothing() {
     cluster.start_as(0, etcd.args(["--trusted-ca-file=tls/ca.pem", "--client-crl-file=tls/revoked.pem"]));
     assert_only_ada_reads();
 }
+
+#[test]
+fn a_founder_that_was_down_does_not_vouch_for_a_wiped_one() {
+    let mut members = Members::new(3);
+    let list = members.list(0..3);
+    (0..2).for_each(|n| members.start(n, &list, &[]));
+    (0..2).for_each(|n| members.until_ready(n));
+    members.cluster.kill(1);
+    members.start(2, &list, &[]);
+    until("node 0 to know the store", || members.get(0, "/members").1["members"][2]["store"].as_str().map(drop));
+    [0, 2].into_iter().for_each(|n| members.cluster.kill(n));
+    let directory = members.cluster.directory.path().join("m2.etcd");
+    fs::remove_dir_all(&directory).unwrap();
+    members.start(1, &list, &[]);
+    let log = members.cluster.directory.path().join("wiped.log");
+    let mut wiped = members.command(2, &list, &["--initial-cluster-state=existing"]);
+    let wiped = wiped.stderr(fs::File::create(&log).unwrap()).spawn().unwrap();
+    until("it to wait", || fs::read_to_string(&log).unwrap().contains("asking again").then_some(()));
+    members.start(0, &list, &[]);
+    assert!(!paxos_harness::wait(wiped).success() && !directory.exists());
+    assert!(fs::read_to_string(&log).unwrap().contains("has already been bootstrapped"));
+}

@@ -8,8 +8,8 @@
 
 use rlimit::Resource;
 use std::path::Path;
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{LazyLock, OnceLock};
 use tokio::sync::watch;
 
@@ -27,6 +27,9 @@ pub enum Pressure {
     Exhausted,
 }
 
+/// The memory that the deletion of a key takes until the history is trimmed, in bytes.
+pub const DELETION_BYTES: u64 = 512;
+
 struct Limits {
     quota: u64,
     /// Where the system ends the process, if the quota was not set.
@@ -35,6 +38,7 @@ struct Limits {
 
 static LIMITS: OnceLock<Limits> = OnceLock::new();
 static IS_ENFORCED: AtomicBool = AtomicBool::new(false);
+static RESERVED: AtomicU64 = AtomicU64::new(0);
 static PRESSURE: LazyLock<watch::Sender<Pressure>> = LazyLock::new(watch::Sender::default);
 
 fn number_in(file: &Path) -> Option<u64> {
@@ -117,9 +121,14 @@ pub fn used() -> Option<u64> {
     Some(resident.saturating_sub(of_files) * rustix::param::page_size() as u64)
 }
 
+/// Counts so many `bytes` as used from now on, for something that cannot be refused when it comes.
+pub fn reserve(bytes: u64) {
+    RESERVED.store(bytes, Relaxed);
+}
+
 /// The pressure at which the process is with `used` bytes.
 pub fn pressure_at(used: u64) -> Pressure {
-    match used / (limit() / 16).max(1) {
+    match (used + RESERVED.load(Relaxed)) / (limit() / 16).max(1) {
         ..10 => Pressure::Low,
         10..14 => Pressure::Tight,
         14 => Pressure::Short,

@@ -5,10 +5,8 @@ use super::answers::{FEW_VISITS, sorted_bytes_max};
 use super::calls::Store;
 use crate::service::request::{Context, Error, Unavailable};
 use paxos_model::mvcc::{self, KeyRange, Mvcc, Operation, Record, Request, Txn};
-use paxos_runtime::memory;
-
-/// The memory that the deletion of a key takes until the history is trimmed, in bytes.
-const DELETION_BYTES: u64 = 512;
+use paxos_runtime::memory::{self, DELETION_BYTES};
+use paxos_runtime::telemetry::log_throttle;
 
 /// The number of keys in a range.
 type Count<'a> = &'a dyn Fn(&KeyRange) -> u64;
@@ -58,13 +56,11 @@ impl Store {
             return Err(mvcc::Error::ReplyTooLarge(sorted_bytes_max()).into());
         }
         let most = deleted.map_or(0, |_| memory::left() / DELETION_BYTES);
-        match deleted.filter(|keys| *keys > most) {
-            None => Ok(request),
-            Some(keys) => Err(Unavailable::StoreFull.because(format!(
-                "this node has no memory to delete {keys} keys at once: delete up to {} at a time; the request was \
-                 not carried out",
-                (most / 2).max(FEW_VISITS as u64)
-            ))),
-        }
+        let Some(keys) = deleted.filter(|keys| *keys > most) else { return Ok(request) };
+        let most = (most / 2).max(FEW_VISITS as u64);
+        let why = format!("this node has no memory to delete {keys} keys at once: delete up to {most} at a time");
+        // etcd's error has no room for this.
+        log_throttle::warn("a delete is refused", "deletion", &why);
+        Err(Unavailable::StoreFull.because(format!("{why}; the request was not carried out")))
     }
 }

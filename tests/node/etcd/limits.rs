@@ -382,3 +382,25 @@ fn an_upgraded_store_refuses_a_delete_that_would_end_its_node() {
     assert_eq!(code, 8, "{why}");
     assert_eq!(client.call(DELETE, prefix("k000")).unwrap().number(2), 1000);
 }
+
+#[test]
+fn an_upgraded_store_keeps_memory_for_the_end_of_its_largest_lease() {
+    let (mut cluster, client) = capped(&[QUOTA_MIB], &[("initial_feature_level", json!(2))], &[]);
+    client.call(GRANT, message().with_number(1, 3600).with_number(2, 7)).unwrap();
+    client.put("old", "v");
+    assert_eq!(paxos_harness::kv(&cluster.stores, &["upgrade", "finish"]).0, 0);
+    until("the new level", || cluster.status(0)?["memory"]["data_limit_bytes"].as_u64());
+    cluster.kill(0);
+    // Without the flag, the node goes by the limit of its process, of which it counts 256 MiB.
+    let mut command = Command::new("prlimit");
+    let node = cluster.command(0);
+    command.arg(format!("--data={}", 384 << 20)).arg(node.get_program()).args(node.get_args());
+    cluster.start_as(0, command.current_dir(cluster.directory.path().to_owned()));
+    until_ready(&cluster, 0);
+    let client = connect(&cluster, 0);
+    let leased = |part: usize| txn(2, (0..128).map(|n| put(&format!("k{part}/{n}"), 1).with_number(3, 7)));
+    let (code, _) = (0..10_000).find_map(|part| client.call(TXN, leased(part)).err()).unwrap();
+    assert!(code == 8 && cluster.memory_kib(0, "RssAnon") < 160 << 10);
+    client.call("/etcdserverpb.Lease/LeaseRevoke", message().with_number(1, 7)).unwrap();
+    until("a value to be taken", || client.call(PUT, put("k", 1)).ok());
+}

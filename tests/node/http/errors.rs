@@ -94,7 +94,7 @@ fn what_is_malformed_is_said() {
     }
     for path in ["/healthz", "/readyz", "/metrics", "/status"] {
         assert_eq!(ask(&cluster, "GET", &format!("{path}?timeout_ms=15000"), None).status, 200, "{path}");
-        refused(&ask(&cluster, "GET", &format!("{path}?verbose=1"), None), 400, &["\"verbose\"", "timeout_ms"]);
+        refused(&ask(&cluster, "GET", &format!("{path}?talkative=1"), None), 400, &["\"talkative\"", "timeout_ms"]);
         refused(&ask(&cluster, "GET", &format!("{path}?timeout_ms=x"), None), 400, &["timeout_ms", "\"x\""]);
     }
     assert_eq!(ask(&cluster, "GET", "/kvstore/k", None).body["ver"], 0, "none of these requests was carried out");

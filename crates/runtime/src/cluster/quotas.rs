@@ -4,6 +4,7 @@
 
 use super::maintenance::submit;
 use crate::config::OwnLimits;
+use crate::machine::Hosted;
 use crate::memory::{self, Pressure};
 use crate::node::NodeHandle;
 use crate::telemetry::log_throttle;
@@ -17,6 +18,16 @@ use tokio::time::{Instant, sleep};
 const PAUSE: Duration = Duration::from_millis(100);
 /// The time between two entries of a node that is out of memory and has no history to trim.
 const STUCK_PAUSE: Duration = Duration::from_secs(1);
+/// The time between two counts of the keys of leases.
+const COUNT_PAUSE: Duration = Duration::from_secs(1);
+
+/// Keeps memory free for the end of the largest lease, in a store that has no headroom.
+fn reserve_for_leases(store: &Mvcc) {
+    // The keys of a lease take about as much memory as their deletion.
+    let may_matter = memory::used().is_some_and(|used| used > memory::limit() / 3);
+    let sizes = store.leases().take_while(|_| may_matter).map(|(id, _)| store.keys_of(id).len());
+    memory::reserve(sizes.max().unwrap_or(0) as u64 * memory::DELETION_BYTES);
+}
 
 /// Runs for the node with this `number` until the task is aborted.
 pub async fn run(node: NodeHandle<Mvcc>, number: u64, own: OwnLimits, kept: Option<Kept>) {
@@ -26,7 +37,7 @@ pub async fn run(node: NodeHandle<Mvcc>, number: u64, own: OwnLimits, kept: Opti
     }
     let (begin, mut compaction) = (Instant::now(), kept.map(AutoCompaction::new));
     let mut retention = if kept.is_some() { Retention::by_size_only() } else { Retention::default() };
-    let mut last_entry = begin;
+    let (mut last_entry, mut last_count) = (begin, begin);
     loop {
         if let Ok(state) = node.applied_states().next().await
             && state.machine.ceiling().is_some()
@@ -35,6 +46,13 @@ pub async fn run(node: NodeHandle<Mvcc>, number: u64, own: OwnLimits, kept: Opti
             retention.observe(now_ms, state.machine.revision());
             let memory_bytes = memory::enforce(!state.machine.is_upgraded());
             let declaration = Declaration { memory_bytes, request_bytes: own.bytes };
+            if !Mvcc::intake(&state).lacks_headroom {
+                memory::reserve(0);
+            } else if last_count.elapsed() >= COUNT_PAUSE {
+                let state = state.clone();
+                let _ = spawn_blocking(move || reserve_for_leases(&state.machine)).await;
+                last_count = Instant::now();
+            }
             let is_short = memory::pressure() >= Pressure::Short;
             let quota = Mvcc::memory_quota(&state).map_or(memory::quota(), |least| least.min(memory::quota()));
             if is_short || Mvcc::lacks_memory(&state) {

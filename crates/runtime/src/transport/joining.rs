@@ -33,7 +33,7 @@ struct Answer {
     cluster: String,
     /// The hosts of members, which their certificates must name.
     hosts: BTreeMap<u64, String>,
-    /// The digest of the founders, and the members that have registered no store.
+    /// The digest of the founders, and the members of which it knows no store.
     unstarted: (u64, Vec<u64>),
 }
 
@@ -52,7 +52,8 @@ pub struct Place {
 
 /// The address that is asked for, if `frame` is a question.
 pub(super) fn question_in(frame: &[u8]) -> Option<String> {
-    postcard::from_bytes(frame).ok().and_then(|(mark, address): (u16, String)| (mark == MARK).then_some(address))
+    let ((mark, address), rest): ((u16, String), _) = postcard::take_from_bytes(frame).ok()?;
+    (mark == MARK && rest.is_empty()).then_some(address)
 }
 
 /// This node's answer to the question for `address`.
@@ -60,7 +61,8 @@ pub(super) fn answer(address: &str, book: &AddressBook, pins: &Pins) -> Vec<u8> 
     let (vacancy, unstarted) = pins.apply(|identity, view| {
         let unstarted = view.settings.iter().flat_map(|settings| {
             let members = settings.latest().members.keys();
-            members.filter(|node| settings.registration(**node).is_none()).map(|node| usize::from(*node) as u64)
+            let has_run = |node| settings.registration(node).is_some() || identity.record().pins.contains_key(&node);
+            members.filter(move |node| !has_run(**node)).map(|node| usize::from(*node) as u64)
         });
         (identity.vacancy(address, view), (pins.roster.founders(), Vec::from_iter(unstarted)))
     });
@@ -108,7 +110,7 @@ pub async fn find_place(
     loop {
         let asked =
             questions.iter().map(async |(member, own)| timeout(ANSWER_TIME, ask(member, own, tls.as_ref())).await);
-        let (mut said, mut taken, mut awaited) = (Vec::new(), None, None);
+        let (mut said, mut taken, mut awaited) = (Vec::new(), None, Vec::new());
         for ((member, own), answer) in questions.iter().zip(join_all(asked).await) {
             match answer.unwrap_or_else(|_| Err("no answer in time".into())) {
                 Ok(Answer { vacancy: Vacancy::Open(node, cluster_id), cluster, hosts, .. }) => {
@@ -118,13 +120,16 @@ pub async fn find_place(
                 Ok(Answer { cluster, hosts, unstarted: (digest, nodes), .. })
                     if digest == founder.0 && nodes.contains(&founder.1) =>
                 {
-                    awaited = Some(Place { cluster, cluster_id: None, node: founder.1, hosts });
+                    awaited.push(Place { cluster, cluster_id: None, node: founder.1, hosts });
                 }
                 Ok(_) => said.push(format!("{member} knows no member at {own}: add it with `etcdctl member add`")),
                 Err(why) => said.push(format!("{member}: {why}")),
             }
         }
-        if let Some(place) = awaited.filter(|_| taken.is_none()) {
+        // A member that does not answer may be the only one that has seen this founder vote.
+        if awaited.len() == questions.len()
+            && let Some(place) = awaited.pop()
+        {
             return Ok(place);
         }
         let said = said.join("; ");
