@@ -210,7 +210,7 @@ class Generator:
                 "body": self.r.choice([
                     "", "{}", "{", "[]", '{"key": "!"}', '{"key": 5}', '{"key": "YQ=="} trailing',
                     '{"key": "YQ==", "unknown": 1}', '{"key": "YQ==", "limit": null}',
-                    '{"key": "YQ==", "limit": "x"}', '{"key": "YQ==", "sort_order": "UP"}',
+                    '{"key": "YQ==", "limit": "x"}', '{"key": "YQ==", "sort_order": "DESCEND"}',
                 ])}
 
     def step(self, among=None):
@@ -318,6 +318,9 @@ class Gateway:
             answer = dict(json.loads(text))
         except (ValueError, TypeError):
             answer = {"text": text}
+        # Upstream's gateway repeats the message in this field, and Debian's lacks it.
+        if "message" in answer and answer.get("error") == answer["message"]:
+            del answer["error"]
         if odd and response.status != 200:
             return {"http": response.status, "code": answer.get("code")}
         return answer | {"http": response.status, "type": response.getheader("Content-Type")}
