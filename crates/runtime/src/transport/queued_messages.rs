@@ -3,14 +3,28 @@
 //!
 //! A message that is already in the queue is not added again. The replica resends unanswered
 //! messages, and a slow peer would otherwise have to read many copies before anything new.
+//! A large message is also not added soon after it has left: its copies would fill the socket, and
+//! a peer that decodes them more slowly than they come would never answer.
 
 use super::codec::MESSAGE_MAX;
 use crate::memory;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// At most this many bytes wait for one peer: the largest message and several small ones.
 pub(super) const QUEUED_BYTES: usize = MESSAGE_MAX + (8 << 20);
+/// From this size on, a message is large.
+const LARGE_BYTES: usize = 512 << 10;
+/// The least time between two copies of a large message. A receiver of a snapshot waits longer.
+const COPY_PAUSE: Duration = Duration::from_secs(1);
+
+/// Tells large messages apart by their beginning and their rough size. A sender's report at the end
+/// may differ between copies.
+fn mark_of(message: &[u8]) -> Option<(u32, usize)> {
+    (message.len() >= LARGE_BYTES).then(|| (crc32fast::hash(&message[..64 << 10]), message.len() >> 10))
+}
 
 /// The messages that are queued for one peer. Clones share the same set of messages. A gauge
 /// reports the total size of these messages in bytes.
@@ -25,6 +39,8 @@ struct Account {
     /// The full bytes of each queued message, to detect duplicates. Comparing them is cheap: two
     /// different messages mostly differ within their first bytes, in the ballot or the slot.
     messages: BTreeSet<Arc<[u8]>>,
+    /// The marks of the large messages that have left lately, and when. The oldest is first.
+    left: VecDeque<((u32, usize), Instant)>,
 }
 
 /// The queue to a peer that was removed or has moved is dropped with its messages.
@@ -39,7 +55,7 @@ impl Drop for Account {
 pub(super) enum Added {
     /// The message may be queued, and is counted now.
     Queued,
-    /// The message must not be queued, since the same message waits already.
+    /// The message must not be queued, since the same message waits already, or has just left.
     Duplicate,
     /// The message must not be queued, since more than [`QUEUED_BYTES`] would wait.
     TooMuch,
@@ -47,7 +63,14 @@ pub(super) enum Added {
 
 impl QueuedMessages {
     pub(super) fn new(gauge: metrics::Gauge) -> Self {
-        QueuedMessages { account: Arc::new(Mutex::new(Account { gauge, bytes: 0, messages: BTreeSet::new() })) }
+        QueuedMessages {
+            account: Arc::new(Mutex::new(Account {
+                gauge,
+                bytes: 0,
+                messages: BTreeSet::new(),
+                left: VecDeque::new(),
+            })),
+        }
     }
 
     fn account(&self) -> MutexGuard<'_, Account> {
@@ -60,7 +83,8 @@ impl QueuedMessages {
             return Added::Queued;
         }
         let mut account = self.account();
-        if account.messages.contains(message) {
+        let is_recent = |mark| account.left.iter().any(|(other, at)| *other == mark && at.elapsed() < COPY_PAUSE);
+        if mark_of(message).is_some_and(is_recent) || account.messages.contains(message) {
             return Added::Duplicate;
         }
         // A node with little memory queues less, but any one message.
@@ -78,6 +102,10 @@ impl QueuedMessages {
         if !message.is_empty() {
             let mut account = self.account();
             account.messages.remove(message);
+            if let Some(mark) = mark_of(message) {
+                account.left.retain(|(_, at)| at.elapsed() < COPY_PAUSE);
+                account.left.push_back((mark, Instant::now()));
+            }
             account.bytes -= message.len();
             account.gauge.decrement(message.len() as f64);
         }
@@ -88,6 +116,19 @@ impl QueuedMessages {
 mod tests {
     use super::*;
     use std::sync::atomic::{AtomicU64, Ordering};
+
+    #[test]
+    fn a_large_message_is_queued_again_only_after_a_pause() {
+        let queued = QueuedMessages::new(metrics::Gauge::noop());
+        let pass = |byte: u8, bytes: usize| {
+            let message = vec![byte; bytes].into();
+            (queued.add(&message) == Added::Queued).then(|| queued.take(&message)).is_some()
+        };
+        assert_eq!([1, 1].map(|byte| pass(byte, LARGE_BYTES - 1)), [true, true]);
+        assert_eq!([1, 2, 1].map(|byte| pass(byte, LARGE_BYTES)), [true, true, false]);
+        queued.account().left.iter_mut().for_each(|(_, at)| *at -= COPY_PAUSE);
+        assert!(pass(1, LARGE_BYTES));
+    }
 
     #[test]
     fn a_dropped_queue_leaves_nothing_in_the_gauge() {
