@@ -395,7 +395,7 @@ fn an_upgraded_store_keeps_memory_for_the_end_of_its_largest_lease() {
     let mut command = Command::new("prlimit");
     let node = cluster.command(0);
     command.arg(format!("--data={}", 384 << 20)).arg(node.get_program()).args(node.get_args());
-    cluster.start_as(0, command.current_dir(cluster.directory.path().to_owned()));
+    cluster.start_as(0, command.current_dir(cluster.directory.path()));
     until_ready(&cluster, 0);
     let client = connect(&cluster, 0);
     let leased = |part: usize| txn(2, (0..128).map(|n| put(&format!("k{part}/{n}"), 1).with_number(3, 7)));
