@@ -23,6 +23,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 const BYTES_A_SECOND: f64 = (8 << 20) as f64;
+/// It reads this many times more slowly for [`BUSY_TIME`] after each checkpoint: a node that writes
+/// them all the time needs its disk.
+const BUSY_FACTOR: u32 = 4;
+const BUSY_TIME: Duration = Duration::from_secs(1);
 /// A smaller read counts as this many bytes, which bounds the reads at 512 a second.
 const READ_BYTES_MIN: usize = 16 << 10;
 /// A read transaction ends after this many bytes.
@@ -98,8 +102,16 @@ impl Source for WhileIdle<'_> {
 impl Scrub {
     /// Reads both files once.
     pub(crate) fn pass(&self, pause: Pause<'_>) -> Result<(), Stop> {
-        let file = self.open(lmdb_files::FILE, pause)?;
         let commit = *self.writer.lock();
+        let (seen, busy) = (Cell::new(commit), Cell::new(Duration::ZERO));
+        let pause = &|time: Duration| {
+            let newest = *self.writer.lock();
+            let left = if seen.replace(newest) == newest { busy.get() } else { BUSY_TIME };
+            let time = if left.is_zero() { time } else { time * BUSY_FACTOR };
+            busy.set(left.saturating_sub(time));
+            pause(time)
+        };
+        let file = self.open(lmdb_files::FILE, pause)?;
         let (identity, start) = self.confirmed(|| {
             let (identity, newest) = verify_heads(&self.path, &file).map_err(in_words)?;
             Ok((identity, schema::journal_start(newest.meta.get(JOURNAL).map(Vec::as_slice), newest.transaction)?))

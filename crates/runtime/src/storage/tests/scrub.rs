@@ -130,8 +130,13 @@ fn a_scrub_pauses_for_what_it_has_read() {
     let (store, _) = filled(directory.path());
     let paused = Cell::new(Duration::ZERO);
     let pause = |time: Duration| paused.replace(paused.get() + time) < Duration::MAX;
-    assert_eq!(store.scrub().unwrap().pass(&pause), Ok(()));
-    assert!(paused.get().as_secs_f64() >= (store.usage().used as usize / PAGE) as f64 / 512.0, "{paused:?}");
+    let scrub = store.scrub().unwrap();
+    assert_eq!(scrub.pass(&pause), Ok(()));
+    let idle = paused.take();
+    assert!(idle.as_secs_f64() >= (store.usage().used as usize / PAGE) as f64 / 512.0, "{idle:?}");
+    let commits = || scrub.writer.lock().as_mut().map(|commit| *commit += 1).is_some();
+    assert_eq!(scrub.pass(&|time| pause(time) && commits()), Ok(()));
+    assert!(paused.get() > 2 * idle, "{paused:?} beside checkpoints, {idle:?} without");
 }
 
 #[test]
