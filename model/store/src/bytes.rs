@@ -3,44 +3,98 @@
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::borrow::Borrow;
+use std::cmp::Ordering;
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::ops::Deref;
 use std::sync::Arc;
 
 /// A key or a value. Clones share their memory.
-#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Bytes(Arc<[u8]>);
+#[derive(Clone)]
+pub struct Bytes(Held);
+
+/// Both forms take the two words of an `Arc`.
+#[derive(Clone)]
+enum Held {
+    /// The length, and the bytes. They need no allocation, and no count that all threads write.
+    Inline(u8, Inline),
+    Shared(Arc<[u8]>),
+}
+
+type Inline = [u8; size_of::<usize>() - 1];
 
 impl Bytes {
     /// The bytes as text, if they are UTF-8.
     pub fn as_text(&self) -> Option<&str> {
-        str::from_utf8(&self.0).ok()
+        str::from_utf8(self).ok()
+    }
+}
+
+impl Default for Bytes {
+    fn default() -> Bytes {
+        Bytes(Held::Inline(0, Inline::default()))
     }
 }
 
 impl Deref for Bytes {
     type Target = [u8];
 
+    #[inline]
     fn deref(&self) -> &[u8] {
-        &self.0
+        match &self.0 {
+            Held::Inline(length, bytes) => &bytes[..usize::from(*length)],
+            Held::Shared(bytes) => bytes,
+        }
     }
 }
 
 impl Borrow<[u8]> for Bytes {
     fn borrow(&self) -> &[u8] {
-        &self.0
+        self
+    }
+}
+
+impl PartialEq for Bytes {
+    #[inline]
+    fn eq(&self, other: &Bytes) -> bool {
+        std::ptr::eq::<[u8]>(&**self, &**other) || **self == **other
+    }
+}
+
+impl Eq for Bytes {}
+
+impl PartialOrd for Bytes {
+    #[inline]
+    fn partial_cmp(&self, other: &Bytes) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for Bytes {
+    #[inline]
+    fn cmp(&self, other: &Bytes) -> Ordering {
+        (**self).cmp(&**other)
+    }
+}
+
+impl Hash for Bytes {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        (**self).hash(state);
     }
 }
 
 impl From<&[u8]> for Bytes {
     fn from(bytes: &[u8]) -> Bytes {
-        Bytes(bytes.into())
+        let mut inline = Inline::default();
+        let Some(start) = inline.get_mut(..bytes.len()) else { return Bytes(Held::Shared(bytes.into())) };
+        start.copy_from_slice(bytes);
+        Bytes(Held::Inline(bytes.len() as u8, inline))
     }
 }
 
 impl From<Vec<u8>> for Bytes {
     fn from(bytes: Vec<u8>) -> Bytes {
-        Bytes(bytes.into())
+        bytes.as_slice().into()
     }
 }
 
@@ -53,7 +107,7 @@ impl From<&str> for Bytes {
 /// Copies nothing.
 impl From<Arc<str>> for Bytes {
     fn from(text: Arc<str>) -> Bytes {
-        Bytes(text.into())
+        Bytes(Held::Shared(text.into()))
     }
 }
 
@@ -75,7 +129,7 @@ impl Serialize for Bytes {
         {
             return serializer.serialize_str(text);
         }
-        serializer.serialize_bytes(&self.0)
+        serializer.serialize_bytes(self)
     }
 }
 
@@ -104,5 +158,23 @@ impl<'de> Visitor<'de> for BytesVisitor {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut numbers: A) -> Result<Bytes, A::Error> {
         std::iter::from_fn(|| numbers.next_element().transpose()).collect::<Result<Vec<u8>, _>>().map(Bytes::from)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_forms_are_one_value_in_two_words() {
+        assert_eq!(size_of::<Bytes>(), size_of::<Arc<[u8]>>());
+        let texts = ["", "\0", "a", "a\0", "abcdefg", "abcdefgh", "b"];
+        for (one, other) in texts.iter().flat_map(|one| texts.map(|other| (*one, other))) {
+            let (inline, shared) = (Bytes::from(one), Bytes::from(Arc::<str>::from(other)));
+            assert_eq!(
+                (&*inline, inline.cmp(&shared), inline == shared),
+                (one.as_bytes(), one.cmp(other), one == other)
+            );
+        }
     }
 }

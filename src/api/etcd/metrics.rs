@@ -7,7 +7,6 @@ use super::methods::{METHODS, Method};
 use super::status::{CLIENT_GONE, Status};
 use crate::service::Figures;
 use metrics::{Counter, Histogram, counter, histogram};
-use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -83,7 +82,8 @@ pub(super) struct Calls {
     seconds: LazyLock<Histogram, Box<dyn FnOnce() -> Histogram + Send>>,
 }
 
-static CALLS: LazyLock<BTreeMap<&'static str, Calls>> =
+/// In the order of the methods, which has the frequent ones first.
+static CALLS: LazyLock<Vec<(&'static str, Calls)>> =
     LazyLock::new(|| METHODS.iter().map(|method| (method.path, Calls::new(method))).collect());
 
 fn handled(labels: &[(&'static str, &'static str)], code: String) -> Counter {
@@ -112,7 +112,7 @@ impl Calls {
     }
 
     pub(super) fn of(method: &Method) -> &'static Calls {
-        &CALLS[method.path]
+        &CALLS.iter().find(|(path, _)| *path == method.path).expect("each method is in the table").1
     }
 
     pub(super) fn ended(&self, result: &Result<(), Status>, time: Duration) {
