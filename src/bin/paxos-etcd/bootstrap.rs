@@ -4,7 +4,7 @@
 //! | below the data directory | what it is |
 //! |---|---|
 //! | `member/paxos` | the data directory of the node, as `node` has it, with `bootstrap.json` |
-//! | `member/snap` | a file where etcd needs a directory, so that etcd fails instead of starting empty |
+//! | `member/snap` | a file in the place of a directory, so that etcd does not start empty |
 //! | `member/fixtures` | the certificates of `--auto-tls` and `--peer-auto-tls` |
 
 use super::flags::Flags;
@@ -27,14 +27,17 @@ const STORE_FILE: &str = "data.mdb";
 const NOTE: &str = "This directory belongs to paxos-etcd. This file keeps etcd from starting on it.\n";
 
 /// What the first start has decided.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Bootstrap {
     pub(crate) cluster: String,
     pub(crate) node: u64,
     /// Its first URLs for peers, separated by commas.
     pub(crate) peer_urls: String,
-    /// The names and the URLs of the founders, in the order of their numbers. None if it has joined.
+    /// The names and the URLs of the founders, in the order of their numbers. None if it has
+    /// joined.
     pub(crate) founders: Vec<(String, String)>,
+    /// The names that other members had at its first start.
+    pub(crate) others: Vec<String>,
     /// If it has joined: the ID of its cluster, and the hosts of the members then.
     pub(crate) cluster_id: u64,
     pub(crate) hosts: BTreeMap<u64, String>,
@@ -109,7 +112,7 @@ impl Directory {
             Err(_) if has_joined_in(&store)? => {
                 let identity = identity_in(&store).map_err(|error| error.to_string())?;
                 let (cluster, node, peer_urls) = (identity.cluster, identity.node, urls::joined(&own_urls(flags)?));
-                Ok(Some(Bootstrap { cluster, node, peer_urls, founders: vec![], cluster_id: 0, hosts: [].into() }))
+                Ok(Some(Bootstrap { cluster, node, peer_urls, ..Bootstrap::default() }))
             }
             Err(error) => Err(unusable(error.to_string())),
         }
@@ -161,8 +164,8 @@ impl Bootstrap {
             node: members.keys().take_while(|other| *other != name).count() as u64,
             peer_urls,
             founders: members.iter().map(|(name, urls)| (name.clone(), urls::joined(urls))).collect(),
-            cluster_id: 0,
-            hosts: [].into(),
+            others: members.keys().filter(|other| *other != name).cloned().collect(),
+            ..Bootstrap::default()
         };
         if flags.one_of("initial-cluster-state", &["new", "existing"])? == "new" {
             return Ok(founder);
@@ -176,10 +179,7 @@ impl Bootstrap {
         let place = find_place(&others, &own, (founder.digest_of_founders(), founder.node), config).await?;
         let Place { cluster, cluster_id, node, hosts } = place;
         tracing::info!(cluster, node, "this node joins a cluster");
-        Ok(match cluster_id {
-            Some(cluster_id) => Bootstrap { cluster, node, founders: Vec::new(), cluster_id, hosts, ..founder },
-            None => Bootstrap { cluster, ..founder },
-        })
+        Ok(Bootstrap { cluster, node, founders: Vec::new(), cluster_id, hosts, ..founder })
     }
 
     /// A number that only founders with the same list have; 0 for a node that has joined.

@@ -123,7 +123,7 @@ pub(crate) async fn configure(flags: &Flags) -> Result<(Config, Seat), String> {
         Some(bootstrap) => bootstrap,
         None => Bootstrap::of_flags(flags, &config.clone().with_serving(serving.clone())).await?,
     };
-    if (0..).zip(&bootstrap.founders).any(|(node, founder)| node != bootstrap.node && founder.0 == name) {
+    if bootstrap.others.iter().any(|other| other == name) {
         return Err(format!(
             "{} holds the store of another member than {name:?}. A member never starts on a copy of another's",
             directory.store().display()

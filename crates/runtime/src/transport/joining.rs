@@ -33,60 +33,52 @@ struct Answer {
     cluster: String,
     /// The hosts of members, which their certificates must name.
     hosts: BTreeMap<u64, String>,
-    /// The digest of the founders, and the members of which it knows no store.
-    unstarted: (u64, Vec<u64>),
 }
+
+/// The address that is asked for, and the digest of the asker's list with its number in it.
+type Question = (String, (u64, u64));
 
 /// What a node needs to join.
 #[derive(Debug)]
 pub struct Place {
     /// The name of the cluster.
     pub cluster: String,
-    /// Its ID. `None` if the node is a founder that has never run: it starts as the others did.
-    pub cluster_id: Option<u64>,
+    /// Its ID.
+    pub cluster_id: u64,
     /// The number of the node.
     pub node: u64,
     /// The hosts of members.
     pub hosts: BTreeMap<u64, String>,
 }
 
-/// The address that is asked for, if `frame` is a question.
-pub(super) fn question_in(frame: &[u8]) -> Option<String> {
-    let ((mark, address), rest): ((u16, String), _) = postcard::take_from_bytes(frame).ok()?;
-    (mark == MARK && rest.is_empty()).then_some(address)
+/// The question in `frame`, if it is one.
+pub(super) fn question_in(frame: &[u8]) -> Option<Question> {
+    let ((mark, question), rest): ((u16, Question), _) = postcard::take_from_bytes(frame).ok()?;
+    (mark == MARK && rest.is_empty()).then_some(question)
 }
 
-/// This node's answer to the question for `address`.
-pub(super) fn answer(address: &str, book: &AddressBook, pins: &Pins) -> Vec<u8> {
-    let (vacancy, unstarted) = pins.apply(|identity, view| {
-        let unstarted = view.settings.iter().flat_map(|settings| {
-            let members = settings.latest().members.keys();
-            let has_run = |node| settings.registration(node).is_some() || identity.record().pins.contains_key(&node);
-            members.filter(move |node| !has_run(**node)).map(|node| usize::from(*node) as u64)
-        });
-        (identity.vacancy(address, view), (pins.roster.founders(), Vec::from_iter(unstarted)))
-    });
-    let mut hosts = if pins.tls.is_some() { pins.roster.hosts(book) } else { BTreeMap::new() };
+/// This node's answer to a question.
+pub(super) fn answer((address, (digest, number)): &Question, book: &AddressBook, pins: &Pins) -> Vec<u8> {
+    let founder = (*digest == pins.roster.founders() && *digest != 0).then(|| (*number as usize).into());
+    let vacancy = pins.apply(|identity, view| identity.vacancy(address, founder, view));
     let own = pins.roster.host(book.me.from, book).or_else(|| Some(split(&pins.roster.own_address())?.0.to_owned()));
-    loop {
+    let with = |mut hosts: BTreeMap<u64, String>| {
         hosts.extend(own.clone().map(|host| (book.me.from, host)));
-        let answer = Answer { vacancy, cluster: book.me.cluster.clone(), hosts, unstarted: unstarted.clone() };
-        let bytes = postcard::to_stdvec(&answer).expect("an answer has a form in bytes");
-        if bytes.len() <= HELLO_MAX {
-            return bytes;
-        }
-        // This node vouches for the others when it calls.
-        hosts = BTreeMap::new();
-    }
+        let answer = Answer { vacancy: vacancy.clone(), cluster: book.me.cluster.clone(), hosts };
+        postcard::to_stdvec(&answer).expect("an answer has a form in bytes")
+    };
+    let whole = pins.tls.as_ref().map(|_| with(pins.roster.hosts(book)));
+    // Without their hosts, this node vouches for the others when it calls.
+    whole.filter(|bytes| bytes.len() <= HELLO_MAX).unwrap_or_else(|| with(BTreeMap::new()))
 }
 
-async fn ask(member: &str, own: &str, tls: Option<&Tls>) -> Result<Answer, String> {
+async fn ask(member: &str, question: Question, tls: Option<&Tls>) -> Result<Answer, String> {
     let stream = TcpStream::connect(member).await.map_err(|error| error.to_string())?;
     let mut stream = match tls {
         Some(tls) => tls.connect(stream, &tls.names_of(0, split(member).map(|(host, _)| host))).await?,
         None => Secured::plain(stream),
     };
-    let question = postcard::to_stdvec(&(MARK, own)).expect("a question has a form in bytes");
+    let question = postcard::to_stdvec(&(MARK, question)).expect("a question has a form in bytes");
     write(&mut stream, &question).await.map_err(|error| tls::of_io(&error))?;
     let answer = read(&mut stream, Seal::NONE, HELLO_MAX).await.ok();
     let foreign = "it does not answer as a node of this store does. It may be etcd, with which this store forms no \
@@ -108,30 +100,35 @@ pub async fn find_place(
         config.serving().peer_tls.map(|(options, rules)| tls::open(config, (&options, rules), 0, first)).transpose()?;
     let (begin, mut logged) = (Instant::now(), String::new());
     loop {
-        let asked =
-            questions.iter().map(async |(member, own)| timeout(ANSWER_TIME, ask(member, own, tls.as_ref())).await);
-        let (mut said, mut taken, mut awaited) = (Vec::new(), None, Vec::new());
+        let asked = questions.iter().map(async |(member, own)| {
+            timeout(ANSWER_TIME, ask(member, (own.to_string(), founder), tls.as_ref())).await
+        });
+        let (mut said, mut answers) = (Vec::new(), Vec::new());
         for ((member, own), answer) in questions.iter().zip(join_all(asked).await) {
-            match answer.unwrap_or_else(|_| Err("no answer in time".into())) {
-                Ok(Answer { vacancy: Vacancy::Open(node, cluster_id), cluster, hosts, .. }) => {
-                    return Ok(Place { cluster, cluster_id: Some(cluster_id), node: usize::from(node) as u64, hosts });
-                }
-                Ok(Answer { vacancy: Vacancy::Taken(node), .. }) => taken = Some(usize::from(node)),
-                Ok(Answer { cluster, hosts, unstarted: (digest, nodes), .. })
-                    if digest == founder.0 && nodes.contains(&founder.1) =>
-                {
-                    awaited.push(Place { cluster, cluster_id: None, node: founder.1, hosts });
-                }
-                Ok(_) => said.push(format!("{member} knows no member at {own}: add it with `etcdctl member add`")),
-                Err(why) => said.push(format!("{member}: {why}")),
+            let answer = answer.unwrap_or_else(|_| Err("no answer in time".into()));
+            said.push(match &answer {
+                Ok(Answer { vacancy: Vacancy::Unmet { others, .. }, .. }) => format!(
+                    "{member} has not met this founder, but all {} other members must say so. Start them, or remove \
+                     this member and add it again",
+                    others.len()
+                ),
+                Ok(_) => format!("{member} knows no member at {own}: add it with `etcdctl member add`"),
+                Err(why) => format!("{member}: {why}"),
+            });
+            answers.extend(answer);
+        }
+        let taken = match Vacancy::of_all(&Vec::from_iter(answers.iter().map(|answer| answer.vacancy.clone()))) {
+            Vacancy::Open(node, cluster_id) => {
+                let is_of_it = |answer: &Answer| match answer.vacancy {
+                    Vacancy::Open(_, id) | Vacancy::Unmet { place: (_, id), .. } => id == cluster_id,
+                    Vacancy::Taken(_) | Vacancy::Unknown => false,
+                };
+                let Answer { cluster, hosts, .. } = answers.into_iter().find(is_of_it).expect("a member has said so");
+                return Ok(Place { cluster, cluster_id, node: usize::from(node) as u64, hosts });
             }
-        }
-        // A member that does not answer may be the only one that has seen this founder vote.
-        if awaited.len() == questions.len()
-            && let Some(place) = awaited.pop()
-        {
-            return Ok(place);
-        }
+            Vacancy::Taken(node) => Some(usize::from(node)),
+            Vacancy::Unknown | Vacancy::Unmet { .. } => None,
+        };
         let said = said.join("; ");
         match taken {
             Some(node) if begin.elapsed() >= TAKEN_TIME => {

@@ -410,14 +410,15 @@ async fn welcome(
         (Some(tls), Some(chain)) => split(address).is_some_and(|(host, _)| tls.has_host(&chain, host)),
         _ => true,
     };
-    if let Some(address) = joining::question_in(&hello) {
-        if !proves(&stream, &address) {
+    if let Some(question) = joining::question_in(&hello) {
+        let (address, _) = &question;
+        if !proves(&stream, address) {
             return Err((
                 "certificate",
                 format!("it asks to join at {address:?}, which its certificate does not name"),
             ));
         }
-        return write(&mut stream, &joining::answer(&address, book, pins)).await.map(|()| None).map_err(fault);
+        return write(&mut stream, &joining::answer(&question, book, pins)).await.map(|()| None).map_err(fault);
     }
     let peer = Handshake::read(&hello).ok_or_else(|| ("introduction", "it is no handshake".to_owned()))?;
     let hello = &peer.hello;

@@ -88,7 +88,8 @@ impl Identity {
         }
     }
 
-    /// Handles a call that has reached this node's address, and is refused for its numbers or names.
+    /// Handles a call that has reached this node's address, and is refused for its numbers or
+    /// names.
     ///
     /// A wiped member may start with other flags, as node 0 of a cluster of one. Its peers go on
     /// calling its old number there. `is_proven` says whether the caller has shown that it is at

@@ -2,13 +2,17 @@
 //!
 //! The answer gives no right: the node then starts as one that was told its number by the
 //! operator, and never bootstraps. So a member that lags can only cause a refusal later.
+//!
+//! A founder that comes late is different, since it is a voter already. It may also be one that
+//! has lost its disk, and a single member may know that. So it needs the word of all others.
 
 use super::{Identity, View};
 use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
+use std::collections::BTreeSet;
 
 /// What a member knows of the node at an address.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Vacancy {
     /// Nothing. It may lack the entry that added the node.
     Unknown,
@@ -16,18 +20,63 @@ pub enum Vacancy {
     Taken(Id),
     /// This number has no disk yet, in the cluster with this ID.
     Open(Id, u64),
+    /// The same for a founder, as far as this member knows.
+    Unmet {
+        /// The founder's number, and the ID of the cluster.
+        place: (Id, u64),
+        /// The member that says so.
+        witness: Id,
+        /// The members that must say so.
+        others: BTreeSet<Id>,
+    },
 }
 
 impl Identity {
     /// The answer to an empty disk that asks for the member with the peer address `address`.
-    pub fn vacancy(&self, address: &str, view: &View) -> Vacancy {
+    /// `founder` is its number among the founders, if it has the same list of them as this node.
+    pub fn vacancy(&self, address: &str, founder: Option<Id>, view: &View) -> Vacancy {
         let Some(settings) = view.settings.as_ref().filter(|_| !self.is_excluded()) else { return Vacancy::Unknown };
-        let members = settings.registered.iter().filter(|(node, _)| settings.latest().members.contains_key(node));
-        match members.into_iter().find(|(_, registration)| *registration.rpc == *address) {
+        let members = &settings.latest().members;
+        let mut registered = settings.registered.iter().filter(|(node, _)| members.contains_key(node));
+        match (registered.find(|(_, registration)| *registration.rpc == *address), founder) {
+            (Some((node, registration)), _) if !registration.store.is_empty() => Vacancy::Taken(*node),
+            (Some((node, _)), _) if self.record.pins.contains_key(node) => Vacancy::Taken(*node),
+            (Some((node, _)), _) => Vacancy::Open(*node, settings.cluster_id),
+            (None, Some(node)) if node == self.node || self.record.pins.contains_key(&node) => Vacancy::Taken(node),
+            (None, Some(node)) if members.contains_key(&node) && settings.registration(node).is_none() => {
+                let others = members.keys().copied().filter(|other| *other != node).collect();
+                Vacancy::Unmet { place: (node, settings.cluster_id), witness: self.node, others }
+            }
+            (None, _) => Vacancy::Unknown,
+        }
+    }
+}
+
+impl Vacancy {
+    /// What follows from the `answers` of several members. It is never [`Vacancy::Unmet`].
+    pub fn of_all(answers: &[Vacancy]) -> Vacancy {
+        let has_said = |member: &Id, same: &(Id, u64)| {
+            answers
+                .iter()
+                .any(|it| matches!(it, Vacancy::Unmet { place, witness, .. } if (witness, place) == (member, same)))
+        };
+        let is_unanimous = |place: &(Id, u64)| {
+            answers.iter().all(|answer| match answer {
+                Vacancy::Unmet { others, .. } => others.iter().all(|member| has_said(member, place)),
+                _ => true,
+            })
+        };
+        // Numbers only rise, so a member that names a lower one lags.
+        let known = answers.iter().filter_map(|answer| match answer {
+            Vacancy::Taken(node) => Some((*node, true, 0)),
+            Vacancy::Open(node, cluster) => Some((*node, false, *cluster)),
+            Vacancy::Unmet { place, .. } if is_unanimous(place) => Some((place.0, false, place.1)),
+            Vacancy::Unmet { .. } | Vacancy::Unknown => None,
+        });
+        match known.max() {
+            Some((node, true, _)) => Vacancy::Taken(node),
+            Some((node, false, cluster)) => Vacancy::Open(node, cluster),
             None => Vacancy::Unknown,
-            Some((node, registration)) if !registration.store.is_empty() => Vacancy::Taken(*node),
-            Some((node, _)) if self.record.pins.contains_key(node) => Vacancy::Taken(*node),
-            Some((node, _)) => Vacancy::Open(*node, settings.cluster_id),
         }
     }
 }

@@ -113,7 +113,7 @@ fn stray_calls(tables: &Tables<'_>) {
 }
 
 fn vacancies(tables: &Tables<'_>) {
-    let t = tables.ask("the answer to a new node at a:1", |c| c.identity().vacancy("a:1", &c.view));
+    let t = tables.ask("the answer to a new node at a:1", |c| c.identity().vacancy("a:1", None, &c.view));
     t.is("no member is there", Vacancy::Unknown);
     t.case("the node has no settings", |c| _ = c.blank(), Vacancy::Unknown);
     let registered = t.given(|c| _ = c.registers(2, OTHER));
@@ -124,6 +124,39 @@ fn vacancies(tables: &Tables<'_>) {
     added.case("the node has met its store", |c| c.settings().registered[0].0 = 1.into(), Vacancy::Taken(1.into()));
     added.case("it was removed again", |c| _ = c.members(&[0, 1], &[]), Vacancy::Unknown);
     added.case("the node is fenced", |c| c.record.fence = other_store(None), Vacancy::Unknown);
+
+    let unmet = |witness: usize, cluster, others: &[usize]| Vacancy::Unmet {
+        place: (2.into(), cluster),
+        witness: witness.into(),
+        others: others.iter().map(|other| (*other).into()).collect(),
+    };
+    let t = tables.ask("the answers to the founders 0, 1 and 2 at a:9", |c| {
+        [0, 1, 2].map(|founder| c.identity().vacancy("a:9", Some(founder.into()), &c.view))
+    });
+    let with = |last| [Vacancy::Taken(0.into()), Vacancy::Taken(1.into()), last];
+    t.is("node 0 has met only node 1", with(unmet(0, 7, &[0, 1])));
+    t.case("node 2 has registered elsewhere", |c| _ = c.registers(2, OTHER), with(Vacancy::Unknown));
+    t.case("node 2 was removed", |c| _ = c.members(&[0, 1], &[]), with(Vacancy::Unknown));
+    t.case("node 0 is fenced", |c| c.record.fence = other_store(None), [const { Vacancy::Unknown }; 3]);
+
+    let (open, taken) = (|node: usize| Vacancy::Open(node.into(), 7), |node: usize| Vacancy::Taken(node.into()));
+    let first = || unmet(0, 7, &[0, 1]);
+    let t = tables.ask("what a new node makes of all answers", |c| Vacancy::of_all(&c.vacancies));
+    for (name, answers, result) in [
+        ("no member knows it", vec![Vacancy::Unknown], Vacancy::Unknown),
+        ("one member knows that it was added", vec![Vacancy::Unknown, open(3)], open(3)),
+        ("another has met its disk", vec![open(3), taken(3)], taken(3)),
+        ("another knows only its old number", vec![open(3), taken(2)], open(3)),
+        ("no other member has met the founder", vec![first(), unmet(1, 7, &[0, 1])], open(2)),
+        ("one of them is silent", vec![first()], Vacancy::Unknown),
+        ("one answers twice", vec![first(), first()], Vacancy::Unknown),
+        ("one is fenced", vec![first(), Vacancy::Unknown], Vacancy::Unknown),
+        ("one has met it", vec![first(), taken(2)], taken(2)),
+        ("one is of another cluster", vec![first(), unmet(1, 8, &[0, 1])], Vacancy::Unknown),
+        ("one knows a further member", vec![first(), unmet(1, 7, &[0, 1, 3])], Vacancy::Unknown),
+    ] {
+        t.case(name, |c| c.vacancies = answers, result);
+    }
 }
 
 fn removals(tables: &Tables<'_>) {

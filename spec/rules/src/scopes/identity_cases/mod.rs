@@ -18,7 +18,7 @@ use super::probe::{Broken, Tally, applied, configuration, naming};
 use super::standalone::Alone;
 use paxos_model::identity::{
     Contact, Greeting, History, Holder, Identity, Known, Origin, Pin, Record, Refusal, Runs, StoreNumber, Testimony,
-    View,
+    Vacancy, View,
 };
 use paxos_model::replica::Options;
 use paxos_model::replica::registration::Registration;
@@ -60,6 +60,8 @@ struct Case {
     is_release: bool,
     /// The addresses with which node 0 has started.
     files: &'static [&'static str],
+    /// What members have answered, if node 0 has asked for its number.
+    vacancies: Vec<Vacancy>,
 }
 
 impl Case {
@@ -78,7 +80,16 @@ impl Case {
         record.pins.insert(1.into(), Pin::new(Holder::Met(PEER)));
         let mut peer = Identity::start(1.into(), other, None).greet(0.into(), Contact::default(), &view);
         let told = peer.testimony.take().expect("this release gives testimony");
-        Case { record, view, contact: Contact::default(), peer, told, is_release: false, files: &[] }
+        Case {
+            record,
+            view,
+            contact: Contact::default(),
+            peer,
+            told,
+            is_release: false,
+            files: &[],
+            vacancies: Vec::new(),
+        }
     }
 
     /// Node 0 has applied slots at level 0 only.
