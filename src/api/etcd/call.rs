@@ -149,8 +149,8 @@ impl Call {
         self.beyond.as_ref().map_or(Ok(()), |why| Err(Code::Unavailable.because(why)))
     }
 
-    /// After an invalid token, clients log in and try again. One that has only a certificate would do
-    /// so for ever.
+    /// After an invalid token, clients log in and try again. One that has only a certificate would
+    /// do so for ever.
     pub(super) fn for_this_caller(&self, error: Status) -> Status {
         if error == INVALID_TOKEN && !self.caller.has_token() { DENIED } else { error }
     }

@@ -69,7 +69,8 @@ struct Cli {
     /// Ends with status 1 if the store is damaged, instead of asking the peers to repair it.
     #[arg(long, global = true)]
     no_repair: bool,
-    /// Refuses every client that has no certificate of `tls.client_ca` or `tls.ca`, also without users.
+    /// Refuses every client that has no certificate of `tls.client_ca` or `tls.ca`, also without
+    /// users.
     #[arg(long, global = true)]
     client_cert_auth: bool,
     /// For fault injection: the journal grows, wraps around and takes checkpoints every few

@@ -102,7 +102,8 @@ impl Client {
         Client { connection, metadata: Vec::new() }
     }
 
-    /// A client that grants any window, and a function after which it reads nothing from its socket.
+    /// A client that grants any window, and a function after which it reads nothing from its
+    /// socket.
     pub(super) fn stalling(address: &str) -> (Client, impl FnOnce() -> std::net::TcpStream + use<>) {
         let kept = std::net::TcpStream::connect(address).unwrap();
         kept.set_nonblocking(true).unwrap();

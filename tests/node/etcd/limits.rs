@@ -400,8 +400,9 @@ fn an_upgraded_store_keeps_memory_for_the_end_of_its_largest_lease() {
     until_ready(&cluster, 0);
     let client = connect(&cluster, 0);
     let leased = |part: usize| txn(2, (0..128).map(|n| put(&format!("k{part}/{n}"), 1).with_number(3, 7)));
-    let (code, _) = (0..10_000).find_map(|part| client.call(TXN, leased(part)).err()).unwrap();
-    assert!(code == 8 && cluster.memory_kib(0, "RssAnon") < 160 << 10);
+    let (code, why) = (0..10_000).find_map(|part| client.call(TXN, leased(part)).err()).unwrap();
+    let kib = cluster.memory_kib(0, "RssAnon");
+    assert!(code == 8 && kib < 160 << 10, "{code} at {kib} KiB: {why}");
     client.call("/etcdserverpb.Lease/LeaseRevoke", message().with_number(1, 7)).unwrap();
     until("a value to be taken", || client.call(PUT, put("k", 1)).ok());
 }

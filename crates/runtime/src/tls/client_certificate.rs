@@ -20,8 +20,8 @@ impl ClientCertificate {
         Some(ClientCertificate { shown: Arc::new(shown), holder })
     }
 
-    /// Resolves when the node must close the connection `stream`, since it demands a certificate, and
-    /// that has expired or was revoked.
+    /// Resolves when the node must close the connection `stream`, since it demands a certificate,
+    /// and that has expired or was revoked.
     pub fn until_invalid<S: AsyncRead + AsyncWrite + Unpin>(
         tls: Option<&Arc<Tls>>,
         stream: &Secured<S>,
