@@ -284,6 +284,8 @@ def etcd() -> list[Job]:
         "import": "tests/etcd/move_kubernetes.py",
         "kubeadm": "tests/etcd/kubeadm.py",
         "alerts": "tests/etcd/alerts.py",
+        "own-integration": "tests/etcd/own_integration_tests.py --lint && tests/etcd/own_integration_tests.py",
+        "own-e2e": "tests/etcd/own_e2e_tests.py",
         "gateway": f"{differential} --gateway --steps 20000",
         "differential": f"{differential} --steps 100000",
     }
