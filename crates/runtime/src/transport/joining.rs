@@ -108,11 +108,11 @@ pub async fn find_place(
             let answer = answer.unwrap_or_else(|_| Err("no answer in time".into()));
             said.push(match &answer {
                 Ok(Answer { vacancy: Vacancy::Unmet { others, .. }, .. }) => format!(
-                    "{member} has not met this founder, but all {} other members must say so. Start them, or remove \
-                     this member and add it again",
+                    "{member} has not met this founder, but all {} other members must say so. If one is down, start it. \
+                     If members were added since, remove this member and add it again",
                     others.len()
                 ),
-                Ok(_) => format!("{member} knows no member at {own}: add it with `etcdctl member add`"),
+                Ok(_) => format!("{member} knows no member at {own}: add it with `etcdctl member add`, after `member remove` if it is listed"),
                 Err(why) => format!("{member}: {why}"),
             });
             answers.extend(answer);

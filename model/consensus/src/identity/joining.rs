@@ -20,9 +20,9 @@ pub enum Vacancy {
     Taken(Id),
     /// This number has no disk yet, in the cluster with this ID.
     Open(Id, u64),
-    /// The same for a founder, as far as this member knows.
+    /// The same for a voter, as far as this member knows.
     Unmet {
-        /// The founder's number, and the ID of the cluster.
+        /// The voter's number, and the ID of the cluster.
         place: (Id, u64),
         /// The member that says so.
         witness: Id,
@@ -38,16 +38,17 @@ impl Identity {
         let Some(settings) = view.settings.as_ref().filter(|_| !self.is_excluded()) else { return Vacancy::Unknown };
         let members = &settings.latest().members;
         let mut registered = settings.registered.iter().filter(|(node, _)| members.contains_key(node));
-        match (registered.find(|(_, registration)| *registration.rpc == *address), founder) {
-            (Some((node, registration)), _) if !registration.store.is_empty() => Vacancy::Taken(*node),
-            (Some((node, _)), _) if self.record.pins.contains_key(node) => Vacancy::Taken(*node),
-            (Some((node, _)), _) => Vacancy::Open(*node, settings.cluster_id),
-            (None, Some(node)) if node == self.node || self.record.pins.contains_key(&node) => Vacancy::Taken(node),
-            (None, Some(node)) if members.contains_key(&node) && settings.registration(node).is_none() => {
-                let others = members.keys().copied().filter(|other| *other != node).collect();
-                Vacancy::Unmet { place: (node, settings.cluster_id), witness: self.node, others }
-            }
-            (None, _) => Vacancy::Unknown,
+        let at_address = registered.find(|(_, registration)| *registration.rpc == *address).map(|(node, _)| *node);
+        let is_unregistered = |node: &Id| members.contains_key(node) && settings.registration(*node).is_none();
+        let Some(node) = at_address.or(founder.filter(is_unregistered)) else { return Vacancy::Unknown };
+        let has_store = settings.registration(node).is_some_and(|registration| !registration.store.is_empty());
+        if has_store || node == self.node || self.record.pins.contains_key(&node) {
+            Vacancy::Taken(node)
+        } else if settings.latest().is_voter(node) {
+            let others = members.keys().copied().filter(|other| *other != node).collect();
+            Vacancy::Unmet { place: (node, settings.cluster_id), witness: self.node, others }
+        } else {
+            Vacancy::Open(node, settings.cluster_id)
         }
     }
 }

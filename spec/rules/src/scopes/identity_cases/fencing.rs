@@ -118,18 +118,20 @@ fn vacancies(tables: &Tables<'_>) {
     t.case("the node has no settings", |c| _ = c.blank(), Vacancy::Unknown);
     let registered = t.given(|c| _ = c.registers(2, OTHER));
     registered.is("the member has registered a store", Vacancy::Taken(2.into()));
-    let added = registered.given(|c| c.settings().registered[0].1.store = "".into());
-    added.is("the member was only added", Vacancy::Open(2.into(), 7));
-    added.case("it is elsewhere", |c| c.settings().registered[0].1.rpc = "a:2".into(), Vacancy::Unknown);
-    added.case("the node has met its store", |c| c.settings().registered[0].0 = 1.into(), Vacancy::Taken(1.into()));
-    added.case("it was removed again", |c| _ = c.members(&[0, 1], &[]), Vacancy::Unknown);
-    added.case("the node is fenced", |c| c.record.fence = other_store(None), Vacancy::Unknown);
-
     let unmet = |witness: usize, cluster, others: &[usize]| Vacancy::Unmet {
         place: (2.into(), cluster),
         witness: witness.into(),
         others: others.iter().map(|other| (*other).into()).collect(),
     };
+    let moved = registered.given(|c| c.settings().registered[0].1.store = "".into());
+    moved.is("a founder was given that address before it ran", unmet(0, 7, &[0, 1]));
+    let added = moved.given(|c| _ = c.members(&[0, 1], &[2]));
+    added.is("the member was only added", Vacancy::Open(2.into(), 7));
+    added.case("it is elsewhere", |c| c.settings().registered[0].1.rpc = "a:2".into(), Vacancy::Unknown);
+    added.case("the node has met its store", |c| c.settings().registered[0].0 = 1.into(), Vacancy::Taken(1.into()));
+    moved.case("it was removed again", |c| _ = c.members(&[0, 1], &[]), Vacancy::Unknown);
+    added.case("the node is fenced", |c| c.record.fence = other_store(None), Vacancy::Unknown);
+
     let t = tables.ask("the answers to the founders 0, 1 and 2 at a:9", |c| {
         [0, 1, 2].map(|founder| c.identity().vacancy("a:9", Some(founder.into()), &c.view))
     });
