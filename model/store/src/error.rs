@@ -7,6 +7,7 @@ use super::limits::{
 };
 use super::permission::Required;
 use super::record::{LeaseId, Revision};
+use super::role_change::RoleError;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
@@ -80,6 +81,12 @@ pub enum Error {
     /// An alarm of this kind is raised.
     #[doc(hidden)]
     Alarm(AlarmKind),
+    /// A change of roles or passwords is refused.
+    #[doc(hidden)]
+    Roles(RoleError),
+    /// A founder would restore its snapshot a second time, or over other data.
+    #[doc(hidden)]
+    Seeded,
 }
 
 impl fmt::Display for Error {
@@ -144,6 +151,8 @@ impl fmt::Display for Error {
             Error::Alarm(kind) => {
                 write!(f, "an administrator has raised the alarm {kind:?}: run `etcdctl alarm disarm`")
             }
+            Error::Roles(error) => error.fmt(f),
+            Error::Seeded => f.write_str("the cluster has its data already"),
             Error::WriteInRead => f.write_str("a transaction that may write must go through the log"),
             Error::LeaseOfAnotherUser(name, id) => write!(
                 f,

@@ -12,6 +12,7 @@ use super::lease_ages::AgeReport;
 use super::lease_owners::Ownership;
 use super::quotas::Quotas;
 use super::record::{LeaseId, Position, Record};
+use super::roles::Roles;
 use super::users::Users;
 use super::{Bytes, Head, Mvcc};
 use imbl::OrdMap;
@@ -64,6 +65,9 @@ pub enum ItemKey {
     /// The alarms, from feature level 3 on.
     #[doc(hidden)]
     Alarms,
+    /// The roles and the passwords, from feature level 3 on.
+    #[doc(hidden)]
+    Roles,
 }
 
 /// An item of a snapshot.
@@ -110,6 +114,9 @@ pub enum TableItem {
     /// The alarms.
     #[doc(hidden)]
     Alarms(Arc<Vec<Alarm>>),
+    /// The roles and the passwords.
+    #[doc(hidden)]
+    Roles(Arc<Roles>),
 }
 
 /// The level and the counters of the store.
@@ -201,6 +208,7 @@ pub(super) fn size(place: &ItemKey, item: &Item) -> usize {
         Item::Table(TableItem::Quotas(quotas)) => 24 + 32 * quotas.declared.len(),
         Item::Table(TableItem::Labels(all)) => labels::size(all),
         Item::Table(TableItem::Alarms(alarms)) => 16 * alarms.len(),
+        Item::Table(TableItem::Roles(roles)) => roles.size(),
         Item::Table(TableItem::Deleted(_) | TableItem::Lease(_) | TableItem::Ownership(_) | TableItem::Spared(_)) => 24,
     };
     item + 32 + if let ItemKey::Deleted(key) = place { key.len() } else { 0 }
@@ -247,21 +255,27 @@ impl Mvcc {
     fn single_items(&self) -> [(ItemKey, Option<Item>); 2] {
         let exists = self.check_level().is_ok();
         let head = || TableItem::Head(Arc::new(HeadItem(self.head, self.keyspace.marks)));
+        let users = || match *self.users.roles == Roles::default() {
+            true => self.users.clone(),
+            false => Arc::new(Users::clone(&self.users).holding(Arc::default())),
+        };
         [
             (ItemKey::Head, exists.then(|| Item::Table(head()))),
-            (ItemKey::Users, exists.then(|| Item::Table(TableItem::Users(self.users.clone())))),
+            (ItemKey::Users, exists.then(|| Item::Table(TableItem::Users(users())))),
         ]
     }
 
     /// The items that exist once at most, from feature level 3 on.
-    fn last_items(&self) -> [(ItemKey, Option<Item>); 5] {
+    fn last_items(&self) -> [(ItemKey, Option<Item>); 6] {
         let quotas = (*self.quotas != Quotas::default()).then(|| self.quotas.clone());
+        let roles = (*self.users.roles != Roles::default()).then(|| self.users.roles.clone());
         [
             (ItemKey::AgeReport, self.age_report.clone().map(TableItem::AgeReport).map(Item::Table)),
             (ItemKey::Quotas, quotas.map(TableItem::Quotas).map(Item::Table)),
             (ItemKey::Spared, self.keyspace.spared.map(TableItem::Spared).map(Item::Table)),
             (ItemKey::Labels, (!self.labels.is_empty()).then(|| Item::Table(TableItem::Labels(self.labels.clone())))),
             (ItemKey::Alarms, (!self.alarms.is_empty()).then(|| Item::Table(TableItem::Alarms(self.alarms.clone())))),
+            (ItemKey::Roles, roles.map(TableItem::Roles).map(Item::Table)),
         ]
     }
 
@@ -312,7 +326,10 @@ impl Mvcc {
         };
         match (place, item) {
             (ItemKey::Head, TableItem::Head(head)) => (self.head, self.keyspace.marks) = (head.0, head.1),
-            (ItemKey::Users, TableItem::Users(users)) => self.set_users(Arc::unwrap_or_clone(users)),
+            (ItemKey::Users, TableItem::Users(users)) => {
+                self.set_users(Arc::unwrap_or_clone(users).holding(self.users.roles.clone()));
+            }
+            (ItemKey::Roles, TableItem::Roles(roles)) => self.set_users(Users::clone(&self.users).holding(roles)),
             (ItemKey::Record(position), TableItem::Record(record)) => {
                 drop(self.keyspace.insert(position, Arc::unwrap_or_clone(record)))
             }

@@ -10,6 +10,7 @@
 //! A compaction only moves a number. The records that it has made invisible are removed afterwards,
 //! in bounded steps: see [`Keyspace::sweep`].
 
+use super::quotas::long_key_bytes;
 use super::record::{KeyRange, LeaseId, Position, Record, Revision};
 use super::{Bytes, limits};
 use imbl::{OrdMap, OrdSet};
@@ -106,8 +107,8 @@ pub(super) struct Keyspace {
     latest: OrdMap<Bytes, Latest>,
     deleted_by_ver: OrdSet<(u64, Bytes)>,
     leased: OrdMap<LeaseId, OrdSet<Bytes>>,
-    /// The number and the weight of the records in `latest` that exist.
-    pub(super) present: (u64, u64),
+    /// Of the records in `latest` that exist: their number, weight and [`long_key_bytes`].
+    pub(super) present: [u64; 3],
 }
 
 fn weight(record: &Record) -> u64 {
@@ -296,8 +297,9 @@ impl Keyspace {
     /// Counts `record` among the present ones, or with -1 no longer.
     fn count_present(&mut self, record: &Record, sign: i64) {
         if record.exists() {
-            let (keys, bytes) = self.present;
-            self.present = (keys.wrapping_add_signed(sign), bytes.wrapping_add_signed(sign * weight(record) as i64));
+            for (sum, own) in self.present.iter_mut().zip([1, weight(record), long_key_bytes(&record.key)]) {
+                *sum = sum.wrapping_add_signed(sign * own as i64);
+            }
         }
     }
 

@@ -7,13 +7,15 @@
 //! - attach only keys that the owner may write, too;
 //! - revoke it only while it has keys, and not once one of them has attached a key.
 //!
+//! The leases of a holder of roles have only the first rule, as in etcd.
+//!
 //! A lease that a write has made for its own key is *implicit* until somebody renews it. Each
 //! rewrite of that key leaves one *abandoned*, without keys. Its client may still revoke it or use
 //! it again, so the newest ones stay, but they never keep anybody from a lease.
 
 use super::error::Error;
 use super::limits::LEASES_MAX;
-use super::permission::{Caller, Permission, Required};
+use super::permission::{Caller, Required};
 use super::record::{KeyRange, LeaseId};
 use super::request::Request;
 use super::restore::Restore;
@@ -104,9 +106,10 @@ impl Mvcc {
     /// The user that `caller` is and the owner of the lease, if the rules for other users apply.
     fn stranger_to(&self, id: LeaseId, caller: &Caller) -> Option<(&User, &User)> {
         let serial = self.owners.get(id).owner.filter(|_| self.users.are_enforced())?;
-        let is_stranger = |user: &&User| user.serial != serial && !user.permissions.contains(&Permission::Admin);
+        let is_stranger = |user: &&User| user.serial != serial && !self.users.allow(user, &Required::Admin);
         let stranger = self.users.user_of(caller).filter(is_stranger)?;
-        Some((stranger, self.users.all().iter().find(|user| user.serial == serial)?))
+        let owner = self.users.all().iter().find(|user| user.serial == serial)?;
+        self.users.roles().holder(&owner.name).is_none().then_some((stranger, owner))
     }
 
     /// Refuses a request that would take a lease from its owner. Otherwise returns the keys that it

@@ -37,6 +37,7 @@ pub mod limits;
 mod listing;
 #[doc(hidden)]
 pub mod lock;
+mod password;
 mod permission;
 mod quotas;
 mod range;
@@ -44,6 +45,8 @@ mod record;
 mod request;
 mod restore;
 mod retention;
+mod role_change;
+mod roles;
 mod txn;
 mod users;
 mod waiting;
@@ -71,15 +74,21 @@ pub use lease_timers::Contact;
 pub use lease_timers::{FOLLOWER_DELAY_MS, LeaseTimers, TICK_MS_MAX};
 #[doc(hidden)]
 pub use listing::Listing;
+#[doc(hidden)]
+pub use password::{LoginLifetime, PasswordHash};
 pub use permission::{Caller, Permission, Required};
 #[doc(hidden)]
-pub use quotas::{Declaration, FRAMING_BYTES_MAX, Quotas, RequestLimits};
+pub use quotas::{Declaration, FRAMING_BYTES_MAX, Quotas, RequestLimits, long_key_bytes};
 pub use range::{Range, RangeResponse, SortOrder, SortTarget};
 pub use record::{KeyRange, LeaseId, Position, Record, Revision};
 pub use request::{Call, Read, Request, Response, Returned};
 pub use restore::Restore;
 #[doc(hidden)]
 pub use retention::{BY_AGE, Retention};
+#[doc(hidden)]
+pub use role_change::{RoleChange, RoleError};
+#[doc(hidden)]
+pub use roles::{Access, Grant, Holder, ROOT, Role, Roles};
 pub use txn::{Compare, Delete, Operation, OperationResponse, Put, Relation, Target, Txn, TxnResponse};
 pub use users::{Account, FirstToken, TokenChange, User, UserChange, Users};
 pub use waiting::Waiting;
@@ -100,12 +109,12 @@ use std::sync::Arc;
 pub const LEVEL: u32 = 2;
 /// The highest feature level. With it, leases have owners, nodes exchange the ages of leases, an
 /// unfinished restore serves no client, memory has a quota, requests may be larger, members have
-/// labels, and alarms can be raised.
+/// labels, alarms can be raised, and users have roles and passwords.
 #[doc(hidden)]
 pub const NEWEST_LEVEL: u32 = 3;
 /// [`StateMachine::draft`]. Raise it with each change of what [`NEWEST_LEVEL`] means or stores.
 #[doc(hidden)]
-pub const DRAFT: u32 = 6;
+pub const DRAFT: u32 = 7;
 /// This crate's share of `paxos_model::OVERFLOW_CHECKS`.
 #[doc(hidden)]
 pub const OVERFLOW_CHECKS: Option<bool> = compiler_flags::overflow_checks!();
@@ -292,7 +301,7 @@ impl Mvcc {
     }
 
     fn answer(&self, caller: &Caller, read: &Read, mut draft: Draft<'_>) -> Returned {
-        let required = if self.users.are_enforced() { read.required() } else { Vec::new() };
+        let required = if self.users.are_enforced() { self.required_to_read(caller, read) } else { Vec::new() };
         let allowed = self.check_level().and_then(|()| self.authorize_all(caller, &required));
         let allowed = allowed.and_then(|()| self.check_restored());
         let reads_keys = matches!(read, Read::Get(_) | Read::Range(_) | Read::Txn(_));
@@ -311,8 +320,10 @@ impl Mvcc {
 
     fn call(&mut self, call: &Call) -> Returned {
         let Call { caller, attempt, idempotency_key, request } = call;
-        let required = if self.users.are_enforced() || *attempt != 0 { request.required() } else { Vec::new() };
-        let allowed = self.check_level().and_then(|()| self.authorize_all(caller, &required));
+        let is_needed = self.users.are_enforced() || *attempt != 0;
+        let required = if is_needed { self.required_of(caller, request) } else { Vec::new() };
+        let allowed = self.check_level().and_then(|()| self.check_founder(caller, request));
+        let allowed = allowed.and_then(|()| self.authorize_all(caller, &required));
         let allowed = allowed.and_then(|()| self.check_restored_for(request));
         let earlier =
             allowed.and_then(|()| request.validate_within(self.ceiling())).and_then(|()| match idempotency_key {
@@ -368,14 +379,27 @@ impl Mvcc {
             Request::LimitRequests(_) | Request::Alarm { .. } if self.head.level < NEWEST_LEVEL => {
                 Err(Error::LevelTooLow)
             }
+            Request::Roles { .. } | Request::Restore(Restore::Roles { .. }) if self.head.level < NEWEST_LEVEL => {
+                Err(Error::LevelTooLow)
+            }
+            Request::Roles { change, takes_certificates, is_open, secret } => {
+                if !is_open {
+                    self.check_administrator(caller)?;
+                }
+                self.set_users(self.users.with(|users| {
+                    users.keep_secret_or(secret);
+                    users.change_roles(change)?;
+                    if users.are_enforced() { users.check_administrator(*takes_certificates) } else { Ok(()) }
+                })?);
+                Ok(Response::Done)
+            }
             Request::Alarm { alarm, is_raised } => self.set_alarm(*alarm, *is_raised).map(|()| Response::Done),
             Request::LimitRequests(limits) => {
                 Arc::make_mut(&mut self.quotas).requests = *limits;
                 Ok(Response::Done)
             }
             Request::Restore(part) => {
-                let brings_users = matches!(part, Restore::Users { accounts, .. } if !accounts.is_empty());
-                if brings_users && !(self.head.is_restoring && self.users.all().is_empty()) {
+                if part.brings_users() && !(self.head.is_restoring && self.users.all().is_empty()) {
                     self.check_administrator(caller)?;
                 }
                 self.restore(part)
@@ -523,9 +547,7 @@ impl StateMachine for Mvcc {
             {
                 NEWEST_LEVEL
             }
-            Command::Call(call) if matches!(call.request, Request::LimitRequests(_) | Request::Alarm { .. }) => {
-                NEWEST_LEVEL
-            }
+            Command::Call(call) if call.needs_level_3() => NEWEST_LEVEL,
             Command::Call(_) | Command::Maintain(_) => LEVEL,
             Command::Write { .. } | Command::Collect { .. } | Command::RaiseFloor { .. } => 0,
         }

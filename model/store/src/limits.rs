@@ -38,11 +38,11 @@ pub const HISTORY_BYTES: u64 = 64 << 20;
 pub const REMEMBERED_MAX: usize = 1 << 16;
 /// The largest response that is remembered whole for an idempotency key, in bytes.
 pub const REMEMBERED_BYTES_MAX: usize = 1024;
-/// The most users.
+/// The most users, beside those of etcd's API.
 pub const USERS_MAX: usize = 1000;
 /// The most permissions of a user.
 pub const PERMISSIONS_MAX: usize = 64;
-/// The most bytes of all users with their permissions.
+/// The most bytes of all users with their permissions, roles and passwords.
 pub const USERS_BYTES_MAX: usize = 1 << 20;
 /// The highest number to which a revision or a serial number jumps. JSON readers that use
 /// floating-point numbers are exact up to twice as much.

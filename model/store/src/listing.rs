@@ -224,6 +224,7 @@ impl Mvcc {
         let mut required = txn.required();
         // A lease may have ended since, and no record depends on it.
         required.retain(|required| !matches!(required, Required::Lease(_)));
+        required.extend(txn.required_for_previous());
         self.authorize_all(caller, &required)?;
         self.check_revision(revision)?;
         let mut expansion = self.expansion();

@@ -2,6 +2,9 @@
 
 use super::error::Error;
 use super::record::{KeyRange, LeaseId, end_of};
+use super::request::{Read, Request};
+use super::restore::Restore;
+use super::roles::{Access, ROOT, Span};
 use super::users::Users;
 use super::{Bytes, Mvcc};
 use serde::{Deserialize, Serialize};
@@ -25,6 +28,14 @@ pub enum Caller {
     Certificate(Arc<str>),
     /// The token or the certificate of a node, which has only the permission `health`.
     Node,
+    /// A token that a node has signed after a login: the user, and the serial number of its
+    /// password then. It needs feature level 3.
+    #[doc(hidden)]
+    Login(Arc<str>, u64),
+    /// A founder that restores the snapshot which it has found in its directory: see
+    /// [`Mvcc::is_seeded`]. It needs feature level 3.
+    #[doc(hidden)]
+    Founder,
 }
 
 /// What a user may do. It is written as `read:PREFIX`, `write:PREFIX`, `health` or `admin`.
@@ -111,14 +122,33 @@ impl Users {
             (_, Some(user)) => Ok((&user.name, &user.permissions)),
             (Caller::Node, None) => Ok(("a node", &[Permission::Health])),
             (Caller::Anonymous, None) => Err(Error::NoCredentials),
-            (Caller::Token(_) | Caller::Certificate(_), None) => Err(Error::UnknownCaller),
+            (Caller::Token(_) | Caller::Certificate(_) | Caller::Login(..) | Caller::Founder, None) => {
+                Err(Error::UnknownCaller)
+            }
         }
     }
 
     /// Refuses a caller who lacks a permission, even if permissions are not enforced.
-    pub(super) fn demand(&self, caller: &Caller, required: &Required) -> Result<(), Error> {
+    #[doc(hidden)]
+    pub fn demand(&self, caller: &Caller, required: &Required) -> Result<(), Error> {
         let (name, permissions) = self.identify(caller)?;
-        if required.is_granted_by(permissions) { Ok(()) } else { Err(Error::Denied(name.into(), required.clone())) }
+        let by_roles = || self.user_of(caller).is_some_and(|user| self.roles.allow(&user.name, required));
+        if required.is_granted_by(permissions) || by_roles() {
+            Ok(())
+        } else {
+            Err(Error::Denied(name.into(), required.clone()))
+        }
+    }
+
+    /// Whether `caller` has only roles, and no permission of its own.
+    fn lacks_permissions(&self, caller: &Caller) -> bool {
+        self.holder_of(caller).and(self.user_of(caller)).is_some_and(|user| user.permissions.is_empty())
+    }
+
+    /// Refuses a caller who may not ask for a node's status in etcd's API.
+    #[doc(hidden)]
+    pub fn authorize_status(&self, caller: &Caller) -> Result<(), Error> {
+        self.authorize(caller, if self.lacks_permissions(caller) { &Required::Admin } else { &Required::User })
     }
 
     /// Refuses a caller who lacks a permission while permissions are enforced.
@@ -130,15 +160,20 @@ impl Users {
 impl Mvcc {
     /// Refuses a caller who lacks a permission in this state, which must be at feature level 2.
     pub fn authorize(&self, caller: &Caller, required: &Required) -> Result<(), Error> {
-        let (id, of_key): (_, fn(KeyRange) -> Required) = match required {
-            Required::Lease(id) if self.users.are_enforced() => (*id, Required::Write),
-            Required::ReadLease(id) if self.users.are_enforced() => (*id, Required::Read),
+        let (id, access, of_key): (_, _, fn(KeyRange) -> Required) = match required {
+            Required::Lease(id) if self.users.are_enforced() => (*id, Access::Write, Required::Write),
+            Required::ReadLease(id) if self.users.are_enforced() => (*id, Access::Read, Required::Read),
             _ => return self.users.authorize(caller, required),
         };
         if matches!(required, Required::Lease(_)) {
             self.users.demand(caller, &Required::WriteAny)?;
         }
         let ((name, permissions), keys) = (self.users.identify(caller)?, self.keyspace.leased(id));
+        let spans = match self.users.holder_of(caller) {
+            Some(holder) if holder.has(ROOT) => return Ok(()),
+            Some(holder) => self.users.roles.spans(holder, access, &KeyRange::all()),
+            None => Vec::new(),
+        };
         // One permission covers all keys up to the end of its prefix, so few keys are looked at.
         let mut next = keys.get_min();
         while let Some(key) = next {
@@ -148,11 +183,48 @@ impl Mvcc {
                     end_of(prefix.as_bytes()).and_then(|end| keys.get_next(&Bytes::from(end)))
                 }
                 Some(Permission::Health | Permission::Admin) => None,
-                // The error must not name a key that the caller may not see.
-                None => return Err(Error::Denied(name.into(), required.clone())),
+                None => match Span::find(&spans, key) {
+                    Some(span) => span.end.as_ref().and_then(|end| keys.get_next(end)),
+                    // The error must not name a key that the caller may not see.
+                    None => return Err(Error::Denied(name.into(), required.clone())),
+                },
             };
         }
         Ok(())
+    }
+
+    /// What `read` requires of `caller`.
+    pub(super) fn required_to_read(&self, caller: &Caller, read: &Read) -> Vec<Required> {
+        let mut required = read.required();
+        if *read == Read::Leases && self.users.lacks_permissions(caller) {
+            required.extend(self.leases.keys().copied().map(Required::ReadLease));
+        }
+        required
+    }
+
+    /// What `request` requires of `caller`. A permission to write implies more than a role does,
+    /// so a holder of roles must also be allowed what that would imply.
+    pub(super) fn required_of(&self, caller: &Caller, request: &Request) -> Vec<Required> {
+        let mut required = request.required();
+        let Some(user) = self.users.holder_of(caller).and_then(|holder| self.users.named(&holder.name)) else {
+            return required;
+        };
+        let read = |key: Bytes| Required::Read(KeyRange::one(key));
+        match request {
+            // A conflict shows the present value.
+            Request::Write(write) => required.push(read(write.key.clone())),
+            Request::Restore(Restore::Entries(entries)) if !entries.is_empty() => {
+                required.extend(entries.iter().map(|entry| read(entry.key.clone().into())));
+            }
+            Request::Txn(txn) => required.extend(txn.required_for_previous()),
+            Request::Compact(_) | Request::Restore(_) => {
+                required.extend(
+                    (!Required::Write(KeyRange::all()).is_granted_by(&user.permissions)).then_some(Required::Admin),
+                );
+            }
+            _ => {}
+        }
+        required
     }
 }
 

@@ -19,6 +19,15 @@ pub const FRAMING_BYTES_MAX: usize = 256 << 10;
 const DECLARATIONS_MAX: usize = 1024;
 /// The memory of a key in the trees and of a lease, with what deleting it allocates, in bytes.
 const ENTRY_BYTES: u64 = 448;
+/// That covers a key of this length.
+const SHORT_KEY_BYTES: usize = 32;
+/// A deletion has its key in two items. Their pages, half empty, are in memory until they are saved.
+const KEY_COPIES: u64 = 6;
+
+/// The memory that the deletion of `key` takes beyond that of a short one, in bytes.
+pub fn long_key_bytes(key: &[u8]) -> u64 {
+    KEY_COPIES * key.len().saturating_sub(SHORT_KEY_BYTES) as u64
+}
 
 /// How large a request may be: etcd's `--max-txn-ops` and `--max-request-bytes`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -115,8 +124,8 @@ impl Mvcc {
     /// up by a quarter at most. It lacks the keys from before feature level 2.
     #[doc(hidden)]
     pub fn data_bytes(&self) -> u64 {
-        let (keys, bytes) = self.keyspace.present;
-        bytes + bytes / 4 + ENTRY_BYTES * (keys + self.leases.len() as u64)
+        let [keys, bytes, of_long_keys] = self.keyspace.present;
+        bytes + bytes / 4 + of_long_keys + ENTRY_BYTES * (keys + self.leases.len() as u64)
     }
 
     /// The least memory quota that a voter has declared.

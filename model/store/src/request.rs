@@ -11,10 +11,12 @@ use super::quotas::{FRAMING_BYTES_MAX, RequestLimits};
 use super::range::{Range, RangeResponse};
 use super::record::{KeyRange, LeaseId, Record, Revision};
 use super::restore::Restore;
+use super::role_change::RoleChange;
 use super::txn::{Operation, Txn, TxnResponse, check_key};
 use super::users::{Account, TokenChange, UserChange};
 use super::write::{WithLease, Write};
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
 /// The most that a call or its reply takes in a message beside its parts of any length, in bytes.
 const CALL_BYTES: usize = 96;
@@ -79,6 +81,19 @@ pub enum Request {
         alarm: Alarm,
         /// Whether it holds from now on.
         is_raised: bool,
+    },
+    /// Changes users, passwords or roles as etcd does: [`Response::Done`]. It needs feature
+    /// level 3.
+    #[doc(hidden)]
+    Roles {
+        /// The change.
+        change: RoleChange,
+        /// As in [`Request::Users`].
+        takes_certificates: bool,
+        /// Whether the node that asks lets anybody do this while permissions are not enforced.
+        is_open: bool,
+        /// Random text, which becomes [`Users::secret`](super::Users::secret) if there is none.
+        secret: Arc<str>,
     },
 }
 
@@ -175,9 +190,20 @@ impl Call {
     pub(super) fn size(&self) -> usize {
         let caller = match &self.caller {
             Caller::Token(text) | Caller::Certificate(text) => text.len(),
-            Caller::Anonymous | Caller::Node => 0,
+            Caller::Login(name, _) => name.len() + 10,
+            Caller::Anonymous | Caller::Node | Caller::Founder => 0,
         };
         caller + self.request.size()
+    }
+
+    /// Whether a node of feature level 2 could not read it.
+    pub(super) fn needs_level_3(&self) -> bool {
+        use Request::{Alarm, LimitRequests, Roles};
+        matches!(self.caller, Caller::Login(..) | Caller::Founder)
+            || matches!(
+                self.request,
+                LimitRequests(_) | Alarm { .. } | Roles { .. } | Request::Restore(Restore::Roles { .. })
+            )
     }
 }
 
@@ -200,6 +226,7 @@ impl Request {
                 }
                 Request::Users { change: UserChange::Remove(name), .. } => name.len(),
                 Request::Restore(part) => part.size(),
+                Request::Roles { change, secret, .. } => change.size() + secret.len(),
                 Request::Users { change: UserChange::RemoveAll | UserChange::Enforce(_), .. }
                 | Request::Compact(_)
                 | Request::Grant { .. }
@@ -253,6 +280,7 @@ impl Request {
             Request::Users { .. } | Request::SetHistory(_) | Request::LimitRequests(_) | Request::Alarm { .. } => {
                 vec![Required::Admin]
             }
+            Request::Roles { .. } => vec![Required::Admin],
             Request::Restore(part) => part.required(),
         };
         // Even an empty request shows the revision.
@@ -270,6 +298,7 @@ impl Request {
             | Request::Renew(_)
             | Request::Revoke(_)
             | Request::Users { .. }
+            | Request::Roles { .. }
             | Request::SetHistory(_)
             | Request::Alarm { .. }
             | Request::LimitRequests(_) => false,

@@ -10,9 +10,10 @@
 use super::draft::{deletion, written};
 use super::error::Error;
 use super::limits::{JUMP_MAX, LEASE_BATCH_MAX, LEASES_MAX, RESTORE_BATCH_MAX, TTL_MAX, USERS_MAX};
-use super::permission::{Permission, Required};
+use super::permission::{Caller, Permission, Required};
 use super::record::{KeyRange, LeaseId, Record, Revision};
 use super::request::{Request, Response};
+use super::roles::Roles;
 use super::txn::check_key;
 use super::users::Account;
 use super::{Bytes, Mvcc, NEWEST_LEVEL};
@@ -59,9 +60,25 @@ pub enum Restore {
         /// Random text, and not the secret of the old cluster, whose sessions must not count here.
         secret: Arc<str>,
     },
+    /// The same with roles and passwords. It needs feature level 3.
+    #[doc(hidden)]
+    Roles {
+        /// The users.
+        accounts: Vec<Account>,
+        /// Whether permissions were enforced.
+        enforced: bool,
+        /// Random text.
+        secret: Arc<str>,
+        /// The roles, and those of the users who are holders. Passwords get new serial numbers.
+        roles: Arc<Roles>,
+    },
 }
 
 impl Restore {
+    pub(super) fn brings_users(&self) -> bool {
+        matches!(self, Restore::Roles { .. }) || matches!(self, Restore::Users { accounts, .. } if !accounts.is_empty())
+    }
+
     pub(super) fn size(&self) -> usize {
         match self {
             Restore::Begin { .. } | Restore::Floor(_) => 0,
@@ -69,6 +86,9 @@ impl Restore {
             Restore::Records(records) => records.iter().map(Record::size).sum(),
             Restore::Entries(entries) => entries.iter().map(|entry| entry.key.len() + entry.val.len() + 24).sum(),
             Restore::Users { accounts, secret, .. } => secret.len() + accounts.iter().map(Account::size).sum::<usize>(),
+            Restore::Roles { accounts, secret, roles, .. } => {
+                accounts.iter().map(Account::size).chain([secret.len(), roles.size()]).sum()
+            }
         }
     }
 
@@ -77,7 +97,7 @@ impl Restore {
             Restore::Entries(entries) if !entries.is_empty() => {
                 entries.iter().map(|entry| Required::Write(KeyRange::one(entry.key.clone().into()))).collect()
             }
-            Restore::Users { accounts, .. } if !accounts.is_empty() => vec![Required::Admin],
+            _ if self.brings_users() => vec![Required::Admin],
             _ => vec![Required::Write(KeyRange::all())],
         }
     }
@@ -109,6 +129,10 @@ impl Restore {
             Restore::Users { accounts, .. } => {
                 accounts.iter().flat_map(|account| &account.permissions).try_for_each(Permission::validate)?;
                 (accounts.len() <= USERS_MAX, true)
+            }
+            Restore::Roles { accounts, roles, .. } => {
+                accounts.iter().flat_map(|account| &account.permissions).try_for_each(Permission::validate)?;
+                (true, roles.holders.is_sorted_by(|one, next| one.name < next.name))
             }
         };
         match (fits, is_valid) {
@@ -190,6 +214,19 @@ impl Mvcc {
         }
     }
 
+    /// Whether the store has had data, and is amid no restore. Founders that have found a snapshot
+    /// in their directories restore it only until then. Any of them may do so, and several at once:
+    /// one that lags cannot bring back what a client has deleted since.
+    #[doc(hidden)]
+    pub fn is_seeded(&self) -> bool {
+        !self.head.is_restoring && (self.revision() > 1 || self.keyspace.keys() > 0)
+    }
+
+    pub(super) fn check_founder(&self, caller: &Caller, request: &Request) -> Result<(), Error> {
+        let begins = matches!(request, Request::Restore(Restore::Begin { .. })) && !self.is_seeded();
+        if *caller != Caller::Founder || begins || self.head.is_restoring { Ok(()) } else { Err(Error::Seeded) }
+    }
+
     pub(super) fn restore(&mut self, part: &Restore) -> Result<Response, Error> {
         match part {
             Restore::Begin { revision, clock } => {
@@ -215,13 +252,23 @@ impl Mvcc {
                 if !accounts.is_empty() {
                     self.set_users(self.users.with(|users| users.restore(accounts, *enforced, secret))?);
                 }
-                if self.check_restored().is_err() {
-                    Vec::from_iter(self.leases.keys().copied()).into_iter().for_each(|id| _ = self.renew(id));
-                }
-                self.head.is_restoring = false;
+                self.end_restore();
+            }
+            Restore::Roles { accounts, enforced, secret, roles } => {
+                self.set_users(self.users.with(|users| {
+                    users.restore_roles(accounts, roles).and_then(|()| users.restore(accounts, *enforced, secret))
+                })?);
+                self.end_restore();
             }
         }
         Ok(Response::Done)
+    }
+
+    fn end_restore(&mut self) {
+        if self.check_restored().is_err() {
+            Vec::from_iter(self.leases.keys().copied()).into_iter().for_each(|id| _ = self.renew(id));
+        }
+        self.head.is_restoring = false;
     }
 
     fn restore_records(&mut self, records: &[Record]) -> Result<Response, Error> {

@@ -244,6 +244,15 @@ impl Txn {
         required
     }
 
+    /// To read the keys whose previous records it asks for.
+    pub(super) fn required_for_previous(&self) -> impl Iterator<Item = Required> {
+        self.all_operations().filter_map(|operation| match operation {
+            Operation::Put(put) if put.previous => Some(Required::Read(KeyRange::one(put.key.clone()))),
+            Operation::Delete(delete) if delete.previous => Some(Required::Read(delete.keys.clone())),
+            _ => None,
+        })
+    }
+
     /// Refuses a transaction that is wrong in any branch. Returns how much of its size may be
     /// neither keys nor values.
     pub(super) fn validate(&self, limits: RequestLimits) -> Result<usize, Error> {

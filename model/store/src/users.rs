@@ -3,9 +3,11 @@
 //! Users can be prepared before their permissions are enforced. Each has a serial number that no
 //! other user ever gets, and to which its idempotency keys and sessions belong.
 
+use super::Bytes;
 use super::error::Error;
 use super::limits::{PERMISSIONS_MAX, USERS_BYTES_MAX, USERS_MAX};
-use super::permission::{Caller, Permission};
+use super::permission::{Caller, Permission, Required};
+use super::roles::{Holder, Roles};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,7 +53,7 @@ impl std::ops::Deref for User {
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Users {
     version: u64,
-    enforced: bool,
+    pub(super) enforced: bool,
     secret: Arc<str>,
     last_serial: u64,
     /// In the order of their names.
@@ -60,6 +62,9 @@ pub struct Users {
     former: Vec<User>,
     /// For each node, the number of the last first token that it has brought.
     first_tokens: Vec<(u64, Arc<str>)>,
+    /// They are an item of their own, since the layout of this one is released.
+    #[serde(skip)]
+    pub(super) roles: Arc<Roles>,
 }
 
 /// A change of the users by an administrator.
@@ -122,10 +127,12 @@ impl Account {
         self.name.len() + 8 + permissions.chain(self.tokens.iter().map(|hash| hash.len() + 2)).sum::<usize>()
     }
 
-    fn is_valid(&self) -> bool {
-        (1..=NAME_BYTES_MAX).contains(&self.name.len())
-            && !self.name.chars().any(|c| c.is_control() || c == '/')
-            && self.permissions.len() <= PERMISSIONS_MAX
+    fn has_valid_name(&self) -> bool {
+        (1..=NAME_BYTES_MAX).contains(&self.name.len()) && !self.name.chars().any(|c| c.is_control() || c == '/')
+    }
+
+    fn is_within_limits(&self) -> bool {
+        self.permissions.len() <= PERMISSIONS_MAX
             && self.tokens.len() <= TOKENS_MAX
             && self.tokens.iter().all(|hash| hash.len() <= NAME_BYTES_MAX)
     }
@@ -136,7 +143,7 @@ fn find<'a>(users: &'a [User], caller: &Caller) -> Option<&'a User> {
     match caller {
         Caller::Token(hash) => users.iter().find(|user| user.tokens.contains(hash)),
         Caller::Certificate(name) => users.iter().find(|user| user.name == *name),
-        Caller::Anonymous | Caller::Node => None,
+        Caller::Anonymous | Caller::Node | Caller::Login(..) | Caller::Founder => None,
     }
 }
 
@@ -163,7 +170,28 @@ impl Users {
 
     /// The user that `caller` is.
     pub fn user_of(&self, caller: &Caller) -> Option<&User> {
-        find(&self.users, caller)
+        let Caller::Login(name, serial) = caller else { return find(&self.users, caller) };
+        self.roles.holder(name).filter(|it| it.serial == *serial && it.password.is_some()).and(self.named(name))
+    }
+
+    /// The roles, and the users who have roles or passwords.
+    #[doc(hidden)]
+    pub fn roles(&self) -> &Arc<Roles> {
+        &self.roles
+    }
+
+    pub(super) fn holding(self, roles: Arc<Roles>) -> Users {
+        Users { roles, ..self }
+    }
+
+    pub(super) fn holder_of(&self, caller: &Caller) -> Option<&Holder> {
+        self.user_of(caller).and_then(|user| self.roles.holder(&user.name))
+    }
+
+    /// Whether its permissions or its roles give `user` what is `required`.
+    #[doc(hidden)]
+    pub fn allow(&self, user: &Account, required: &Required) -> bool {
+        required.is_granted_by(&user.permissions) || self.roles.allow(&user.name, required)
     }
 
     /// The user that `caller` was when all users were removed.
@@ -172,7 +200,7 @@ impl Users {
     }
 
     pub(super) fn named(&self, name: &str) -> Option<&User> {
-        self.users.iter().find(|user| *user.name == *name)
+        self.users.binary_search_by(|user| (*user.name).cmp(name)).ok().map(|at| &self.users[at])
     }
 
     /// The size in a message, in bytes, at most.
@@ -186,33 +214,55 @@ impl Users {
     pub(super) fn with(&self, change: impl FnOnce(&mut Users) -> Result<(), Error>) -> Result<Users, Error> {
         let mut next = Users { version: self.version.saturating_add(1), ..self.clone() };
         change(&mut next)?;
-        let bytes: usize = next.users.iter().map(|user| user.size()).sum();
-        if next.users.len() > USERS_MAX || bytes > USERS_BYTES_MAX || next.secret.len() > NAME_BYTES_MAX {
+        let bytes = next.users.iter().map(|user| user.size()).sum::<usize>() + next.roles.size();
+        // Only their size limits the holders.
+        if next.users.len() > USERS_MAX + next.roles.holders.len()
+            || bytes > USERS_BYTES_MAX
+            || next.secret.len() > NAME_BYTES_MAX
+        {
             return Err(Error::InvalidUser);
         }
         Ok(next)
     }
 
     fn set(&mut self, account: Account) -> Result<(), Error> {
-        if !account.is_valid() {
+        if account.has_valid_name() { self.insert(account) } else { Err(Error::InvalidUser) }
+    }
+
+    pub(super) fn next_serial(&mut self) -> u64 {
+        self.last_serial = self.last_serial.saturating_add(1);
+        self.last_serial
+    }
+
+    pub(super) fn remove(&mut self, name: &str) -> Result<(), Error> {
+        self.named(name).ok_or(Error::NoSuchUser)?;
+        self.users.retain(|user| *user.name != *name);
+        Arc::make_mut(&mut self.roles).holders.retain(|holder| *holder.name != *name);
+        Ok(())
+    }
+
+    /// Adds or changes a user, whose name was checked.
+    pub(super) fn insert(&mut self, account: Account) -> Result<(), Error> {
+        if !account.is_within_limits() {
             return Err(Error::InvalidUser);
         }
         self.former.clear();
         match self.users.binary_search_by(|user| user.name.cmp(&account.name)) {
             Ok(index) => self.users[index].account = account,
             Err(index) => {
-                self.last_serial = self.last_serial.saturating_add(1);
-                let owner = format!("{}/{}", account.name, self.last_serial).into();
-                self.users.insert(index, User { account, serial: self.last_serial, owner });
+                let serial = self.next_serial();
+                let owner = format!("{}/{serial}", account.name).into();
+                self.users.insert(index, User { account, serial, owner });
             }
         }
         Ok(())
     }
 
     /// Refuses users among whom no administrator can authenticate.
-    fn check_administrator(&self, takes_certificates: bool) -> Result<(), Error> {
-        let can_enter = |user: &User| takes_certificates || !user.tokens.is_empty();
-        let has_one = self.users.iter().any(|user| user.permissions.contains(&Permission::Admin) && can_enter(user));
+    pub(super) fn check_administrator(&self, takes_certificates: bool) -> Result<(), Error> {
+        let has_password = |user: &User| self.roles.holder(&user.name).is_some_and(|it| it.password.is_some());
+        let can_enter = |user: &User| takes_certificates || !user.tokens.is_empty() || has_password(user);
+        let has_one = self.users.iter().any(|user| self.allow(user, &Required::Admin) && can_enter(user));
         if has_one { Ok(()) } else { Err(Error::NoAdministrator) }
     }
 
@@ -232,12 +282,10 @@ impl Users {
                 };
                 self.set(Account { name: name.clone(), permissions, tokens })?;
             }
-            UserChange::Remove(name) => {
-                self.named(name).ok_or(Error::NoSuchUser)?;
-                self.users.retain(|user| user.name != *name);
-            }
+            UserChange::Remove(name) => self.remove(name)?,
             UserChange::RemoveAll => {
                 (self.former, self.enforced) = (std::mem::take(&mut self.users), false);
+                self.roles = Arc::default();
                 return Ok(());
             }
             UserChange::Enforce(enforced) => self.enforced = *enforced,
@@ -275,18 +323,33 @@ impl Users {
         }
         self.keep_secret_or(secret);
         self.enforced |= enforced;
-        if self.users.is_empty() && !self.enforced { Ok(()) } else { self.check_administrator(true) }
+        // etcd lets users be prepared before any of them is an administrator.
+        let needs_none = !self.enforced && (self.users.is_empty() || *self.roles != Roles::default());
+        if needs_none { Ok(()) } else { self.check_administrator(true) }
     }
 
-    fn keep_secret_or(&mut self, secret: &Arc<str>) {
+    pub(super) fn keep_secret_or(&mut self, secret: &Arc<str>) {
         if self.secret.is_empty() {
             self.secret = secret.clone();
         }
     }
 
-    /// The table as JSON, which [`Users::parse`] reads.
+    /// The table as JSON, which [`Users::parse`] reads. Roles are a second line, with the hashes
+    /// that their own JSON lacks.
     pub(super) fn record(&self) -> Arc<str> {
-        serde_json::to_string(self).expect("users have a form in JSON").into()
+        let users = serde_json::to_string(self).expect("users have a form in JSON");
+        if *self.roles == Roles::default() {
+            return users.into();
+        }
+        let hashes = Vec::from_iter(self.roles.holders.iter().flat_map(|it| &it.password).map(|it| it.reveal()));
+        format!("{users}\n{}", serde_json::to_string(&(&self.roles, hashes)).expect("so have roles")).into()
+    }
+
+    fn with_roles(record: &str) -> Option<Users> {
+        let (users, roles) = record.split_once('\n')?;
+        let (mut roles, hashes): (Roles, Vec<Bytes>) = serde_json::from_str(roles).ok()?;
+        roles.holders.iter_mut().flat_map(|it| &mut it.password).zip(hashes).for_each(|(it, hash)| it.fill(hash));
+        Some(Users { roles: roles.into(), ..serde_json::from_str(users).ok()? })
     }
 
     /// Reads [`Mvcc::permissions`](super::Mvcc::permissions), of any feature level. What cannot be
@@ -296,7 +359,8 @@ impl Users {
             return Users { version, ..Users::default() };
         }
         let released = |_| serde_json::from_str(record).map(|users: ReleasedUsers| users.table(version));
-        serde_json::from_str(record).or_else(released).unwrap_or(Users { version, enforced: true, ..Users::default() })
+        let users = serde_json::from_str(record).or_else(released).ok().or_else(|| Users::with_roles(record));
+        users.unwrap_or(Users { version, enforced: true, ..Users::default() })
     }
 }
 
@@ -342,6 +406,7 @@ impl ReleasedUsers {
             user(owner.split('/').next().unwrap_or_default().into(), Vec::new(), token, owner.clone())
         });
         let (former, first_tokens) = (former.collect(), self.first_tokens.into_iter().collect());
-        Users { version, enforced: !users.is_empty(), secret: self.secret, last_serial, users, former, first_tokens }
+        let (enforced, secret, roles) = (!users.is_empty(), self.secret, Arc::default());
+        Users { version, enforced, secret, last_serial, users, former, first_tokens, roles }
     }
 }

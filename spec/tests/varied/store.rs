@@ -3,8 +3,8 @@
 use super::values::Layout;
 use super::{Fields, assert_constants, variants};
 use paxos_model::mvcc::{
-    Caller, Command, ItemKey, Maintenance, Operation, Read, Relation, Request, Restore, SortOrder, SortTarget,
-    TableItem, Target, TokenChange, UserChange, Versions, WithLease,
+    Caller, Command, ItemKey, Maintenance, Operation, Read, Relation, Request, Restore, RoleChange, SortOrder,
+    SortTarget, TableItem, Target, TokenChange, UserChange, Versions, WithLease,
 };
 use paxos_rules::scopes::standalone;
 
@@ -12,7 +12,19 @@ const LAYOUT: Layout = Layout {
     roots: &["Command", "Read", "Watch", "ItemKey", "Item"],
     // A remembered response is a copy of a reply, and bytes that are not text have parts.
     opaque: &["response", "key", "end", "value", "Value", "Get", "ItemKey.Deleted"],
-    tuples: &["name", "Head", "Declare", "declared[]"],
+    tuples: &[
+        "name",
+        "Head",
+        "Declare",
+        "declared[]",
+        "Login",
+        "AddUser",
+        "SetPassword",
+        "GiveRole",
+        "TakeRole",
+        "Grant",
+        "Revoke",
+    ],
     optional: &["idempotency_key"],
     maps: &[],
     types: &[
@@ -34,6 +46,8 @@ const EXCUSED: &[(&str, &str)] = &[
     ("Spared.bytes", "**not covered**: more bits take a write of 4 GiB"),
     ("LimitRequests.", "is below a ceiling, which `store-quotas` has from both sides"),
     ("Quotas.requests.", "is below a ceiling, which `store-quotas` has from both sides"),
+    ("holders[].serial", "counts the changes of users, as `Users.last_serial` does"),
+    ("accounts[].tokens", "a user has two at most"),
     (".account.tokens", "a user has two at most"),
 ];
 
@@ -48,6 +62,7 @@ fn every_field_of_requests_and_of_stored_items_is_varied() {
         ("Command.Maintain", variants::<Maintenance>()),
         ("Request", variants::<Request>()),
         ("Request.Restore", variants::<Restore>()),
+        ("Request.Roles.change", variants::<RoleChange>()),
         ("Request.Users.change", variants::<UserChange>()),
         ("Request.Users.change.Set.token", variants::<TokenChange>()),
         ("Request.Write.lease", variants::<WithLease>()),

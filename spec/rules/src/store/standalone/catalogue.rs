@@ -6,7 +6,7 @@ use super::requests::{
 };
 use super::{
     Commands, Pair, Questions, Step, ages, bulk, capacity, cases, locks, operators, owners, quotas, random, released,
-    run_cases, seeded_runs, several, snapshot, streams, timers, waiting,
+    roles, run_cases, seeded_runs, several, snapshot, streams, timers, waiting,
 };
 use crate::scopes::standalone::{Alone, Found};
 use paxos_model::kv::{Entry, FLOOR_MAX, Kv, VERSION_MAX};
@@ -68,6 +68,24 @@ pub(crate) const SCOPES: &[Alone] = &[
         "Each request, read and watch is allowed exactly if a naive store allows it.",
         "no replicas; 1 user with 5 sets of permissions, 4 other callers, 1 lease; up to 2 commands, then each request",
         permissions,
+    ),
+    scope(
+        "store-roles",
+        "etcd's users, passwords and roles change as in a naive table, and no login outlives its password.",
+        "no replicas; 2 users, 3 roles, open or enforced; up to 3 changes, then each login's requests",
+        roles::changes,
+    ),
+    scope(
+        "store-grants",
+        "Roles allow a request exactly if they allow each key that it reads, writes or shows.",
+        "no replicas; up to 3 of 12 grants in 2 roles, 2 leases; then each kind of request for 20 ranges",
+        roles::grants,
+    ),
+    scope(
+        "store-role-cases",
+        "Roles go with tokens, come back in a restore, and have limits. Founders restore a snapshot once.",
+        "no replicas; fixed cases on both sides of each limit; 2 founders with 4 parts each, in every order",
+        || run_cases(&roles::CASES),
     ),
     scope(
         "store-idempotency",

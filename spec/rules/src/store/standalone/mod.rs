@@ -39,6 +39,7 @@ mod random;
 mod reference;
 mod released;
 pub mod requests;
+mod roles;
 mod several;
 mod snapshot;
 mod streams;

@@ -388,10 +388,12 @@ impl Pair {
         let (bytes, present) = (machine.history_bytes(), reference.keys.values().map(weight).sum::<u64>());
         same!(bytes + present, stored.sum::<u64>(), "the size of all records");
         let present = Vec::from_iter(machine.items(None).filter_map(|item| match item {
-            (_, Item::Table(TableItem::Record(it))) if reference.keys.get(&it.key) == Some(&it) => Some(weight(&it)),
+            (_, Item::Table(TableItem::Record(it))) if reference.keys.get(&it.key) == Some(&it) => Some(it),
             _ => None,
         }));
-        let memory = present.iter().sum::<u64>() * 5 / 4 + 448 * (present.len() + reference.leases.len()) as u64;
+        let of_keys: usize = present.iter().map(|it| 6 * (it.key.len().max(32) - 32)).sum();
+        let of_entries = 448 * (present.len() + reference.leases.len());
+        let memory = present.iter().map(|it| weight(it)).sum::<u64>() * 5 / 4 + (of_keys + of_entries) as u64;
         same!(machine.data_bytes(), memory, "the memory of the data");
         if !machine.needs_sweep() {
             same!(bytes, reference.history_bytes(reference.compacted), "the size of the history after the sweep");

@@ -161,6 +161,7 @@ fn declarations() -> Check {
         (call(Request::Grant { id: 1, ttl: 5 }), Some(1361), false, 2 << 20),
         (call(Request::Grant { id: 2, ttl: 5 }), Some(1361), true, 2 << 20),
         (declare(1, None, None), Some(1362), true, 2 << 20),
+        (txn([put(&"k".repeat(40), "x")]), Some(1362), true, 2 << 20),
     ] {
         let before = pair.clone();
         snapshot::travels(&command, Mvcc::size(&command))?;

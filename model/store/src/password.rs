@@ -1,0 +1,121 @@
+//! The hash of a password, and how long a login with it counts.
+//!
+//! The machine never computes or compares a hash. A node does, and then signs a token that names
+//! the password's serial number: see [`Caller::Login`](super::Caller::Login).
+
+use super::Bytes;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::cmp::Ordering;
+use std::fmt;
+use std::hash::{Hash, Hasher};
+
+/// The longest hash. One of bcrypt has 60 bytes.
+const HASH_BYTES_MAX: usize = 96;
+
+/// The salted hash of a password. Whoever has it can guess at leisure, so logs and JSON, and with
+/// that traces, show only its checksum. Nothing that the machine does depends on more.
+#[derive(Clone, Eq)]
+pub struct PasswordHash {
+    checksum: u64,
+    bytes: Bytes,
+}
+
+impl PasswordHash {
+    /// `None` if it is too long.
+    pub fn new(bytes: &[u8]) -> Option<PasswordHash> {
+        // FNV-1a. It is shorter than the salt, so it confirms no guess.
+        let mix = |sum: u64, byte: &u8| (sum ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
+        let checksum = bytes.iter().fold(0xcbf2_9ce4_8422_2325, mix);
+        (bytes.len() <= HASH_BYTES_MAX).then(|| PasswordHash { checksum, bytes: bytes.into() })
+    }
+
+    /// The hash. It is empty if it was read from JSON.
+    pub fn reveal(&self) -> &Bytes {
+        &self.bytes
+    }
+
+    pub(super) fn fill(&mut self, bytes: Bytes) {
+        self.bytes = bytes;
+    }
+
+    /// The size of one in a message, in bytes, at most.
+    pub(super) fn size(hash: Option<&PasswordHash>) -> usize {
+        hash.map_or(1, |_| HASH_BYTES_MAX + 12)
+    }
+}
+
+impl fmt::Debug for PasswordHash {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "PasswordHash({:x})", self.checksum)
+    }
+}
+
+impl PartialEq for PasswordHash {
+    fn eq(&self, other: &PasswordHash) -> bool {
+        self.checksum == other.checksum
+    }
+}
+
+impl PartialOrd for PasswordHash {
+    fn partial_cmp(&self, other: &PasswordHash) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for PasswordHash {
+    fn cmp(&self, other: &PasswordHash) -> Ordering {
+        self.checksum.cmp(&other.checksum)
+    }
+}
+
+impl Hash for PasswordHash {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.checksum.hash(state);
+    }
+}
+
+impl Serialize for PasswordHash {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if serializer.is_human_readable() {
+            return self.checksum.serialize(serializer);
+        }
+        (self.checksum, &self.bytes).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for PasswordHash {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<PasswordHash, D::Error> {
+        if deserializer.is_human_readable() {
+            return Ok(PasswordHash { checksum: u64::deserialize(deserializer)?, bytes: Bytes::default() });
+        }
+        let (checksum, bytes) = <(u64, Bytes)>::deserialize(deserializer)?;
+        let hash = PasswordHash::new(&bytes).filter(|hash| hash.checksum == checksum);
+        hash.ok_or_else(|| serde::de::Error::custom("the hash of a password is damaged"))
+    }
+}
+
+/// How long the token of a login lets its bearer begin calls, in milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LoginLifetime {
+    /// Until it has not been used at this node for so long.
+    Unused(u64),
+    /// For so long, however it is used.
+    Fixed(u64),
+}
+
+/// etcd's five minutes.
+impl Default for LoginLifetime {
+    fn default() -> LoginLifetime {
+        LoginLifetime::Unused(300_000)
+    }
+}
+
+impl LoginLifetime {
+    /// Whether a token of this `age` counts. `unused` is the time since this node last admitted it.
+    pub fn admits(self, age: u64, unused: Option<u64>) -> bool {
+        match self {
+            LoginLifetime::Unused(most) => unused.unwrap_or(age) < most,
+            LoginLifetime::Fixed(most) => age < most,
+        }
+    }
+}

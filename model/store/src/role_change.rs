@@ -1,0 +1,242 @@
+//! How etcd's API changes users, passwords and roles, and who may look at them.
+
+use super::error::Error;
+use super::limits::KEY_BYTES_MAX;
+use super::password::PasswordHash;
+use super::permission::{Caller, Required};
+use super::record::KeyRange;
+use super::roles::{Grant, Holder, ROOT, Role, Roles};
+use super::users::{Account, Users};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::sync::Arc;
+
+/// The longest name of a role or of a holder, in bytes.
+const ROLE_NAME_BYTES_MAX: usize = 512;
+
+/// A change by etcd's service Auth.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum RoleChange {
+    /// Adds a user. Without a password, it never gets one.
+    AddUser(Arc<str>, Option<PasswordHash>),
+    /// Removes a user.
+    RemoveUser(Arc<str>),
+    /// Replaces the password of a user, and so ends its logins.
+    SetPassword(Arc<str>, Option<PasswordHash>),
+    /// Gives a user a role.
+    GiveRole(Arc<str>, Arc<str>),
+    /// Takes a role from a user.
+    TakeRole(Arc<str>, Arc<str>),
+    /// Adds a role.
+    AddRole(Arc<str>),
+    /// Removes a role, and takes it from all users.
+    RemoveRole(Arc<str>),
+    /// Gives a role a permission, in the place of one for exactly these keys.
+    Grant(Arc<str>, Grant),
+    /// Takes the permission for exactly these keys from a role.
+    Revoke(Arc<str>, KeyRange),
+    /// Begins the enforcement of permissions, or ends it and with it all logins.
+    Enforce(bool),
+}
+
+/// Why a [`RoleChange`] is refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[allow(missing_docs, reason = "their texts say it")]
+pub enum RoleError {
+    EmptyUser,
+    EmptyRole,
+    UserExists,
+    RoleExists,
+    NoSuchRole,
+    RoleNotGranted,
+    PermissionNotGranted,
+    NoRootUser,
+    NoRootRole,
+    /// The range has no keys, or `root` would be lost while permissions are enforced.
+    Invalid,
+}
+
+/// etcd's words, by which its clients know them.
+impl fmt::Display for RoleError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            RoleError::EmptyUser => "user name is empty",
+            RoleError::EmptyRole => "role name is empty",
+            RoleError::UserExists => "user name already exists",
+            RoleError::RoleExists => "role name already exists",
+            RoleError::NoSuchRole => "role name not found",
+            RoleError::RoleNotGranted => "role is not granted to the user",
+            RoleError::PermissionNotGranted => "permission is not granted to the role",
+            RoleError::NoRootUser => "root user does not exist",
+            RoleError::NoRootRole => "root user does not have root role",
+            RoleError::Invalid => "invalid auth management",
+        })
+    }
+}
+
+fn refuse_if(condition: bool, error: RoleError) -> Result<(), Error> {
+    if condition { Err(Error::Roles(error)) } else { Ok(()) }
+}
+
+fn check_name(name: &str, empty: RoleError) -> Result<(), Error> {
+    refuse_if(name.is_empty(), empty)?;
+    if name.len() > ROLE_NAME_BYTES_MAX || name.contains(char::is_control) { Err(Error::InvalidUser) } else { Ok(()) }
+}
+
+impl RoleChange {
+    /// The size in a message, in bytes, at most.
+    pub(super) fn size(&self) -> usize {
+        match self {
+            RoleChange::AddUser(name, hash) | RoleChange::SetPassword(name, hash) => {
+                name.len() + PasswordHash::size(hash.as_ref())
+            }
+            RoleChange::GiveRole(user, role) | RoleChange::TakeRole(user, role) => user.len() + role.len(),
+            RoleChange::RemoveUser(name) | RoleChange::AddRole(name) | RoleChange::RemoveRole(name) => name.len(),
+            RoleChange::Grant(name, Grant { keys, .. }) | RoleChange::Revoke(name, keys) => name.len() + keys.size(),
+            RoleChange::Enforce(_) => 0,
+        }
+    }
+}
+
+impl Users {
+    fn role_mut(&mut self, name: &str) -> Result<&mut Role, Error> {
+        let at = self.roles.roles.binary_search_by(|role| (*role.name).cmp(name));
+        Ok(&mut Arc::make_mut(&mut self.roles).roles[at.map_err(|_| Error::Roles(RoleError::NoSuchRole))?])
+    }
+
+    /// Makes the user a holder, if it is none yet.
+    fn holder_mut(&mut self, name: &Arc<str>) -> Result<&mut Holder, Error> {
+        self.named(name).ok_or(Error::NoSuchUser)?;
+        let holders = &mut Arc::make_mut(&mut self.roles).holders;
+        let at = holders.binary_search_by(|holder| holder.name.cmp(name)).unwrap_or_else(|at| {
+            holders.insert(at, Holder { name: name.clone(), ..Holder::default() });
+            at
+        });
+        Ok(&mut holders[at])
+    }
+
+    fn set_password(&mut self, name: &Arc<str>, password: Option<&PasswordHash>) -> Result<(), Error> {
+        let serial = self.next_serial();
+        let holder = self.holder_mut(name)?;
+        (holder.password, holder.serial) = (password.filter(|_| !holder.has_no_password).cloned(), serial);
+        Ok(())
+    }
+
+    fn add_holder(&mut self, account: Account, has_no_password: bool) -> Result<(), Error> {
+        let name = account.name.clone();
+        check_name(&name, RoleError::EmptyUser)?;
+        refuse_if(self.named(&name).is_some(), RoleError::UserExists)?;
+        self.insert(account)?;
+        self.holder_mut(&name).map(|holder| holder.has_no_password = has_no_password)
+    }
+
+    pub(super) fn change_roles(&mut self, change: &RoleChange) -> Result<(), Error> {
+        let keeps_root = |name: &str| self.are_enforced() && name == ROOT;
+        match change {
+            RoleChange::AddUser(name, password) => {
+                let account = Account { name: name.clone(), permissions: Vec::new(), tokens: Vec::new() };
+                self.add_holder(account, password.is_none())?;
+                self.set_password(name, password.as_ref())?;
+            }
+            RoleChange::RemoveUser(name) => {
+                refuse_if(keeps_root(name), RoleError::Invalid)?;
+                self.remove(name)?;
+            }
+            RoleChange::SetPassword(name, password) => self.set_password(name, password.as_ref())?,
+            RoleChange::GiveRole(user, role) => {
+                let exists = **role == *ROOT || self.roles.role(role).is_some();
+                let roles = &mut self.holder_mut(user)?.roles;
+                refuse_if(!exists, RoleError::NoSuchRole)?;
+                roles.binary_search(role).err().into_iter().for_each(|at| roles.insert(at, role.clone()));
+            }
+            RoleChange::TakeRole(user, role) => {
+                refuse_if(keeps_root(user) && user == role, RoleError::Invalid)?;
+                let holder = self.holder_mut(user)?;
+                refuse_if(!holder.has(role), RoleError::RoleNotGranted)?;
+                holder.roles.retain(|own| own != role);
+            }
+            RoleChange::AddRole(name) => {
+                check_name(name, RoleError::EmptyRole)?;
+                let roles = &mut Arc::make_mut(&mut self.roles).roles;
+                let at = roles.binary_search_by(|role| role.name.cmp(name)).err();
+                let at = at.ok_or(Error::Roles(RoleError::RoleExists))?;
+                roles.insert(at, Role { name: name.clone(), grants: Vec::new() });
+            }
+            RoleChange::RemoveRole(name) => {
+                refuse_if(keeps_root(name), RoleError::Invalid)?;
+                self.role_mut(name)?;
+                let Roles { roles, holders } = Arc::make_mut(&mut self.roles);
+                roles.retain(|role| role.name != *name);
+                holders.iter_mut().for_each(|holder| holder.roles.retain(|own| own != name));
+            }
+            RoleChange::Grant(name, grant) => {
+                let key = &grant.keys.key;
+                refuse_if(
+                    key.is_empty() || key.len() > KEY_BYTES_MAX || !grant.keys.contains(key),
+                    RoleError::Invalid,
+                )?;
+                let grants = &mut self.role_mut(name)?.grants;
+                match grants.binary_search_by(|own| own.keys.cmp(&grant.keys)) {
+                    Ok(at) => grants[at].access = grant.access,
+                    Err(at) => grants.insert(at, grant.clone()),
+                }
+            }
+            RoleChange::Revoke(name, keys) => {
+                let grants = &mut self.role_mut(name)?.grants;
+                refuse_if(grants.iter().all(|own| own.keys != *keys), RoleError::PermissionNotGranted)?;
+                grants.retain(|own| own.keys != *keys);
+            }
+            RoleChange::Enforce(enforced) => {
+                if *enforced && !self.are_enforced() {
+                    refuse_if(self.named(ROOT).is_none(), RoleError::NoRootUser)?;
+                    refuse_if(!self.roles.holder(ROOT).is_some_and(|root| root.has(ROOT)), RoleError::NoRootRole)?;
+                }
+                for at in (0..self.roles.holders.len()).filter(|_| !enforced) {
+                    Arc::make_mut(&mut self.roles).holders[at].serial = self.next_serial();
+                }
+                self.enforced = *enforced;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the roles whose names this table lacks, and such holders among the `accounts`.
+    pub(super) fn restore_roles(&mut self, accounts: &[Account], restored: &Roles) -> Result<(), Error> {
+        for Role { name, grants } in &restored.roles {
+            if self.roles.role(name).is_none() {
+                self.change_roles(&RoleChange::AddRole(name.clone()))?;
+                grants
+                    .iter()
+                    .try_for_each(|grant| self.change_roles(&RoleChange::Grant(name.clone(), grant.clone())))?;
+            }
+        }
+        for account in accounts {
+            let Some(holder) = restored.holder(&account.name).filter(|it| self.named(&it.name).is_none()) else {
+                continue;
+            };
+            self.add_holder(account.clone(), holder.has_no_password)?;
+            self.set_password(&holder.name, holder.password.as_ref())?;
+            for role in &holder.roles {
+                self.change_roles(&RoleChange::GiveRole(holder.name.clone(), role.clone()))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The roles of the user `name`, for an administrator or for that user.
+    pub fn roles_of(&self, caller: &Caller, name: &str) -> Result<&[Arc<str>], Error> {
+        if self.user_of(caller).is_none_or(|user| *user.name != *name) {
+            self.authorize(caller, &Required::Admin)?;
+        }
+        self.named(name).ok_or(Error::NoSuchUser)?;
+        Ok(self.roles.holder(name).map_or(&[], |holder| &holder.roles))
+    }
+
+    /// The permissions of the role `name`, for an administrator or for one of its holders.
+    pub fn grants_of(&self, caller: &Caller, name: &str) -> Result<&[Grant], Error> {
+        if !self.holder_of(caller).is_some_and(|holder| holder.has(name)) {
+            self.authorize(caller, &Required::Admin)?;
+        }
+        self.roles.role(name).map(|role| &role.grants[..]).ok_or(Error::Roles(RoleError::NoSuchRole))
+    }
+}

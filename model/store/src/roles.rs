@@ -1,0 +1,169 @@
+//! etcd's roles, from feature level 3 on, and what they allow.
+//!
+//! There is one table of users. A user who was made or changed through etcd's API is also a
+//! [`Holder`], and may do what either its permissions or its roles allow:
+//!
+//! | | a permission | roles |
+//! |---|---|---|
+//! | to write | implies to read | does not |
+//! | a range | one permission covers all of it | all grants together do |
+//! | to compact, or to restore a backup | takes `write:` | takes the role `root` |
+//! | to have leases | takes any `write:` | every holder may |
+//! | to list the leases | every user may | takes reading all their keys |
+//! | to ask for a node's status in etcd's API | every user may | takes the role `root` |
+
+use super::Bytes;
+use super::password::PasswordHash;
+use super::permission::Required;
+use super::record::KeyRange;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// The role that allows everything, whether or not it was added. Also the user who must have it.
+pub const ROOT: &str = "root";
+
+/// What may be done with keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum Access {
+    /// They may be read.
+    Read,
+    /// They may be written, and not read.
+    Write,
+    /// Both.
+    ReadWrite,
+}
+
+impl Access {
+    /// In the order of their numbers in etcd's API.
+    pub const ALL: [Access; 3] = [Access::Read, Access::Write, Access::ReadWrite];
+}
+
+/// A permission of a role.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Grant {
+    /// The keys.
+    pub keys: KeyRange,
+    /// What may be done with them.
+    pub access: Access,
+}
+
+/// A role.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Role {
+    /// Its name.
+    pub name: Arc<str>,
+    /// In the order of their keys.
+    pub grants: Vec<Grant>,
+}
+
+/// What etcd's API adds to a user.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Holder {
+    /// The name of the user.
+    pub name: Arc<str>,
+    /// The names of its roles, in order.
+    pub roles: Vec<Arc<str>>,
+    /// Whether it was made without a password. Then it never gets one.
+    pub has_no_password: bool,
+    /// The hash of its password.
+    pub password: Option<PasswordHash>,
+    /// The serial number of that password, which no other password of any user has had.
+    pub serial: u64,
+}
+
+/// All roles and their holders, each in the order of their names.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Roles {
+    /// The roles.
+    pub roles: Vec<Role>,
+    /// The holders.
+    pub holders: Vec<Holder>,
+}
+
+/// The keys from `start` up to `end`, or without an end.
+#[derive(Clone)]
+pub(super) struct Span {
+    start: Bytes,
+    pub(super) end: Option<Bytes>,
+}
+
+impl Span {
+    /// A range without keys counts as its first key.
+    fn of(keys: &KeyRange) -> Span {
+        let end = if keys.end > keys.key { keys.end.clone() } else { [&keys.key[..], &[0]].concat().into() };
+        Span { start: keys.key.clone(), end: (*keys.end != [0]).then_some(end) }
+    }
+
+    fn ends_before(&self, end: Option<&Bytes>) -> bool {
+        self.end.as_ref().is_some_and(|own| end.is_none_or(|end| own < end))
+    }
+
+    /// The one of the ordered `spans` that has `key`.
+    pub(super) fn find<'a>(spans: &'a [Span], key: &Bytes) -> Option<&'a Span> {
+        let last = spans[..spans.partition_point(|span| span.start <= *key)].last();
+        last.filter(|span| span.end.as_ref().is_none_or(|end| key < end))
+    }
+}
+
+impl Holder {
+    /// Whether it has this role.
+    pub fn has(&self, role: &str) -> bool {
+        self.roles.binary_search_by(|own| (**own).cmp(role)).is_ok()
+    }
+}
+
+impl Roles {
+    /// The role with this name.
+    pub fn role(&self, name: &str) -> Option<&Role> {
+        self.roles.binary_search_by(|role| (*role.name).cmp(name)).ok().map(|at| &self.roles[at])
+    }
+
+    /// The holder with this name.
+    pub fn holder(&self, name: &str) -> Option<&Holder> {
+        self.holders.binary_search_by(|holder| (*holder.name).cmp(name)).ok().map(|at| &self.holders[at])
+    }
+
+    /// The size in a message, in bytes, at most.
+    pub(super) fn size(&self) -> usize {
+        let grants = self.roles.iter().flat_map(|role| &role.grants).map(|grant| grant.keys.size());
+        let held = self.holders.iter().flat_map(|holder| &holder.roles);
+        let names = held.chain(self.roles.iter().map(|role| &role.name)).map(|name| name.len() + 6);
+        let holders = self.holders.iter().map(|it| it.name.len() + 16 + PasswordHash::size(it.password.as_ref()));
+        grants.chain(names).chain(holders).sum()
+    }
+
+    /// The keys that `holder` may use with this `access`, as far as they matter for `keys`: in
+    /// order, and with a gap between any two.
+    pub(super) fn spans(&self, holder: &Holder, access: Access, keys: &KeyRange) -> Vec<Span> {
+        let grants = holder.roles.iter().filter_map(|name| self.role(name)).flat_map(|role| &role.grants);
+        let matters = |own: &KeyRange| own.contains(&keys.key) || keys.contains(&own.key);
+        let grants = grants.filter(|it| (it.access == access || it.access == Access::ReadWrite) && matters(&it.keys));
+        let mut spans = Vec::from_iter(grants.map(|grant| Span::of(&grant.keys)));
+        spans.sort_by(|one, other| one.start.cmp(&other.start));
+        spans.dedup_by(|next, last| {
+            let is_joined = !last.ends_before(Some(&next.start));
+            if is_joined && last.ends_before(next.end.as_ref()) {
+                last.end = next.end.clone();
+            }
+            is_joined
+        });
+        spans
+    }
+
+    /// Whether its roles give the user with this name what is `required`. As with
+    /// [`Required::is_granted_by`], what a lease requires is given only to administrators.
+    pub fn allow(&self, name: &str, required: &Required) -> bool {
+        let Some(holder) = self.holder(name) else { return false };
+        let covers = |access, keys: &KeyRange| {
+            let spans = self.spans(holder, access, keys);
+            Span::find(&spans, &keys.key).is_some_and(|span| !span.ends_before(Span::of(keys).end.as_ref()))
+        };
+        holder.has(ROOT)
+            || match required {
+                Required::User | Required::WriteAny => true,
+                Required::Read(keys) => covers(Access::Read, keys),
+                Required::Write(keys) => covers(Access::Write, keys),
+                Required::Lease(_) | Required::ReadLease(_) | Required::Health | Required::Admin => false,
+            }
+    }
+}
