@@ -1,11 +1,11 @@
 //! Builds the parts of the service, and runs their background tasks.
 
-use super::admin::{Cluster, UserAdmin, first_token};
+use super::admin::{Cluster, UserAdmin, first_token, seed};
 use super::auth::{Audit, Authorizer};
 use super::backup::Backups;
 use super::level::Gate;
 use super::monitor::{LeaderTracker, Monitor};
-use super::node::{About, Deployment, Link, Node};
+use super::node::{About, Deployment, Link, Node, OWN_TIMEOUT};
 use super::request::{Context, Error, Identity};
 use super::store::Store;
 use super::watch::Watches;
@@ -21,6 +21,7 @@ use paxos_runtime::tls::Tls;
 use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
 
 /// The key-value store of one node, as its APIs use it.
 #[derive(Clone)]
@@ -37,6 +38,19 @@ pub struct Service {
     pub(crate) default_timeout_ms: u32,
     pub(super) gate: Arc<Gate>,
     pub(super) node: Arc<Node>,
+}
+
+/// Scripts wait for this line of etcd's log, which follows its first contact with a majority.
+async fn say_when_ready(node: Arc<Node>) {
+    seed::until_begun(&node).await;
+    let mut status = node.status().clone();
+    while status.wait_for(|status| status.leader.is_some()).await.is_ok() {
+        let state = node.confirmed_state(Instant::now() + OWN_TIMEOUT, Consistency::Linearizable).await;
+        if state.is_ok_and(|state| state.machine.ceiling().is_some() && state.machine.check_restored().is_ok()) {
+            return tracing::info!("ready to serve client requests");
+        }
+        let _ = timeout(OWN_TIMEOUT, status.changed()).await;
+    }
 }
 
 impl Service {
@@ -105,6 +119,10 @@ impl Service {
         let mut tasks = JoinSet::new();
         self.watches.spawn_into(&mut tasks);
         tasks.spawn(self.leader.clone().run());
+        if self.is_like_etcd() {
+            tasks.spawn(say_when_ready(self.node.clone()));
+        }
+        tasks.spawn(seed::run(self.cluster.clone(), self.backups.clone()));
         self.node.wake_loop().await;
     }
 
@@ -130,9 +148,14 @@ impl Service {
         self.node.deployment.serving.is_like_etcd
     }
 
-    /// See [`Serving::refuses_logins`](paxos_runtime::config::Serving::refuses_logins).
-    pub(crate) fn refuses_logins(&self) -> bool {
-        self.node.deployment.serving.refuses_logins
+    /// Resolves when the node may take clients.
+    pub(crate) async fn until_open(&self) {
+        seed::until_begun(&self.node).await;
+    }
+
+    /// Whether the call `Snapshot` streams etcd's format.
+    pub(crate) fn has_etcd_snapshots(&self) -> bool {
+        self.node.deployment.serving.has_etcd_snapshots
     }
 
     /// Whether peers encrypt their connections, if the node knows that apart from its clients.

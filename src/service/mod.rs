@@ -44,9 +44,11 @@ mod store;
 mod tests;
 mod watch;
 
-pub(crate) use admin::{Changed, ClusterSettings, How, ListedMember, NewMember, SetUser, Standing, Token};
+pub(crate) use admin::{Changed, ClusterSettings, How, ListedMember, Login, NewMember, SetUser, Standing, Token};
 pub use admin::{first_token, join_command};
 pub use assembly::Service;
+#[doc(hidden)]
+pub use backup::etcd_snapshot;
 pub use backup::format as backup_format;
 #[doc(hidden)]
 pub use backup::of_directory as backup_of_directory;

@@ -27,8 +27,13 @@ pub enum Pressure {
     Exhausted,
 }
 
-/// The memory that the deletion of a key takes until the history is trimmed, in bytes.
+/// The memory that the deletion of a short key takes until the history is trimmed, in bytes.
 pub const DELETION_BYTES: u64 = 512;
+
+/// The same for any `key`.
+pub fn deletion_bytes(key: &[u8]) -> u64 {
+    DELETION_BYTES + paxos_model::mvcc::long_key_bytes(key)
+}
 
 struct Limits {
     quota: u64,

@@ -1,19 +1,28 @@
-//! The service Auth, as far as it lets clients in. A user's token is its password, and is also what
-//! it shows with each call. So a login never expires, and holds at every node.
+//! The service Auth: logins, users and roles.
 
 use super::call::Call;
-use super::messages::{AuthStatusResponse, AuthenticateRequest, AuthenticateResponse, Empty};
+use super::kv::key_range;
+use super::messages::{
+    AuthNames, AuthPermission, AuthRequest, AuthRoleGetResponse, AuthRoleGrantRequest, AuthRoleRequest,
+    AuthRoleRevokeRequest, AuthStatusResponse, AuthUserAddRequest, AuthUserGrantRequest, AuthUserListResponse,
+    AuthUserPasswordRequest, AuthUserRevokeRequest, AuthenticateRequest, AuthenticateResponse, Empty, HeaderResponse,
+};
 use super::status::{Code, Status, WRONG_PASSWORD};
+use crate::api::body::shared;
+use crate::service::Login;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use paxos_model::mvcc::{Access, Caller, Error, Grant, PasswordHash, Required, RoleChange, Users};
+use std::sync::Arc;
+
+type Changed = Result<HeaderResponse, Status>;
 
 pub(super) async fn authenticate(call: &Call, request: AuthenticateRequest) -> Result<AuthenticateResponse, Status> {
-    let known = call.service().users.is_token_of(&call.context(), &request.name, &request.password).await?;
-    match known.value {
-        Some(true) if call.service().refuses_logins() => {
-            Err(Code::Unimplemented.of("--auth-token or --auth-token-ttl asks for tokens that expire, and none does"))
-        }
-        Some(true) => Ok(AuthenticateResponse { header: call.header(known.revision), token: request.password }),
-        Some(false) => Err(WRONG_PASSWORD),
-        None => Err(Code::FailedPrecondition.of("etcdserver: authentication is not enabled")),
+    let login = call.service().users.log_in(&call.context(), &request.name, request.password).await?;
+    match login.value {
+        Login::Token(token) => Ok(AuthenticateResponse { header: call.header(login.revision), token }),
+        Login::WrongPassword => Err(WRONG_PASSWORD),
+        Login::Needless => Err(Code::FailedPrecondition.of("etcdserver: authentication is not enabled")),
     }
 }
 
@@ -21,4 +30,107 @@ pub(super) async fn status(call: &Call, _: Empty) -> Result<AuthStatusResponse, 
     let summary = call.service().monitor.summary(&call.context()).await?;
     let (enabled, auth_revision) = (summary.users.are_enforced(), summary.users.version().max(1));
     Ok(AuthStatusResponse { header: call.header(summary.revision), enabled, auth_revision })
+}
+
+async fn change(call: &Call, change: RoleChange) -> Changed {
+    Ok(HeaderResponse { header: call.header(call.service().users.change_roles(&call.context(), change).await?) })
+}
+
+pub(super) async fn enable(call: &Call, _: Empty) -> Changed {
+    change(call, RoleChange::Enforce(true)).await
+}
+
+pub(super) async fn disable(call: &Call, _: Empty) -> Changed {
+    change(call, RoleChange::Enforce(false)).await
+}
+
+/// A client may send a hash, in base64, in place of the password.
+async fn hash_of(call: &Call, password: String, hashed: &str) -> Result<PasswordHash, Status> {
+    if !password.is_empty() || hashed.is_empty() {
+        return Ok(call.service().users.hash_password(&call.context(), password).await?);
+    }
+    let hash = STANDARD.decode(hashed).ok().and_then(|bytes| PasswordHash::new(&bytes));
+    hash.ok_or(Code::InvalidArgument.of("hashedPassword is no hash of bcrypt in base64"))
+}
+
+pub(super) async fn add_user(call: &Call, request: AuthUserAddRequest) -> Changed {
+    let hash = match request.options {
+        Some(options) if options.no_password => None,
+        _ => Some(hash_of(call, request.password, &request.hashed_password).await?),
+    };
+    change(call, RoleChange::AddUser(request.name.into(), hash)).await
+}
+
+/// As in etcd, nobody can log in after the empty password is set.
+pub(super) async fn set_password(call: &Call, request: AuthUserPasswordRequest) -> Changed {
+    let AuthUserPasswordRequest { name, password, hashed_password } = request;
+    let is_empty = password.is_empty() && hashed_password.is_empty();
+    let hash = if is_empty { None } else { Some(hash_of(call, password, &hashed_password).await?) };
+    change(call, RoleChange::SetPassword(name.into(), hash)).await
+}
+
+pub(super) async fn remove_user(call: &Call, request: AuthRequest) -> Changed {
+    change(call, RoleChange::RemoveUser(request.name.into())).await
+}
+
+pub(super) async fn give_role(call: &Call, request: AuthUserGrantRequest) -> Changed {
+    change(call, RoleChange::GiveRole(request.user.into(), request.role.into())).await
+}
+
+pub(super) async fn take_role(call: &Call, request: AuthUserRevokeRequest) -> Changed {
+    change(call, RoleChange::TakeRole(request.name.into(), request.role.into())).await
+}
+
+pub(super) async fn add_role(call: &Call, request: AuthRequest) -> Changed {
+    change(call, RoleChange::AddRole(request.name.into())).await
+}
+
+pub(super) async fn remove_role(call: &Call, request: AuthRoleRequest) -> Changed {
+    change(call, RoleChange::RemoveRole(request.role.into())).await
+}
+
+pub(super) async fn grant(call: &Call, request: AuthRoleGrantRequest) -> Changed {
+    let asked = request.perm.ok_or(Code::InvalidArgument.of("etcdserver: permission not given"))?;
+    let access =
+        Access::ALL.get(asked.kind as usize).ok_or(Code::InvalidArgument.of("a permission has an unknown type"))?;
+    let grant = Grant { keys: key_range(&asked.key, &asked.range_end), access: *access };
+    change(call, RoleChange::Grant(request.name.into(), grant)).await
+}
+
+pub(super) async fn revoke(call: &Call, request: AuthRoleRevokeRequest) -> Changed {
+    change(call, RoleChange::Revoke(request.role.into(), key_range(&request.key, &request.range_end))).await
+}
+
+async fn names(
+    call: &Call,
+    look: impl FnOnce(&Users, &Caller) -> Result<Vec<Arc<str>>, Error>,
+) -> Result<AuthNames, Status> {
+    let (revision, names) = call.service().users.look(&call.context(), look).await?;
+    Ok(AuthNames { header: call.header(revision), roles: names.iter().map(ToString::to_string).collect() })
+}
+
+pub(super) async fn user(call: &Call, request: AuthRequest) -> Result<AuthNames, Status> {
+    names(call, |users, caller| users.roles_of(caller, &request.name).map(Vec::from)).await
+}
+
+pub(super) async fn users(call: &Call, _: Empty) -> Result<AuthUserListResponse, Status> {
+    let all = |users: &Users| users.all().iter().map(|user| user.name.clone()).collect();
+    let found = names(call, |users, caller| users.authorize(caller, &Required::Admin).map(|()| all(users))).await?;
+    Ok(AuthUserListResponse { header: found.header, users: found.roles })
+}
+
+pub(super) async fn roles(call: &Call, _: Empty) -> Result<AuthNames, Status> {
+    let all = |users: &Users| users.roles().roles.iter().map(|role| role.name.clone()).collect();
+    names(call, |users, caller| users.authorize(caller, &Required::Admin).map(|()| all(users))).await
+}
+
+pub(super) async fn role(call: &Call, request: AuthRoleRequest) -> Result<AuthRoleGetResponse, Status> {
+    let look = |users: &Users, caller: &Caller| users.grants_of(caller, &request.role).map(Vec::from);
+    let (revision, grants) = call.service().users.look(&call.context(), look).await?;
+    let shown = |Grant { keys, access }| AuthPermission {
+        kind: access as i32,
+        key: shared(keys.key),
+        range_end: shared(keys.end),
+    };
+    Ok(AuthRoleGetResponse { header: call.header(revision), perm: grants.into_iter().map(shown).collect() })
 }

@@ -117,6 +117,7 @@ pub(super) async fn update(call: &Call, request: MemberRequest) -> Result<Member
 }
 
 pub(super) async fn promote(call: &Call, request: MemberRequest) -> Result<MemberListResponse, Status> {
+    call.service().users.check_administrator(&call.context()).await?;
     let member = find(call, request.id).await?;
     if member.standing == Standing::Voter {
         return Err(Code::FailedPrecondition.of("etcdserver: can only promote a learner member"));

@@ -9,7 +9,7 @@ use super::messages::{
     RevisionRequest, SnapshotResponse, StatusResponse,
 };
 use super::outbox::Outbox;
-use super::status::{Code, Status};
+use super::status::{Code, STOPPED, Status};
 use crate::service::{BackupFormat, Consistency, Standing};
 use paxos_model::mvcc::{Alarm, AlarmKind, Revision};
 use sha2::{Digest, Sha256};
@@ -96,6 +96,7 @@ pub(super) async fn hash_kv(call: &Call, request: RevisionRequest) -> Result<Has
 
 pub(super) async fn move_leader(call: &Call, request: MoveLeaderRequest) -> Result<Empty, Status> {
     let (service, context) = (call.service(), call.context());
+    service.users.check_administrator(&context).await?;
     if service.monitor.summary(&context).await?.replica.role != "leader" {
         return Err(Code::FailedPrecondition.of("etcdserver: not leader"));
     }
@@ -112,9 +113,27 @@ pub(super) async fn defragment(call: &Call, _: Empty) -> Result<Empty, Status> {
     Ok(Empty {})
 }
 
-/// A backup, then empty lines up to a whole block, then the SHA-256 of both.
+async fn etcd_snapshot(call: &Call, outbox: &Outbox) -> Result<(), Status> {
+    let ((mut remaining_bytes, mut parts), mut sum) =
+        (call.service().backups.etcd_snapshot(&call.context()).await?, Sha256::new());
+    while remaining_bytes > 0 {
+        let part = parts.recv().await.ok_or(STOPPED)?;
+        sum.update(&part);
+        for blob in part.chunks(BLOB_BYTES) {
+            remaining_bytes -= blob.len() as u64;
+            outbox.send(SnapshotResponse { remaining_bytes, blob: blob.to_vec().into() }).await?;
+        }
+    }
+    outbox.send(SnapshotResponse { remaining_bytes, blob: sum.finalize().to_vec().into() }).await
+}
+
+/// Unless it is to be etcd's format: a backup, then empty lines up to a whole block, then the
+/// SHA-256 of both.
 pub(super) async fn snapshot(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
     let Empty {} = inbox.only().await?;
+    if call.service().has_etcd_snapshots() {
+        return etcd_snapshot(call, outbox).await;
+    }
     let (mut length, mut sum) = (0, Sha256::new());
     // The size is not known ahead. Clients that look at this number stop at 0.
     let send =

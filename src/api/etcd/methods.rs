@@ -95,16 +95,26 @@ pub(super) const METHODS: &[Method] = methods! {
     "/grpc.health.v1.Health/Check" [] Unary maintenance::health;
     "/etcdserverpb.Auth/Authenticate" ["auth/authenticate"] Unary auth::authenticate;
     "/etcdserverpb.Auth/AuthStatus" ["auth/status"] Unary auth::status;
+    "/etcdserverpb.Auth/AuthEnable" ["auth/enable"] Unary auth::enable;
+    "/etcdserverpb.Auth/AuthDisable" ["auth/disable"] Unary auth::disable;
+    "/etcdserverpb.Auth/UserAdd" ["auth/user/add"] Unary auth::add_user;
+    "/etcdserverpb.Auth/UserGet" ["auth/user/get"] Unary auth::user;
+    "/etcdserverpb.Auth/UserList" ["auth/user/list"] Unary auth::users;
+    "/etcdserverpb.Auth/UserDelete" ["auth/user/delete"] Unary auth::remove_user;
+    "/etcdserverpb.Auth/UserChangePassword" ["auth/user/changepw"] Unary auth::set_password;
+    "/etcdserverpb.Auth/UserGrantRole" ["auth/user/grant"] Unary auth::give_role;
+    "/etcdserverpb.Auth/UserRevokeRole" ["auth/user/revoke"] Unary auth::take_role;
+    "/etcdserverpb.Auth/RoleAdd" ["auth/role/add"] Unary auth::add_role;
+    "/etcdserverpb.Auth/RoleGet" ["auth/role/get"] Unary auth::role;
+    "/etcdserverpb.Auth/RoleList" ["auth/role/list"] Unary auth::roles;
+    "/etcdserverpb.Auth/RoleDelete" ["auth/role/delete"] Unary auth::remove_role;
+    "/etcdserverpb.Auth/RoleGrantPermission" ["auth/role/grant"] Unary auth::grant;
+    "/etcdserverpb.Auth/RoleRevokePermission" ["auth/role/revoke"] Unary auth::revoke;
 };
 
 /// Calls that are absent: how their paths begin in gRPC and at the gateway, and what to do instead.
-const ABSENT: [(&str, &str, &str); 5] = [
-    ("/etcdserverpb.Auth/AuthEnable", "auth/enable", "run `node token`, or `kv user enforce` for prepared users"),
-    ("/etcdserverpb.Auth/AuthDisable", "auth/disable", "run `kv user remove-all`"),
-    ("/etcdserverpb.Auth/User", "auth/user/", "users are managed with `kv user`, and their tokens are their passwords"),
-    ("/etcdserverpb.Auth/Role", "auth/role/", "there are no roles: `kv user` gives each user its permissions"),
-    ("/etcdserverpb.Maintenance/Downgrade", "maintenance/downgrade", "`kv upgrade status` shows the feature level"),
-];
+const ABSENT: [(&str, &str, &str); 1] =
+    [("/etcdserverpb.Maintenance/Downgrade", "maintenance/downgrade", "`kv upgrade status` shows the feature level")];
 
 fn absent(advice: Option<&(&str, &str, &str)>) -> Option<Status> {
     advice.map(|(.., instead)| Code::Unimplemented.because(format!("this store does not have that call: {instead}")))

@@ -97,7 +97,7 @@ impl Status {
 
 impl From<mvcc::Error> for Status {
     fn from(error: mvcc::Error) -> Status {
-        use mvcc::Error as E;
+        use mvcc::{Error as E, RoleError};
         let invalid = |text| Code::InvalidArgument.of(text);
         match error {
             E::EmptyKey => invalid("etcdserver: key is not provided"),
@@ -113,6 +113,10 @@ impl From<mvcc::Error> for Status {
             E::Compacted(_) => COMPACTED,
             E::FutureRevision => Code::OutOfRange.of("etcdserver: mvcc: required revision is a future revision"),
             E::Alarm(_) => Code::DataLoss.of("etcdserver: corrupt cluster"),
+            E::Roles(RoleError::EmptyUser | RoleError::EmptyRole | RoleError::Invalid) => {
+                Code::InvalidArgument.because(format!("etcdserver: {error}"))
+            }
+            E::Roles(_) => Code::FailedPrecondition.because(format!("etcdserver: {error}")),
             E::TooManyLeases | E::LeaseFull | E::TooManyKeys | E::ReplyTooLarge(_) => {
                 Code::ResourceExhausted.because(error)
             }
@@ -130,6 +134,8 @@ impl From<Error> for Status {
                 Rejection::UnknownCaller => INVALID_TOKEN,
                 Rejection::Denied => DENIED,
                 Rejection::LevelTooLow => Code::FailedPrecondition.because(why),
+                Rejection::NoSuchUser => Code::FailedPrecondition.of("etcdserver: user name not found"),
+                Rejection::NoUsers => Code::FailedPrecondition.because(format!("{why}, unless nodes have --etcd-auth")),
                 Rejection::NoSuchNode => MEMBER_NOT_FOUND,
                 _ => Code::InvalidArgument.because(why),
             },

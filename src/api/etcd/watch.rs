@@ -1,7 +1,8 @@
 //! The service Watch: one stream carries any number of watches.
 //!
 //! The store decides what each watch is shown, and what its progress is. The revision in the header
-//! of events or of progress is one up to which all events were sent.
+//! of events or of progress is one up to which all events were sent. But as in etcd, events of
+//! `paxos-etcd` have the store's revision there, also while their watch catches up.
 
 use super::answers::{DELETE, Events, PUT, event_len, kind};
 use super::call::Call;
@@ -29,6 +30,10 @@ const FRAGMENT_BYTES: usize = 1 << 20;
 const FRAGMENT_EVENTS: usize = 4096;
 /// How many batches each watch may need to catch up before a request for progress is dropped.
 const CATCH_UP_MAX: usize = 16;
+/// The batches of a watch that catches up are joined until they have so many bytes, or as many as
+/// any client takes.
+const JOINED_BYTES: usize = 16 << 20;
+const JOINED_BYTES_FOR_ANY: usize = 256 << 10;
 const NEVER_USED: Status = Code::Unavailable.of("the stream has had no watch");
 
 struct Watch {
@@ -127,6 +132,11 @@ impl Stream<'_> {
         WatchResponse { header: self.call.header(revision), watch_id, ..WatchResponse::default() }
     }
 
+    fn head(&self, watch_id: i64, events: &service::Events) -> WatchResponse {
+        let is_like_etcd = self.call.service().is_like_etcd();
+        self.response(watch_id, if is_like_etcd { events.revision } else { events.batch.cursor.next - 1 })
+    }
+
     async fn refuse(&self, revision: Revision, cancel_reason: String) -> Result<(), Status> {
         let response = self.response(NO_ID, revision);
         self.outbox.send(WatchResponse { created: true, canceled: true, cancel_reason, ..response }).await
@@ -197,10 +207,12 @@ impl Stream<'_> {
     ) -> Result<(), Status> {
         let wants_all = |number| self.watches.get(number).is_some_and(|watch| watch.wants == [true; 2]);
         let is_whole = |it: &service::Events| {
-            it.batch.rest.is_none() && it.batch.events.iter().map(event_len).sum::<usize>() <= FRAGMENT_BYTES
+            (it.batch.progress.is_some() || numbers.len() > 1)
+                && it.batch.rest.is_none()
+                && it.batch.events.iter().map(event_len).sum::<usize>() <= FRAGMENT_BYTES
         };
-        let batch = match events {
-            Ok(events) if numbers.iter().all(wants_all) && is_whole(&events) => events.batch,
+        let whole = match events {
+            Ok(events) if numbers.iter().all(wants_all) && is_whole(&events) => events,
             events => {
                 for polled in numbers.iter().copied().zip(std::iter::repeat_n(events, numbers.len())) {
                     self.deliver(polled).await?;
@@ -215,19 +227,48 @@ impl Stream<'_> {
                 ids.push(watch.id);
             }
         }
-        let (events, head) = (Events::of(form, batch.events), self.response(NO_ID, batch.cursor.next - 1));
+        let (head, events) = (self.head(NO_ID, &whole), Events::of(form, whole.batch.events));
         let message = move |watch_id| events.message(form, &WatchResponse { watch_id, ..head.clone() });
         self.outbox.send_each(ids.into_iter().map(message)).await
     }
 
     /// Sends the events of a batch, or says why its watch has ended.
+    ///
+    /// etcd gives a watch that catches up all it has missed in one answer. That may be more than a
+    /// client takes, so `node` does it only in fragments.
     async fn deliver(&mut self, (number, events): Polled) -> Result<(), Status> {
-        let Some(&Watch { id, wants, takes_fragments, .. }) = self.watches.get(&number) else { return Ok(()) };
-        let mut wanted = match events {
-            Ok(events) => Wanted(events, wants),
+        let Some(&Watch { takes_fragments, .. }) = self.watches.get(&number) else { return Ok(()) };
+        let mut events = match events {
+            Ok(events) => events,
             Err(error) => return self.end(number, error).await,
         };
-        let (form, head) = (self.outbox.form(), self.response(id, wanted.0.batch.cursor.next - 1));
+        let is_like_etcd = self.call.service().is_like_etcd();
+        let most = if takes_fragments || is_like_etcd { JOINED_BYTES } else { JOINED_BYTES_FOR_ANY };
+        for _ in 0..CATCH_UP_MAX {
+            let batch = &mut events.batch;
+            let has_room = batch.events.iter().map(event_len).sum::<usize>() < most;
+            match (has_room && batch.progress.is_none() && batch.rest.is_none())
+                .then(|| self.group.poll(number))
+                .flatten()
+            {
+                Some(Ok(mut next)) => {
+                    next.batch.events.splice(..0, std::mem::take(&mut batch.events));
+                    events = next;
+                }
+                Some(Err(error)) => {
+                    self.send(number, events).await?;
+                    return self.end(number, error).await;
+                }
+                None => break,
+            }
+        }
+        self.send(number, events).await
+    }
+
+    async fn send(&mut self, number: u64, events: service::Events) -> Result<(), Status> {
+        let Watch { id, wants, takes_fragments, .. } = self.watches[&number];
+        let mut wanted = Wanted(events, wants);
+        let (form, head) = (self.outbox.form(), self.head(id, &wanted.0));
         let last = if wanted.0.batch.rest.is_some() && !takes_fragments {
             Events::of_pages(wanted).await.map(|events| events.message(form, &head))
         } else {

@@ -3,7 +3,7 @@
 use super::errors::{ErrorCode, HttpError, StoreCode};
 use super::request::HttpRequest;
 use super::response::{self, Handled, entry_of, json_of};
-use crate::service::backup_format::format2::{Key, Lease, User};
+use crate::service::backup_format::format2::{Key, Lease, RolesLine, User};
 use crate::service::{BackupFormat, BackupSource, Error, Rejection, Restored, Service};
 use futures_util::stream;
 use paxos_model::kv::Entry;
@@ -43,6 +43,8 @@ struct Begin {
 struct End {
     users: Vec<Object<User>>,
     enforced: bool,
+    #[serde(default)]
+    roles: Option<Object<RolesLine>>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -110,9 +112,11 @@ pub(super) async fn restore(service: &Service, request: &HttpRequest, _: &str) -
                 .await?;
             json!({"leases": leases.len()})
         }
-        RestoreBody::End(Object(End { users, enforced })) => {
+        RestoreBody::End(Object(End { users, enforced, roles })) => {
             let accounts = users.into_iter().map(|Object(user)| user.into()).collect();
-            json!({"kept": service.backups.end_restore(&context, accounts, enforced).await?})
+            let roles = roles.map(|Object(roles)| roles.try_into()).transpose();
+            let roles = roles.map_err(|why| Error::invalid(format!("the backup {why}")))?.unwrap_or_default();
+            json!({"kept": service.backups.end_restore(&context, (accounts, roles), enforced).await?})
         }
     };
     Ok(json_of(200, &answer))

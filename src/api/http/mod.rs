@@ -66,8 +66,13 @@ pub async fn serve(mut service: Service, listeners: impl Into<Listeners>, connec
     let routes = routes::routes(service.clone());
     let etcd = Arc::new(service.clone());
     let api = move |connection| connection::serve(routes.clone(), etcd.clone(), connection);
+    let listeners = listeners.into();
+    let listen = async {
+        service.until_open().await;
+        listener::serve(listeners, connections_max, service.tls(), service.stop().clone(), api).await;
+    };
     tokio::select! {
-        () = listener::serve(listeners.into(), connections_max, service.tls(), service.stop().clone(), api) => {}
+        () = listen => {}
         () = service.run() => {}
     }
 }

@@ -50,6 +50,9 @@ pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> H
         if account.tokens.len() > 1 {
             listed["tokens"] = account.tokens.len().into();
         }
+        if let Some(holder) = users.roles().holder(&account.name) {
+            (listed["roles"], listed["has_password"]) = (json!(holder.roles), holder.password.is_some().into());
+        }
         listed
     };
     let list: Vec<Value> = users.all().iter().map(|user| listed(user)).collect();

@@ -295,7 +295,8 @@ pub(crate) enum Task {
     /// Copies a running etcd into an empty cluster.
     ///
     /// The keys are copied as they are at one revision, with their revisions and leases. Later
-    /// writes, old revisions, users and roles are not. Stop etcd's clients first.
+    /// writes and old revisions are not. Users and roles come without their passwords. Stop etcd's
+    /// clients first.
     ///
     /// All is read into a temporary file, in TMPDIR, before anything is written.
     Import(ImportTask),

@@ -4,10 +4,12 @@
 
 use super::import_options::ImportTask;
 use super::output::Exit;
-use paxos::model::mvcc::{KeyRange, LeaseId, Record, Revision};
+use paxos::backup::format2::role_of;
+use paxos::model::mvcc::{Holder, KeyRange, LeaseId, Record, Revision, Roles};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::{Client, Credentials, from_base64, to_base64};
 use serde_json::{Value, json};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The longest answer that is read, in bytes. A longer page is requested again with fewer keys.
@@ -23,7 +25,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// Characters of a foreign answer that a message shows.
 const SHOWN: usize = 200;
 /// What helps if the gateway cannot be used.
-const DETOUR: &str = "Or save a snapshot of etcd, start a temporary etcd from it, and import that one";
+const DETOUR: &str = "Or save a snapshot of etcd, and give it to `kv restore`";
 
 /// Why a request to etcd has failed.
 enum Fault {
@@ -108,6 +110,26 @@ impl Etcd {
         let answer = self.call("/v3/lease/timetolive", |_| json!({"ID": lease.to_string()}))?;
         let ttl = number(&answer["grantedTTL"]).ok_or_else(|| self.malformed())?;
         Ok((ttl > 0).then_some(ttl))
+    }
+
+    /// The users and the roles. etcd shows no hash of a password.
+    pub(super) fn roles(&mut self) -> Result<Roles, Exit> {
+        let (mut all, text) = (Roles::default(), |name: &Value| name.as_str().map(Arc::<str>::from));
+        for name in
+            list(&self.call("/v3/auth/role/list", |_| json!({}))?["roles"], text).ok_or_else(|| self.malformed())?
+        {
+            let answer = self.call("/v3/auth/role/get", |_| json!({"role": name}))?;
+            all.roles
+                .push(role_of(&name, list(&answer["perm"], permission).ok_or_else(|| self.malformed())?.into_iter()));
+        }
+        for name in
+            list(&self.call("/v3/auth/user/list", |_| json!({}))?["users"], text).ok_or_else(|| self.malformed())?
+        {
+            let answer = self.call("/v3/auth/user/get", |_| json!({"name": name}))?;
+            let roles = list(&answer["roles"], text).ok_or_else(|| self.malformed())?;
+            all.holders.push(Holder { name, roles, ..Holder::default() });
+        }
+        Ok(all)
     }
 
     fn log_in(&mut self) -> Result<(), Fault> {
@@ -212,6 +234,13 @@ fn number(field: &Value) -> Option<i64> {
 
 fn list<T>(field: &Value, element: impl Fn(&Value) -> Option<T>) -> Option<Vec<T>> {
     if field.is_null() { Some(Vec::new()) } else { field.as_array()?.iter().map(element).collect() }
+}
+
+fn permission(fields: &Value) -> Option<(KeyRange, i32)> {
+    let bytes = |name: &str| if fields[name].is_null() { Some(Vec::new()) } else { from_base64(&fields[name]) };
+    let kind =
+        ["READ", "WRITE", "READWRITE"].iter().position(|kind| *kind == fields["permType"].as_str().unwrap_or("READ"));
+    Some((KeyRange { key: bytes("key")?.into(), end: bytes("range_end")?.into() }, kind? as i32))
 }
 
 fn record(fields: &Value) -> Option<Record> {

@@ -12,9 +12,9 @@ use super::output::{self, Exit};
 use super::restore;
 use super::resume::Origin;
 use super::saved::Saved;
-use paxos::backup::format2::Writer;
+use paxos::backup::format2::{Beginning, Writer};
 use paxos::model::mvcc::limits::{KEY_BYTES_MAX, LEASES_MAX};
-use paxos::model::mvcc::{LeaseId, Record, RequestLimits, Revision};
+use paxos::model::mvcc::{Account, Holder, LeaseId, NEWEST_LEVEL, Record, RequestLimits, Revision, Roles};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::Client;
 use serde_json::json;
@@ -38,15 +38,25 @@ pub(crate) fn run(client: &Client, task: &ImportTask) -> Result<(), Exit> {
     if !task.resume {
         restore::refuse_unless_empty(client)?;
     }
-    let (file, found) = read(&mut etcd, task.revision).map_err(before_writing)?;
+    let roles = roles(client, &mut etcd);
+    let copied = roles.as_ref().map(|roles| roles.holders.len() + roles.roles.len()).map_err(Clone::clone);
+    let (file, found) = read(&mut etcd, task.revision, roles.unwrap_or_default()).map_err(before_writing)?;
     let mut progress = Progress::new("wrote", found.keys, "keys");
     let bad_copy = |why| Failure::Refused(format!("nothing was written, since the copy of etcd {why}"));
     let next = format!("the same `kv import` and `--resume --revision {}`", found.revision);
     let resume = (task.resume.then_some(Origin::Etcd), next.as_str());
     let restored = restore::load(client, Saved::from(file), bad_copy, resume, &mut |done| progress.show(done))?;
     warn_of_writes(&mut etcd, found.revision);
-    output::note("etcd's users and roles are not copied");
-    if task.etcd_user.is_some() || task.etcd_cert.is_some() {
+    match &copied {
+        Ok(0) => {}
+        Ok(_) => output::note(
+            "warning: the cluster is open to everybody. etcd's users and roles are copied without passwords, which only \
+             a snapshot has. Set them with `etcdctl user passwd`, and run `etcdctl auth enable`. `node` needs \
+             --etcd-auth for that",
+        ),
+        Err(why) => output::note(&format!("etcd's users and roles are not copied: {why}")),
+    }
+    if (task.etcd_user.is_some() || task.etcd_cert.is_some()) && !copied.is_ok_and(|count| count > 0) {
         restore::warn_if_open(client, "you gave credentials for etcd");
     }
     output::print_written(&json!({
@@ -57,6 +67,20 @@ pub(crate) fn run(client: &Client, task: &ImportTask) -> Result<(), Exit> {
         "leases": found.leases.values().flatten().count(),
     }));
     Ok(())
+}
+
+/// etcd's users and roles, or why they cannot come along. The keys are copied in any case.
+fn roles(client: &Client, etcd: &mut Etcd) -> Result<Roles, String> {
+    let roles = etcd.roles().map_err(|exit| exit.why.unwrap_or_default())?;
+    if roles == Roles::default() {
+        return Ok(roles);
+    }
+    if restore::is_below_level(client, NEWEST_LEVEL) {
+        return Err(format!("they need feature level {NEWEST_LEVEL}"));
+    }
+    // They would count at once there, and `root` with any certificate of that name.
+    let is_unused = restore::users_of(client).is_ok_and(|users| users["users"].as_array().is_some_and(Vec::is_empty));
+    if is_unused { Ok(roles) } else { Err("the cluster has users of its own".into()) }
 }
 
 fn before_writing(exit: Exit) -> Exit {
@@ -76,12 +100,15 @@ struct Found {
 }
 
 /// Writes etcd's leases, and its keys at `revision` or the present one, to a temporary backup.
-fn read(etcd: &mut Etcd, revision: Option<Revision>) -> Result<(File, Found), Exit> {
+fn read(etcd: &mut Etcd, revision: Option<Revision>, roles: Roles) -> Result<(File, Found), Exit> {
     let (present, count) = etcd.count(revision.unwrap_or(0))?;
     let revision = revision.unwrap_or(present);
     output::note(&format!("etcd has {count} keys at revision {revision}"));
     let file = tempfile::tempfile().map_err(unwritable)?;
-    let writer = Writer::new(BufWriter::new(&file), "etcd", revision).map_err(unwritable)?;
+    let account = |holder: &Holder| Account { name: holder.name.clone(), permissions: Vec::new(), tokens: Vec::new() };
+    let beginning =
+        Beginning { revision, accounts: roles.holders.iter().map(account).collect(), roles, ..Beginning::default() };
+    let writer = Writer::with(BufWriter::new(&file), "etcd", &beginning).map_err(unwritable)?;
     let mut copy = Copying { etcd, writer, found: Found { revision, ..Found::default() } };
     copy.keys(count)?;
     copy.leases()?;

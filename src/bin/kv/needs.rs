@@ -1,10 +1,10 @@
 //! Finds out, before a restore writes anything, whether the cluster could serve the backup.
 
 use super::output;
-use super::restore::users_of;
+use super::restore::{is_below_level, users_of};
 use super::status::every_node;
 use paxos::backup::format2::Line;
-use paxos::model::mvcc::{Account, Required};
+use paxos::model::mvcc::{Account, NEWEST_LEVEL, Required, Roles};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::Client;
 use serde_json::Value;
@@ -26,6 +26,7 @@ pub(super) struct Needs {
     /// The least space that its keys take in a store.
     bytes: u64,
     accounts: Vec<Account>,
+    roles: Roles,
 }
 
 impl Needs {
@@ -34,6 +35,7 @@ impl Needs {
             Line::Entry(entry) => entry.key.len() + entry.val.len(),
             Line::Key(key) => key.record().key.len() + key.record().value.len(),
             Line::User(user) => return self.accounts.push(user.clone().into()),
+            Line::Roles(roles) => return self.roles = roles.clone().try_into().unwrap_or_default(),
             _ => return,
         };
         let bytes = bytes as u64 + RECORD_BYTES;
@@ -46,6 +48,9 @@ impl Needs {
         let statuses: Vec<Value> = every_node(client).into_iter().filter_map(|node| node.status.ok()).collect();
         let mut lacking: Vec<String> = statuses.iter().filter_map(|status| self.lacking_space(status)).collect();
         lacking.extend(self.lacking_together(&statuses).filter(|_| lacking.is_empty()));
+        if self.roles != Roles::default() && is_below_level(client, NEWEST_LEVEL) {
+            lacking.push(format!("roles and passwords need feature level {NEWEST_LEVEL}: run `kv upgrade finish`"));
+        }
         if !self.accounts.is_empty() {
             // The releases don't tell.
             let takes_certificates = statuses.iter().any(|status| status["takes_certificates"] != false);
@@ -102,14 +107,18 @@ impl Needs {
             }
             Err(_) => return None,
         };
+        let has_password = |it: &Account| self.roles.holder(&it.name).is_some_and(|it| it.password.is_some());
+        let is_admin = |it: &&Account| {
+            Required::Admin.is_granted_by(&it.permissions) || self.roles.allow(&it.name, &Required::Admin)
+        };
         let (with_tokens, others): (Vec<&Account>, Vec<&Account>) =
-            self.accounts.iter().partition(|it| !it.tokens.is_empty());
+            self.accounts.iter().partition(|it| !it.tokens.is_empty() || has_password(it));
         if !needs_tokens || others.is_empty() {
             return None;
         }
         let names: Vec<&str> = others.iter().map(|account| &*account.name).collect();
         let why = format!("these users have only certificates, and no node has `tls.client_ca`: {}", names.join(", "));
-        if has_users || with_tokens.iter().any(|account| Required::Admin.is_granted_by(&account.permissions)) {
+        if has_users || with_tokens.iter().any(is_admin) {
             output::note(&format!("warning: {why}"));
             return None;
         }

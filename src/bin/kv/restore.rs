@@ -166,9 +166,13 @@ fn summary(contents: &Contents, (restored, present): (u64, u64), floor: u64) -> 
 }
 
 pub(super) fn is_below_level_2(client: &Client) -> bool {
+    is_below_level(client, mvcc::LEVEL)
+}
+
+pub(super) fn is_below_level(client: &Client, level: u32) -> bool {
     let status = client.read(client.request("GET", "/status", answer::is_status));
     // The first release has no feature levels.
-    status.is_ok_and(|status| status["level"]["present"].as_u64().unwrap_or(0) < mvcc::LEVEL.into())
+    status.is_ok_and(|status| status["level"]["present"].as_u64().unwrap_or(0) < level.into())
 }
 
 /// The answer to `GET /users`. [`Failure::Usage`] says that the caller is no administrator.
@@ -375,7 +379,9 @@ impl Restore<'_> {
     }
 
     fn end(&mut self, users: &[Line], enforced: bool) -> Result<(), Failure> {
-        let body = json!({"end": {"users": users, "enforced": enforced}});
+        let (roles, accounts): (Vec<_>, Vec<_>) = users.iter().partition(|line| matches!(line, Line::Roles(_)));
+        let mut body = json!({"end": {"users": accounts, "enforced": enforced}});
+        roles.into_iter().for_each(|roles| body["end"]["roles"] = json!(roles));
         let answer = self.send_part(body, |body| body["kept"].is_array()).map_err(|failure| match failure {
             Failure::Usage(why) if !users.is_empty() => Failure::Refused(format!(
                 "only the users are refused, which is no loss if an earlier run has brought them. They need the \

@@ -6,7 +6,7 @@
 
 use super::{backup, output};
 use paxos::backup::format2::{Line, Reader};
-use paxos::model::mvcc::{Account, LeaseId, Record, Revision};
+use paxos::model::mvcc::{Account, LeaseId, Record, Revision, Roles};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::Client;
 use serde_json::json;
@@ -66,6 +66,10 @@ impl<R: BufRead, F: Fn(String) -> Failure> Keys<R, F> {
                 }
                 Line::Lease(lease) => drop(self.leases.insert(<(LeaseId, i64)>::from(lease).0)),
                 Line::User(user) => self.token_hashes.extend(Account::from(user).tokens),
+                Line::Roles(roles) => {
+                    let holders = Roles::try_from(roles).unwrap_or_default().holders.into_iter();
+                    self.token_hashes.extend(holders.filter_map(|it| Some(it.password?.reveal().as_text()?.into())));
+                }
                 _ => {}
             }
         }

@@ -1,23 +1,22 @@
 //! The file that `kv restore` reads: as `kv backup` wrote it, as a person saved it again, or as
-//! `etcdctl snapshot save` got it from a node.
+//! `etcdctl snapshot save` got it from a node or from etcd.
 //!
-//! Such a snapshot is a backup, then line breaks up to a multiple of 512 bytes, then the SHA-256 of
-//! all that.
+//! Such a snapshot is a file of bbolt, or a backup with line breaks up to a multiple of 512 bytes.
+//! The SHA-256 of all that follows.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
+use paxos::etcd_snapshot;
 use paxos::text_file::Utf8Reader;
 use sha2::{Digest, Sha256};
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read, Seek};
+use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 /// A snapshot is padded to a multiple of this many bytes.
 const BLOCK_BYTES: u64 = 512;
 const HASH_BYTES: usize = 32;
-/// What a bbolt file, and so a snapshot of etcd itself, has from its byte 16 on.
-const BBOLT_MAGIC: [u8; 4] = 0xED0C_DAED_u32.to_le_bytes();
 
 /// A backup that can be read repeatedly.
 pub(crate) struct Saved {
@@ -39,12 +38,10 @@ impl Saved {
         let file = rereadable(path).map_err(unreadable)?;
         let mut beginning = Vec::new();
         (&file).take(20).read_to_end(&mut beginning).map_err(unreadable)?;
-        if beginning.get(16..) == Some(&BBOLT_MAGIC) {
-            return Err("is a snapshot or a database of etcd itself. Start an etcd from it (`etcdutl snapshot \
-                        restore`), and copy that with `kv import --from-etcd ENDPOINT`"
-                .into());
-        }
         let length = file.metadata().map_err(unreadable)?.len();
+        if beginning.get(16..) == Some(&etcd_snapshot::MAGIC) {
+            return Saved::of_etcd(file, length);
+        }
         if length % BLOCK_BYTES != HASH_BYTES as u64 || !beginning.starts_with(b"{\"") {
             return Ok(file.into());
         }
@@ -58,6 +55,28 @@ impl Saved {
         } else {
             Err("is damaged: it ends like a snapshot, but not with the SHA-256 of its contents".into())
         }
+    }
+
+    /// Converts a snapshot in etcd's format, in a temporary file.
+    fn of_etcd(file: File, length: u64) -> Result<Saved, String> {
+        if length % BLOCK_BYTES != HASH_BYTES as u64 {
+            return Err(
+                "is truncated, or the `db` of a data directory of etcd: it lacks the SHA-256 with which a snapshot \
+                        ends. Take one with `etcdctl snapshot save`"
+                    .into(),
+            );
+        }
+        let (length, mut end) = (length - HASH_BYTES as u64, [0; HASH_BYTES]);
+        file.read_exact_at(&mut end, length).map_err(unreadable)?;
+        if hash(&file, length).map_err(unreadable)? != end {
+            return Err(
+                "is damaged: it is a snapshot of etcd, and does not end with the SHA-256 of its contents".into()
+            );
+        }
+        let backup =
+            tempfile::tempfile().map_err(|error| format!("cannot be converted in a temporary file: {error}"))?;
+        etcd_snapshot::Snapshot::open(file, length)?.write_backup(BufWriter::new(&backup))?;
+        Ok(backup.into())
     }
 
     /// Reads the backup from its beginning, and undoes changes that editors and shells on Windows

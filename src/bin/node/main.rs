@@ -73,6 +73,12 @@ struct Cli {
     /// users.
     #[arg(long, global = true)]
     client_cert_auth: bool,
+    /// Lets anybody make users and roles with etcd's API until `auth enable`, as etcd does.
+    #[arg(long, global = true)]
+    etcd_auth: bool,
+    /// Gives `etcdctl snapshot save` a file in etcd's format, and not a backup of this store.
+    #[arg(long, global = true)]
+    etcd_snapshots: bool,
     /// For fault injection: the journal grows, wraps around and takes checkpoints every few
     /// commits.
     #[arg(long, global = true, hide = true)]
@@ -300,7 +306,12 @@ fn run(cli: Cli) -> Result<(), String> {
     let limits = OwnLimits { operations: cli.limits.max_txn_ops, bytes: cli.limits.max_request_bytes };
     let with_flags = |config: Config| {
         let tls = TlsRules { demands_certificate: cli.client_cert_auth, ..TlsRules::default() };
-        let config = config.with_serving(Serving { tls, ..Serving::default() });
+        let config = config.with_serving(Serving {
+            tls,
+            is_auth_open: cli.etcd_auth,
+            has_etcd_snapshots: cli.etcd_snapshots,
+            ..Serving::default()
+        });
         config.with_watch_progress(progress).with_small_journal(cli.small_journal).with_own_limits(limits)
     };
     let start = |requires_init| serve::Start { requires_init, may_repair: !cli.no_repair };

@@ -389,7 +389,8 @@ async fn until_stopped<T>(
     event: impl Future<Output = T>,
 ) -> Result<Option<T>, String> {
     signals.serve();
-    for (number, server) in &*servers {
+    // Every line that etcd prints is one of its log.
+    for (number, server) in servers.iter().filter(|_| env!("CARGO_BIN_NAME") != "paxos-etcd") {
         print_line(format_args!("node {number} serves {}/kvstore/", server.url()));
     }
     tell_more(servers);

@@ -5,11 +5,13 @@
 //! |---|---|
 //! | `member/paxos` | the data directory of the node, as `node` has it, with `bootstrap.json` |
 //! | `member/snap` | a file in the place of a directory, so that etcd does not start empty |
+//! | `member/restore` | etcd's `member/snap` after `etcdutl snapshot restore`, until it is restored |
 //! | `member/fixtures` | the certificates of `--auto-tls` and `--peer-auto-tls` |
 
 use super::flags::Flags;
+use super::restored::{Restored, wal_files};
 use super::urls::{self, Url};
-use paxos::config::{CLUSTER_NAME_MAX, Config};
+use paxos::config::{CLUSTER_NAME_MAX, Config, Seed};
 use paxos::private_files::{NewFile, create_directory};
 use paxos::storage::identity_in;
 use paxos_runtime::storage::BOOTSTRAP_FILE as FILE;
@@ -38,13 +40,20 @@ pub(crate) struct Bootstrap {
     pub(crate) founders: Vec<(String, String)>,
     /// The names that other members had at its first start.
     pub(crate) others: Vec<String>,
+    /// The digest of the snapshot that the founders restore.
+    pub(crate) snapshot: Option<u64>,
     /// If it has joined: the ID of its cluster, and the hosts of the members then.
     pub(crate) cluster_id: u64,
     pub(crate) hosts: BTreeMap<u64, String>,
 }
 
 /// etcd's data directory.
-pub(crate) struct Directory(PathBuf);
+pub(crate) struct Directory {
+    path: PathBuf,
+    wal: PathBuf,
+    /// What `etcdutl snapshot restore` has left in it.
+    pub(crate) restored: Option<Restored>,
+}
 
 pub(crate) fn write(path: &Path, bytes: &[u8]) -> Result<(), String> {
     let write = || -> io::Result<()> {
@@ -62,8 +71,16 @@ impl Directory {
     /// Refuses a directory with the data of etcd or of `node`. Nothing is written.
     pub(crate) fn open(flags: &Flags) -> Result<Directory, String> {
         let path = PathBuf::from(flags.given("data-dir").map_or(format!("{}.etcd", flags.text("name")), Into::into));
-        let mut of_etcd = Vec::from(["member/snap", "member/wal", "snap", "wal", "proxy"].map(|it| path.join(it)));
-        of_etcd.extend(flags.given("wal-dir").map(PathBuf::from));
+        let wal = flags.given("wal-dir").map_or(path.join("member/wal"), PathBuf::from);
+        let [snap, moved, store] = ["snap", "restore", "paxos"].map(|name| path.join("member").join(name));
+        let is_new = !store.join(STORE_FILE).exists();
+        let restored = is_new.then(|| Restored::find(if moved.exists() { &moved } else { &snap }, &wal)).flatten();
+        let mut of_etcd = Vec::from(["snap", "wal", "proxy"].map(|it| path.join(it)));
+        of_etcd.extend((restored.is_none() || moved.exists()).then(|| snap.clone()));
+        // etcd cannot have run on a WAL beside our store and the file in its way.
+        if restored.is_none() && (is_new || !snap.is_file()) {
+            of_etcd.extend([path.join("member/wal"), wal.clone()]);
+        }
         for folder in of_etcd {
             let is_data =
                 |name: &str| name == "db" || name == "cluster" || name.contains(".wal") || name.contains(".snap");
@@ -74,9 +91,9 @@ impl Directory {
             };
             if has_data {
                 return Err(format!(
-                    "{} holds data of etcd, which this store does not read, and has left untouched. To move in, start \
-                     a cluster on empty directories while etcd runs, and copy the keys with `kv import`: see \
-                     docs/etcd-moving.md. From a snapshot, first restore an etcd with `etcdutl snapshot restore`",
+                    "{} holds data of etcd, which may lag behind its cluster, and is left untouched. To move in, take \
+                     a snapshot with `etcdctl snapshot save`, and start on the directory that `etcdutl snapshot \
+                     restore` makes of it. Or copy a running etcd with `kv import`: see docs/etcd-moving.md",
                     folder.display()
                 ));
             }
@@ -84,16 +101,24 @@ impl Directory {
         if path.join(STORE_FILE).exists() {
             return Err(format!("{} holds a store of `node`: start it with that program", path.display()));
         }
-        Ok(Directory(path))
+        Ok(Directory { path, wal, restored })
     }
 
     pub(crate) fn member(&self, name: &str) -> PathBuf {
-        self.0.join("member").join(name)
+        self.path.join("member").join(name)
     }
 
     /// The data directory of the node.
     pub(crate) fn store(&self) -> PathBuf {
         self.member("paxos")
+    }
+
+    /// Where the founders' snapshot is, once it is remembered.
+    pub(crate) fn seed(&self) -> Seed {
+        // Any later WAL in that folder is not ours to remove.
+        let is_left = self.restored.is_some() || self.member("restore").exists();
+        let leftovers = wal_files(&self.wal).into_iter().chain([self.member("restore")]).filter(|_| is_left).collect();
+        Seed { file: self.member("restore/db"), leftovers }
     }
 
     /// What an earlier start has decided, if there was one.
@@ -120,6 +145,10 @@ impl Directory {
 
     pub(crate) fn remember(&self, bootstrap: &Bootstrap) -> Result<(), String> {
         create_directory(&self.store()).map_err(|error| format!("{}: {error}", self.store().display()))?;
+        if self.restored.is_some() && !self.member("restore").exists() {
+            let moved = fs::rename(self.member("snap"), self.member("restore"));
+            moved.map_err(|error| format!("{} cannot be renamed: {error}", self.member("snap").display()))?;
+        }
         // An etcd that failed to start may have left it empty.
         let _ = fs::remove_dir(self.member("snap"));
         write(&self.member("snap"), NOTE.as_bytes())?;
@@ -182,12 +211,13 @@ impl Bootstrap {
         Ok(Bootstrap { cluster, node, founders: Vec::new(), cluster_id, hosts, ..founder })
     }
 
-    /// A number that only founders with the same list have; 0 for a node that has joined.
+    /// A number that only founders with the same list and snapshot have; 0 if it has joined.
     pub(crate) fn digest_of_founders(&self) -> u64 {
         let each =
             self.founders.iter().flat_map(|(name, urls)| urls.split(',').map(move |url| format!("{name}={url}")));
         let mut each = Vec::from_iter(each);
         each.sort();
+        each.extend(self.snapshot.map(|digest| digest.to_string()));
         if each.is_empty() { 0 } else { digest(&each.join(",")).max(1) }
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! `table.rs` says what becomes of each flag, and `flags.rs` reads them from the command line, the
 //! environment or a YAML file. `urls.rs`, `security.rs` and `options.rs` make a configuration of
-//! them. `bootstrap.rs` finds out which node a data directory belongs to.
+//! them. `bootstrap.rs` finds out which node a data directory belongs to, and `restored.rs` does
+//! so for one that `etcdutl snapshot restore` has made.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
@@ -15,6 +16,7 @@ mod log;
 mod options;
 #[path = "../node/output.rs"]
 mod output;
+mod restored;
 #[allow(dead_code, reason = "`node` uses the rest")]
 #[path = "../node/retired.rs"]
 mod retired;

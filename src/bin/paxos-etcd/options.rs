@@ -6,7 +6,7 @@ use super::security;
 use super::serve::Seat;
 use super::urls::{self, Url};
 use paxos::config::{Config, Listen, NodeConfig, OwnLimits, Serving};
-use paxos::model::mvcc::{Kept, LABEL_BYTES_MAX, Label, LabelKind, RequestLimits};
+use paxos::model::mvcc::{Kept, LABEL_BYTES_MAX, Label, LabelKind, LoginLifetime, RequestLimits};
 use std::time::Duration;
 
 /// A smaller store has no room for its log.
@@ -64,6 +64,18 @@ fn watch_progress(flags: &Flags) -> Result<Option<Duration>, String> {
     Ok((!time.is_zero()).then(|| time.clamp(Duration::from_millis(100), Duration::from_secs(86_400))))
 }
 
+fn logins(flags: &Flags) -> Result<LoginLifetime, String> {
+    let mut options = flags.text("auth-token").split(',').map(str::trim);
+    match (options.next(), flags.number("auth-token-ttl")?) {
+        (Some("simple"), 0) => Ok(LoginLifetime::default()),
+        (Some("simple"), seconds) => Ok(LoginLifetime::Unused(seconds.saturating_mul(1000))),
+        (Some("jwt"), _) => flags::duration(options.find_map(|option| option.strip_prefix("ttl=")).unwrap_or("5m"))
+            .map(|time| LoginLifetime::Fixed(time.as_millis() as u64))
+            .ok_or_else(|| flags.wrong("auth-token", "jwt with a time such as ttl=10m")),
+        _ => Err(flags.wrong("auth-token", "simple, or jwt with its options")),
+    }
+}
+
 fn first_address(urls: &str) -> Result<String, String> {
     Ok(Url::parse("initial-cluster", urls.split(',').next().unwrap_or_default())?.address)
 }
@@ -116,13 +128,19 @@ pub(crate) async fn configure(flags: &Flags) -> Result<(Config, Seat), String> {
         security::of_clients(flags, &ports, (&directory.member("fixtures/client"), hosts(&client_urls)))?.unzip();
     let mut serving = Serving { is_like_etcd: true, ports, peer_tls, kept, quota_bytes, ..Serving::default() };
     (config.tls, serving.tls) = (options, tls.unwrap_or_default());
-    serving.refuses_logins = flags.is_changed("auth-token") || flags.given("auth-token-ttl").is_some();
+    (serving.is_auth_open, serving.has_etcd_snapshots, serving.logins) = (true, true, logins(flags)?);
+    // etcd goes by its default, too, if bcrypt has no such cost.
+    serving.bcrypt_cost = Some(flags.number("bcrypt-cost")?).filter(|cost| (4..=31).contains(cost)).map(|it| it as u32);
     serving.tls.asks_in_plain = !client_urls[0].is_https;
 
-    let bootstrap = match directory.remembered(flags)? {
-        Some(bootstrap) => bootstrap,
-        None => Bootstrap::of_flags(flags, &config.clone().with_serving(serving.clone())).await?,
+    let bootstrap = match (directory.remembered(flags)?, &directory.restored) {
+        (Some(bootstrap), _) => bootstrap,
+        (None, Some(restored)) => {
+            restored.bootstrap(flags, limits.over(RequestLimits::default()), config.store_max_mib)?
+        }
+        (None, None) => Bootstrap::of_flags(flags, &config.clone().with_serving(serving.clone())).await?,
     };
+    serving.seed = bootstrap.snapshot.map(|_| directory.seed());
     if bootstrap.others.iter().any(|other| other == name) {
         return Err(format!(
             "{} holds the store of another member than {name:?}. A member never starts on a copy of another's",

@@ -78,7 +78,7 @@ pub(crate) const ROWS: &[Row] = &[
     security(
         Honoured,
         "auth-token=simple auth-token-ttl=300 bcrypt-cost=10",
-        "no password is stored, and no token expires. So with a TTL or jwt, `Authenticate` is refused",
+        "of `jwt` only the `ttl` counts: tokens are signed with a secret of the cluster, and are no JWT",
     ),
     security(
         Refused,

@@ -37,7 +37,7 @@ pub(crate) struct Cluster {
     pub(super) auth: Arc<Authorizer>,
     pub(super) gate: Arc<Gate>,
     pub(super) audit: Arc<Audit>,
-    store: Arc<Store>,
+    pub(super) store: Arc<Store>,
 }
 
 impl Cluster {

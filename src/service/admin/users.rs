@@ -3,11 +3,11 @@
 //! A change is a request to the state machine, and holds for every request that comes after it in
 //! the log.
 
-use crate::service::auth::{Audit, Authorizer};
+use crate::service::auth::{Audit, Authorizer, Passwords};
 use crate::service::level::Gate;
 use crate::service::node::{Node, OWN_TIMEOUT};
-use crate::service::request::{AtRevision, Context, Error, Progress, Rejection, UsersChanged};
-use paxos_model::mvcc::{Account, Caller, Permission, Required, TokenChange, UserChange, Users};
+use crate::service::request::{Context, Error, Progress, Rejection, UsersChanged};
+use paxos_model::mvcc::{Account, Permission, Required, TokenChange, UserChange, Users};
 use paxos_runtime::machine::users::{check_name, hash, new_token};
 use paxos_runtime::node::Consistency;
 use std::fmt::Debug;
@@ -65,14 +65,15 @@ fn in_words(change: &UserChange) -> String {
 /// The operations on users.
 pub(crate) struct UserAdmin {
     pub(super) node: Arc<Node>,
-    auth: Arc<Authorizer>,
+    pub(super) auth: Arc<Authorizer>,
+    pub(super) passwords: Passwords,
     pub(super) gate: Arc<Gate>,
     pub(super) audit: Arc<Audit>,
 }
 
 impl UserAdmin {
     pub(crate) fn new(node: Arc<Node>, auth: Arc<Authorizer>, gate: Arc<Gate>, audit: Arc<Audit>) -> UserAdmin {
-        UserAdmin { node, auth, gate, audit }
+        UserAdmin { passwords: Passwords::new(node.deployment.serving.bcrypt_cost), node, auth, gate, audit }
     }
 
     /// All users, and whether their permissions are enforced.
@@ -142,21 +143,6 @@ impl UserAdmin {
 
     pub(crate) async fn check_administrator(&self, context: &Context<'_>) -> Result<(), Error> {
         self.gate.authorize(context, &Required::Admin, Consistency::Linearizable).await
-    }
-
-    /// Whether `token` is one of the user `name`. `None` if it isn't and none is needed. The caller
-    /// of `context` does not count.
-    pub(crate) async fn is_token_of(
-        &self,
-        context: &Context<'_>,
-        name: &str,
-        token: &str,
-    ) -> Result<AtRevision<Option<bool>>, Error> {
-        let store = &self.node.confirmed_state(context.deadline, Consistency::Linearizable).await?.machine;
-        let users = self.auth.users_of(&store.permissions());
-        let is_own = users.user_of(&Caller::Token(hash(token).into())).is_some_and(|user| *user.name == *name);
-        let value = (is_own || users.are_enforced()).then_some(is_own);
-        Ok(AtRevision { revision: store.revision(), repeated: false, value })
     }
 
     /// Warns if permissions are not enforced, at a node that other hosts reach.

@@ -11,6 +11,7 @@
 //! reads and the status of a node must work without a quorum, so they do not depend on that
 //! barrier.
 
+use super::logins::Logins;
 use super::users_cache::UsersCache;
 use crate::service::node::{Node, State};
 use crate::service::request::{Context, Error, Identity};
@@ -30,11 +31,19 @@ pub(crate) struct Authorizer {
     node: Arc<Node>,
     /// `None` if this service authorizes nobody.
     cache: Option<UsersCache>,
+    logins: Logins,
 }
 
 impl Authorizer {
     pub(crate) fn new(node: Arc<Node>) -> Authorizer {
-        Authorizer { cache: node.deployment.authorizes.then(UsersCache::default), node }
+        let logins = Logins::new(node.deployment.serving.logins);
+        Authorizer { cache: node.deployment.authorizes.then(UsersCache::default), node, logins }
+    }
+
+    /// Who the caller is among `users`. `None` if permissions are not enforced.
+    fn identify(&self, context: &Context<'_>, users: &Arc<Users>) -> Result<Option<Arc<Identity>>, Error> {
+        self.logins.recognise(context.caller, users);
+        context.caller.identify(users)
     }
 
     /// Whether callers are authorized at all.
@@ -54,7 +63,7 @@ impl Authorizer {
         record: &PermissionsRecord,
         check: impl Fn(&Identity) -> Result<(), E>,
     ) -> Result<(), E> {
-        context.caller.identify(&self.newest_users(record))?.as_deref().map_or(Ok(()), check)
+        self.identify(context, &self.newest_users(record))?.as_deref().map_or(Ok(()), check)
     }
 
     /// Like [`Authorizer::check_caller`], but this node catches up before it refuses the caller.
@@ -87,7 +96,7 @@ impl Authorizer {
         record: &PermissionsRecord,
     ) -> Result<(), Error> {
         if self.node.is_removed() && !context.caller.has_credentials() {
-            context.caller.identify(&self.newest_users(record))?;
+            self.identify(context, &self.newest_users(record))?;
         }
         Ok(())
     }
@@ -115,7 +124,7 @@ impl Authorizer {
         let Some(cache) = &self.cache else { return Ok(Arc::default()) };
         let state = self.node.confirmed_state(context.deadline, Consistency::Linearizable).await?;
         let users = cache.newest(&state.machine.permissions());
-        if let Some(identity) = context.caller.identify(&users)? {
+        if let Some(identity) = self.identify(context, &users)? {
             identity.check(required)?;
             context.check_session(&identity)?;
         }
@@ -141,7 +150,7 @@ impl Authorizer {
         record: &PermissionsRecord,
     ) -> Result<(), Error> {
         let Some(cache) = &self.cache else { return Ok(()) };
-        context.caller.identify(&cache.exactly(record))?.map_or(Ok(()), |identity| identity.check(required))
+        self.identify(context, &cache.exactly(record))?.map_or(Ok(()), |identity| identity.check(required))
     }
 
     /// What `look` finds in what the node has published, if the caller has the `required`

@@ -2,7 +2,11 @@
 
 mod audit;
 mod authorizer;
+mod logins;
+mod passwords;
 mod users_cache;
 
 pub(crate) use audit::{Audit, Audited};
 pub(crate) use authorizer::Authorizer;
+pub(crate) use logins::token_for;
+pub(crate) use passwords::Passwords;

@@ -1,6 +1,7 @@
 //! Takes a backup of the cluster's state as it is at one moment.
 
-use super::format::{Parts, check_format_1};
+use super::etcd_snapshot::Export;
+use super::format::{PART_BYTES, Parts, check_format_1};
 use crate::service::auth::{Audit, Authorizer};
 use crate::service::level::{Gate, fits_format_1, require_revisions_in};
 use crate::service::node::Node;
@@ -15,9 +16,10 @@ use paxos_runtime::node::{Consistency, cluster_settings};
 use paxos_runtime::storage::disk::peek_of;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
+use std::io::{self, BufWriter, Write};
 use std::path::Path;
 use std::sync::Arc;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout_at;
 
@@ -62,9 +64,21 @@ impl Iterator for Backup {
     }
 }
 
+struct Sending(mpsc::Sender<Vec<u8>>);
+
+impl Write for Sending {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.blocking_send(bytes.to_vec()).map(|()| bytes.len()).map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
 /// The operations that take and restore backups.
 pub(crate) struct Backups {
-    node: Arc<Node>,
+    pub(super) node: Arc<Node>,
     pub(super) auth: Arc<Authorizer>,
     pub(super) gate: Arc<Gate>,
     pub(super) audit: Arc<Audit>,
@@ -84,6 +98,38 @@ impl Backups {
         Backups { node, auth, gate, audit, store, permits: Arc::new(Semaphore::new(BACKUPS_MAX)) }
     }
 
+    fn permit(&self) -> Result<OwnedSemaphorePermit, Error> {
+        let busy =
+            |_| Unavailable::Busy.because(format!("{BACKUPS_MAX} backups are being read, as many as there may be"));
+        self.permits.clone().try_acquire_owned().map_err(busy)
+    }
+
+    /// A snapshot in etcd's format, without its SHA-256: its length, and its parts. They end early
+    /// if the node stops. It has the hashes of passwords, so it takes whoever may set them.
+    pub(crate) async fn etcd_snapshot(&self, context: &Context<'_>) -> Result<(u64, mpsc::Receiver<Vec<u8>>), Error> {
+        self.gate.authorize(context, &Required::Admin, Consistency::Linearizable).await?;
+        let permit = self.permit()?;
+        let state = self.auth.authorized_state(context, &Required::Admin, Consistency::Linearizable).await?;
+        require_revisions_in(&state.machine)?;
+        state.machine.check_restored()?;
+        let users = state.machine.users();
+        if !users.all().is_empty() && !self.node.deployment.serving.is_auth_open {
+            users.demand(&context.caller.for_store(), &Required::Admin)?;
+        }
+        let audited = self.audit.begin(context.caller, "take backup", format!("the state at slot {}", state.applied));
+        let ((tell, length), (sender, parts)) = (oneshot::channel(), mpsc::channel(2));
+        let (store, settings) = (state.machine.clone(), settings(&state));
+        spawn_blocking(move || {
+            let (_permit, export) = (permit, Export::of(store, settings)?);
+            let _ = tell.send(export.bytes());
+            // It fails only if nobody takes the parts any more.
+            let mut output = BufWriter::with_capacity(PART_BYTES, Sending(sender));
+            export.write(&mut output).and_then(|_| output.flush())
+        });
+        let length = length.await.map_err(|_| Error::Internal("the snapshot cannot be made".into()));
+        audited.end(length).map(|length| (length, parts))
+    }
+
     /// A backup with every write that was decided before the call, unless its `source` is local.
     /// The deadline applies only to this call; the caller may take any time to read the backup.
     ///
@@ -97,9 +143,7 @@ impl Backups {
         let required = Required::Read(KeyRange::all());
         let consistency = if source.is_local { Consistency::Local } else { Consistency::Linearizable };
         self.gate.authorize(context, &required, consistency).await?;
-        let busy =
-            |_| Unavailable::Busy.because(format!("{BACKUPS_MAX} backups are being read, as many as there may be"));
-        let permit = self.permits.clone().try_acquire_owned().map_err(busy)?;
+        let permit = self.permit()?;
         // Even a local barrier needs a quorum after a start.
         let slot = if source.is_local { 0 } else { self.node.barrier(context.deadline, consistency).await? };
         let state = self.node.applied_state(context.deadline, slot).await?;

@@ -30,7 +30,7 @@ pub const FORMAT: u64 = 1;
 /// The longest line, in bytes. Escapes or base64 at most triple the largest record.
 const LINE_MAX: usize = 4 * RequestLimits::CEILING.bytes;
 /// A backup is made in parts of about this many bytes.
-const PART_BYTES: usize = 64 << 10;
+pub(super) const PART_BYTES: usize = 64 << 10;
 
 /// The first line of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -127,7 +127,7 @@ impl Iterator for Parts {
                 self.rest = Some(KeyRange { key: record.key, end: keys.end.clone() });
                 break;
             }
-            if self.format == format2::FORMAT {
+            if self.format >= format2::FORMAT {
                 push_line(&mut part, &format2::Key(record));
             } else if let Ok(entry) = entry_of(&record) {
                 push_line(&mut part, &entry);

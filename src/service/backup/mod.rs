@@ -1,6 +1,8 @@
 //! Takes backups, and restores them.
 
 mod backups;
+mod bbolt;
+pub mod etcd_snapshot;
 pub mod format;
 mod restore;
 

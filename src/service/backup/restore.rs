@@ -2,13 +2,15 @@
 //! [`Restore`].
 
 use super::backups::Backups;
+use super::format::format2::Beginning;
 use crate::service::auth::Audited;
-use crate::service::level::require_revisions_in;
+use crate::service::level::{require_request_limits, require_revisions_in};
 use crate::service::request::{Context, Error, Rejection};
 use paxos_model::kv::{Entry, FLOOR_MAX, VERSION_MAX};
 use paxos_model::mvcc::limits::RESTORE_BATCH_MAX;
-use paxos_model::mvcc::{Account, KeyRange, LeaseId, Mvcc, Record, Request, Required, Response, Restore, Revision};
-use paxos_runtime::machine::users::random_text;
+use paxos_model::mvcc::{
+    Account, KeyRange, LeaseId, Mvcc, Record, Request, Required, Response, Restore, Revision, Roles,
+};
 use paxos_runtime::node::Consistency;
 use paxos_runtime::{KEY_MAX, VALUE_MAX};
 use std::sync::Arc;
@@ -69,6 +71,8 @@ impl Backups {
     pub(crate) async fn restore_records(&self, context: &Context<'_>, records: Vec<Record>) -> Result<Restored, Error> {
         let state =
             self.auth.authorized_state(context, &Required::Write(KeyRange::all()), Consistency::Linearizable).await?;
+        // A conflict shows a value, and a role may write without reading.
+        self.auth.authorize_against(context, &Required::Read(KeyRange::all()), &state.machine.permissions())?;
         require_revisions_in(&state.machine)?;
         let count = records.len();
         if let Some(present) = first_overwritten(&state.machine, &records) {
@@ -114,19 +118,24 @@ impl Backups {
     pub(crate) async fn end_restore(
         &self,
         context: &Context<'_>,
-        accounts: Vec<Account>,
+        (accounts, roles): (Vec<Account>, Roles),
         enforced: bool,
     ) -> Result<Vec<Arc<str>>, Error> {
         // They are read first, since the caller may have no permission afterwards.
         let users = self.auth.authorize_by_quorum(context, &Required::Write(KeyRange::all())).await?;
+        if roles != Roles::default() {
+            let state = self.node.confirmed_state(context.deadline, Consistency::Linearizable).await?;
+            require_request_limits(&state.machine, "roles and passwords")?;
+        }
         let differs = |new: &&Account| users.all().iter().any(|old| old.name == new.name && old.account != **new);
         let kept = accounts.iter().filter(differs).map(|account| account.name.clone()).collect();
         let named = |it: &Account| {
-            format!("{}{}", it.name, if Required::Admin.is_granted_by(&it.permissions) { " (admin)" } else { "" })
+            let is_admin = Required::Admin.is_granted_by(&it.permissions) || roles.allow(&it.name, &Required::Admin);
+            format!("{}{}", it.name, if is_admin { " (admin)" } else { "" })
         };
         let names: Vec<String> = accounts.iter().map(named).collect();
         let what = format!("end, with the users [{}], enforced: {enforced}", names.join(", "));
-        self.restore_part(context, &what, Restore::Users { accounts, enforced, secret: random_text().into() }).await?;
+        self.restore_part(context, &what, Beginning::end(accounts, roles, enforced)).await?;
         Ok(kept)
     }
 

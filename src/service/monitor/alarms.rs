@@ -11,9 +11,10 @@ impl Monitor {
         self.node.vitals().intake().alarms[kind as usize] || kind == AlarmKind::NoSpace && self.is_full()
     }
 
-    /// The raised alarms, as this node has applied them. They are part of its health.
+    /// The raised alarms, as this node has applied them. They are part of its health, so a
+    /// certificate that is no user may ask.
     pub(crate) async fn alarms(&self, context: &Context<'_>) -> Result<(Revision, Vec<Alarm>), Error> {
-        let state = if self.node.deployment.has_open_metrics {
+        let state = if self.node.deployment.has_open_metrics && context.caller.has_certificate() {
             self.node.applied_state(context.deadline, 0).await?
         } else {
             self.gate.authorize(context, &Required::User, Consistency::Local).await?;

@@ -53,6 +53,7 @@ impl Monitor {
         let store_bytes = store_bytes.unwrap_or_else(|| self.node.vitals().space().0.used.max(PAGE_BYTES));
         let store = &self.state_for_users(context, Consistency::Local).await?.machine;
         let (replica, users) = (self.node.status().borrow().clone(), self.auth.users_of(&store.permissions()));
+        users.authorize_status(&context.caller.for_store())?;
         Ok(Summary { replica, revision: store.revision(), store_bytes, users })
     }
 }

@@ -16,6 +16,8 @@ pub(crate) enum Credentials {
     None,
     Token(String),
     Certificate(ClientCertificate),
+    /// The node itself, as it restores the snapshot of the founders. No API makes this.
+    Founder,
 }
 
 /// The sender of one request.
@@ -26,6 +28,8 @@ pub(crate) struct Caller {
     pub(crate) address: Option<SocketAddr>,
     /// The hash of its token.
     hash: OnceLock<Arc<str>>,
+    /// Who it is, once its token is known to be that of a login.
+    login: OnceLock<mvcc::Caller>,
     /// The token's user, cached from the first authorization. A request is authorized more than
     /// once, and nearly always against the same users.
     cached: OnceLock<Arc<Identity>>,
@@ -41,11 +45,20 @@ pub(crate) struct Identity {
 
 impl Caller {
     pub(crate) fn new(credentials: Credentials) -> Caller {
-        Caller { credentials, address: None, hash: OnceLock::new(), cached: OnceLock::new() }
+        Caller { credentials, address: None, hash: OnceLock::new(), login: OnceLock::new(), cached: OnceLock::new() }
     }
 
     pub(crate) fn at(self, address: Option<SocketAddr>) -> Caller {
         Caller { address, ..self }
+    }
+
+    /// Its token, unless that is known to be one of a login.
+    pub(crate) fn unrecognised_token(&self) -> Option<&str> {
+        if let (Credentials::Token(token), None) = (&self.credentials, self.login.get()) { Some(token) } else { None }
+    }
+
+    pub(crate) fn recognise(&self, login: mvcc::Caller) {
+        let _ = self.login.set(login);
     }
 
     /// Its name, also if permissions are not enforced, or if it was removed after its admission.
@@ -64,7 +77,11 @@ impl Caller {
     /// This caller as the state machine sees it. A certificate is checked on each call, since it
     /// may expire or be revoked while its request waits.
     pub(crate) fn for_store(&self) -> mvcc::Caller {
+        if let Some(login) = self.login.get() {
+            return login.clone();
+        }
         match &self.credentials {
+            Credentials::Founder => mvcc::Caller::Founder,
             Credentials::Token(_) if self.cached.get().is_some_and(|cached| cached.caller == mvcc::Caller::Node) => {
                 mvcc::Caller::Node
             }
@@ -98,7 +115,9 @@ impl Caller {
                 caller = mvcc::Caller::Node;
                 users.identify(&caller)?
             }
-            (Err(_), mvcc::Caller::Token(_)) => return Err(Rejection::UnknownCaller.because("no user has this token")),
+            (Err(_), mvcc::Caller::Token(_) | mvcc::Caller::Login(..)) => {
+                return Err(Rejection::UnknownCaller.because("no user has this token"));
+            }
             (Err(_), mvcc::Caller::Certificate(name)) => {
                 let why = format!("the certificate is that of {name:?}, who is no user here");
                 return Err(Rejection::UnknownCaller.because(why));
@@ -115,6 +134,10 @@ impl Caller {
 
     pub(crate) fn has_token(&self) -> bool {
         matches!(self.credentials, Credentials::Token(_))
+    }
+
+    pub(crate) fn has_certificate(&self) -> bool {
+        matches!(self.credentials, Credentials::Certificate(_))
     }
 
     pub(crate) fn has_credentials(&self) -> bool {
@@ -139,7 +162,8 @@ impl Identity {
     /// Refuses what this user may not do. What a lease requires is granted to administrators only:
     /// see [`Required::is_granted_by`].
     pub(crate) fn check(&self, required: &Required) -> Result<(), Error> {
-        if required.is_granted_by(&self.permissions) {
+        let by_roles = || self.caller != mvcc::Caller::Node && self.users.roles().allow(&self.name, required);
+        if required.is_granted_by(&self.permissions) || by_roles() {
             return Ok(());
         }
         Err(mvcc::Error::Denied(self.name.clone(), required.clone()).into())

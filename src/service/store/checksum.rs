@@ -37,5 +37,6 @@ fn checksum(store: &Mvcc, caller: &Caller, revision: Revision) -> Result<u32, Er
             sum.update(&record.value);
         }
     }
-    Ok(sum.finalize())
+    // Clients take 0, the checksum of an empty store, for none.
+    Ok(sum.finalize().max(1))
 }

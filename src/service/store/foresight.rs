@@ -43,14 +43,17 @@ impl Store {
     pub(super) async fn bearable(&self, context: &Context<'_>, request: Request) -> Result<Request, Error> {
         let at_most = |keys: &KeyRange| if keys.is_one() { 1 } else { u64::MAX };
         let lacks_headroom = self.node.vitals().intake().lacks_headroom;
-        let is_large = move |request: &Request, count: Count<'_>| {
-            let deleted = if lacks_headroom { deleted_keys(request, count) } else { 0 };
+        let is_large = move |request: &Request, count: Count<'_>, as_short_keys: Count<'_>| {
+            let deleted = if lacks_headroom { deleted_keys(request, as_short_keys) } else { 0 };
             (sort_bytes(request, count) > sorted_bytes_max(), Some(deleted).filter(|keys| *keys > FEW_VISITS as u64))
         };
-        if is_large(&request, &at_most) == (false, None) {
+        if is_large(&request, &at_most, &at_most) == (false, None) {
             return Ok(request);
         }
-        let count = move |store: &Mvcc, _: &_| (is_large(&request, &|keys| store.count(keys) as u64), request);
+        let count = move |store: &Mvcc, _: &_| {
+            let bytes = |keys: &KeyRange| store.records(keys).map(|it| memory::deletion_bytes(&it.key)).sum::<u64>();
+            (is_large(&request, &|keys| store.count(keys) as u64, &|keys| bytes(keys) / DELETION_BYTES), request)
+        };
         let ((sorts_too_much, deleted), request) = Box::pin(self.scan(context, 0, count)).await?;
         if sorts_too_much {
             return Err(mvcc::Error::ReplyTooLarge(sorted_bytes_max()).into());
@@ -59,6 +62,7 @@ impl Store {
         let Some(keys) = deleted.filter(|keys| *keys > most) else { return Ok(request) };
         let most = (most / 2).max(FEW_VISITS as u64);
         let why = format!("this node has no memory to delete {keys} keys at once: delete up to {most} at a time");
+        let why = why + ", where a long key counts as several";
         // etcd's error has no room for this.
         log_throttle::warn("a delete is refused", "deletion", &why);
         Err(Unavailable::StoreFull.because(format!("{why}; the request was not carried out")))

@@ -29,6 +29,8 @@ const BATCH_BYTES: usize = 32 << 10;
 pub(crate) struct Events {
     /// It has the first page.
     pub(crate) batch: Batch,
+    /// The revision of the store then.
+    pub(crate) revision: Revision,
     /// Has the [`Batch::rest`], if there is one.
     state: Option<State>,
 }
@@ -265,7 +267,7 @@ impl Watcher {
     pub(super) fn run(&mut self, poll: &Poll) -> Result<Events, Error> {
         let batch = poll.run(BATCH_BYTES)?;
         self.pass(poll, &batch);
-        Ok(Events { state: batch.rest.map(|_| poll.state.clone()), batch })
+        Ok(Events { state: batch.rest.map(|_| poll.state.clone()), revision: poll.state.machine.revision(), batch })
     }
 
     /// Takes the `batch` of another watcher's `poll` as its own, or returns false. It must have

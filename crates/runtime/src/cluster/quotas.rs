@@ -23,10 +23,10 @@ const COUNT_PAUSE: Duration = Duration::from_secs(1);
 
 /// Keeps memory free for the end of the largest lease, in a store that has no headroom.
 fn reserve_for_leases(store: &Mvcc) {
-    // The keys of a lease take about as much memory as their deletion.
-    let may_matter = memory::used().is_some_and(|used| used > memory::limit() / 3);
-    let sizes = store.leases().take_while(|_| may_matter).map(|(id, _)| store.keys_of(id).len());
-    memory::reserve(sizes.max().unwrap_or(0) as u64 * memory::DELETION_BYTES);
+    // The deletion of long keys takes several times as much memory as they do.
+    let may_matter = memory::used().is_some_and(|used| used > memory::limit() / 8);
+    let of_lease = |(id, _)| store.keys_of(id).iter().map(|key| memory::deletion_bytes(key)).sum::<u64>();
+    memory::reserve(store.leases().take_while(|_| may_matter).map(of_lease).max().unwrap_or(0));
 }
 
 /// Runs for the node with this `number` until the task is aborted.

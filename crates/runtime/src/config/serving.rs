@@ -2,7 +2,8 @@
 //! it is stored in the first element of [`Config::details`].
 
 use super::{Config, NodeDetails, TlsMode, TlsOptions};
-use paxos_model::mvcc::{Kept, Label};
+use paxos_model::mvcc::{Kept, Label, LoginLifetime};
+use std::path::PathBuf;
 
 /// How a node serves, beyond its configuration file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -10,8 +11,16 @@ pub struct Serving {
     /// Whether the node is operated as etcd is. Then the log alone has its address for peers, a
     /// member may move before it answers there, and its metrics need no user.
     pub is_like_etcd: bool,
-    /// Whether `Authenticate` is refused, since the operator wants its tokens to expire.
-    pub refuses_logins: bool,
+    /// Whether anybody may make etcd's users and roles while permissions are not enforced.
+    pub is_auth_open: bool,
+    /// How long the token of a login counts.
+    pub logins: LoginLifetime,
+    /// bcrypt's cost for new passwords, if not the default.
+    pub bcrypt_cost: Option<u32>,
+    /// Whether the call `Snapshot` streams etcd's format, and not a backup.
+    pub has_etcd_snapshots: bool,
+    /// The snapshot from which its cluster was founded.
+    pub seed: Option<Seed>,
     /// Where it listens. If there are none, its own options say so.
     pub ports: Vec<Port>,
     /// The rules for the certificates of [`Config::tls`].
@@ -26,6 +35,15 @@ pub struct Serving {
     pub kept: Option<Kept>,
     /// The size from which it is to refuse values, if the operator has named one.
     pub quota_bytes: Option<u64>,
+}
+
+/// A snapshot of etcd that founders restore before they serve.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Seed {
+    /// Its file.
+    pub file: PathBuf,
+    /// The files and folders that are removed afterwards.
+    pub leftovers: Vec<PathBuf>,
 }
 
 /// An address at which a node listens.

@@ -8,6 +8,8 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
+const LIST_BYTES_MAX: u64 = 4 << 20;
+
 #[derive(Clone, PartialEq, Eq)]
 struct File {
     path: PathBuf,
@@ -18,6 +20,13 @@ struct File {
 /// The texts of all files of a node, by the names of their options.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(super) struct Texts(BTreeMap<&'static str, File>);
+
+/// The revocation list of a file in DER, which is the form that etcd takes, as PEM.
+fn list_in_der(path: &Path) -> Option<String> {
+    path.metadata().ok().filter(|about| about.is_file() && about.len() <= LIST_BYTES_MAX)?;
+    let text = ::pem::encode(&::pem::Pem::new("X509 CRL", std::fs::read(path).ok()?));
+    List::all(&text).is_ok().then_some(text)
+}
 
 impl Texts {
     /// Reads each file once. A pipe has its text only once, so that stays as it was `before`.
@@ -32,7 +41,9 @@ impl Texts {
                     if is_pipe && before.is_some() {
                         return Err(format!("{option}: {}: a pipe is read only at the start", path.display()));
                     }
-                    File { path: path.into(), text: read_pem(path).map_err(|why| format!("{option}: {why}"))?, is_pipe }
+                    let text = read_pem(path)
+                        .or_else(|why| (option == "revoked").then(|| list_in_der(path)).flatten().ok_or(why));
+                    File { path: path.into(), text: text.map_err(|why| format!("{option}: {why}"))?, is_pipe }
                 }
             };
             texts.0.insert(option, file);

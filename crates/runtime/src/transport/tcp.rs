@@ -437,7 +437,10 @@ async fn welcome(
     let is_of_this_name = (hello.protocol, &hello.cluster) == (book.me.protocol, &book.me.cluster);
     let founders = [peer.founders, pins.roster.founders()];
     if is_of_this_name && !founders.contains(&0) && founders[0] != founders[1] {
-        let why = format_args!("the node at {:?} was first started with another --initial-cluster", peer.told.address);
+        let why = format_args!(
+            "the node at {:?} was first started with another --initial-cluster, or from another snapshot",
+            peer.told.address
+        );
         log_throttle::warn("a node of another cluster calls", "founders", why);
         names = Err(Rejection::Namesake(hello.cluster.clone()));
     }

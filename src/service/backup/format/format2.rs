@@ -14,15 +14,23 @@
 //! ```
 //!
 //! A number that is 0 is left out of a key's line. So a deleted key has no `version`.
+//!
+//! A backup with etcd's roles or passwords has the format 3, and one more line after the users:
+//!
+//! ```text
+//! {"roles":[{"name":"r","grants":[{"keys":{"key":"a","end":"b"},"access":"Read"}]}],"holders":[…]}
+//! ```
 
 use super::{End, Head, Lines, Parts, checksum, push_line};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use crc32fast::Hasher;
 use paxos_model::kv::Entry;
+use paxos_model::mvcc::{Access, Grant, Holder, KeyRange, PasswordHash, Role, Roles};
 use paxos_model::mvcc::{Account, Bytes, Caller, LeaseId, Mvcc, Permission, Record, RequestLimits};
 use paxos_model::mvcc::{Request, Required, Restore, Revision};
 use paxos_model::replica::ballot::Slot;
+use paxos_runtime::machine::users::random_text;
 use serde::{Deserialize, Serialize};
 use serde_json::from_slice;
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,6 +39,8 @@ use std::sync::Arc;
 
 /// The number of this format.
 pub const FORMAT: u64 = 2;
+/// The number of a backup that also has a [`RolesLine`].
+const WITH_ROLES: u64 = 3;
 
 /// The second line of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,6 +82,96 @@ pub struct User {
 impl From<User> for Account {
     fn from(User { user, rights, token_hashes }: User) -> Account {
         Account { name: user, permissions: rights, tokens: token_hashes }
+    }
+}
+
+impl From<Account> for User {
+    fn from(Account { name, permissions, tokens }: Account) -> User {
+        User { user: name, rights: permissions, token_hashes: tokens }
+    }
+}
+
+/// The line of all roles and their holders.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[doc(hidden)]
+pub struct RolesLine {
+    roles: Vec<Role>,
+    holders: Vec<HolderFields>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct HolderFields {
+    user: Arc<str>,
+    roles: Vec<Arc<str>>,
+    no_password: bool,
+    password_hash: Option<Bytes>,
+}
+
+impl From<&Roles> for RolesLine {
+    fn from(Roles { roles, holders }: &Roles) -> RolesLine {
+        let fields = |it: &Holder| HolderFields {
+            user: it.name.clone(),
+            roles: it.roles.clone(),
+            no_password: it.has_no_password,
+            password_hash: it.password.as_ref().map(|hash| hash.reveal().clone()),
+        };
+        RolesLine { roles: roles.clone(), holders: holders.iter().map(fields).collect() }
+    }
+}
+
+impl TryFrom<RolesLine> for Roles {
+    type Error = String;
+
+    fn try_from(RolesLine { roles, holders }: RolesLine) -> Result<Roles, String> {
+        let holder = |HolderFields { user, roles, no_password, password_hash }| {
+            let password = password_hash.map(|hash| PasswordHash::new(&hash).ok_or("has a hash that is too long"));
+            Ok(Holder { name: user, roles, has_no_password: no_password, password: password.transpose()?, serial: 0 })
+        };
+        Ok(Roles { roles, holders: holders.into_iter().map(holder).collect::<Result<_, String>>()? })
+    }
+}
+
+/// A role of etcd, whose `permissions` have the numbers of their kinds. etcd can have two for the
+/// same keys, and its old versions some without any key.
+#[doc(hidden)]
+pub fn role_of(name: &str, permissions: impl Iterator<Item = (KeyRange, i32)>) -> Role {
+    let mut all = BTreeMap::new();
+    for (KeyRange { key, end }, kind) in permissions {
+        let keys = KeyRange { key: if key.is_empty() && !end.is_empty() { "\0".into() } else { key }, end };
+        if let Some(access) =
+            Access::ALL.get(kind as usize).filter(|_| !keys.key.is_empty() && keys.contains(&keys.key))
+        {
+            all.entry(keys)
+                .and_modify(|own| *own = if own == access { *own } else { Access::ReadWrite })
+                .or_insert(*access);
+        }
+    }
+    Role { name: name.into(), grants: all.into_iter().map(|(keys, access)| Grant { keys, access }).collect() }
+}
+
+/// What a backup has before its leases.
+#[derive(Clone, Debug, Default)]
+#[allow(missing_docs, reason = "the lines say what they are")]
+#[doc(hidden)]
+pub struct Beginning {
+    pub revision: Revision,
+    pub floor: u64,
+    pub settings: BTreeMap<String, u64>,
+    pub accounts: Vec<Account>,
+    pub roles: Roles,
+    pub enforced: bool,
+}
+
+impl Beginning {
+    /// The last part of a restore.
+    pub(crate) fn end(accounts: Vec<Account>, roles: Roles, enforced: bool) -> Restore {
+        let secret = random_text().into();
+        if roles == Roles::default() {
+            return Restore::Users { accounts, enforced, secret };
+        }
+        Restore::Roles { accounts, enforced, secret, roles: roles.into() }
     }
 }
 
@@ -178,6 +278,9 @@ pub enum Line {
     /// A key of format 1.
     #[serde(skip_deserializing)]
     Entry(Entry),
+    /// All roles and passwords.
+    #[doc(hidden)]
+    Roles(RolesLine),
 }
 
 impl Parts {
@@ -191,7 +294,7 @@ impl Parts {
         caller: Option<&Caller>,
     ) -> Parts {
         let table = store.users().clone();
-        let is_admin = |caller| table.identify(caller).is_ok_and(|(_, rights)| Required::Admin.is_granted_by(rights));
+        let is_admin = |caller| table.demand(caller, &Required::Admin).is_ok();
         let administers = caller.map_or(!table.all().is_empty(), is_admin);
         let users = match (administers, table.are_enforced()) {
             (false, _) if table.all().is_empty() => Users::None,
@@ -199,12 +302,13 @@ impl Parts {
             (true, false) => Users::Prepared,
             (true, true) => Users::Enforced,
         };
-        let mut parts = Parts::begin(FORMAT, cluster, slot, store);
+        let roles = (administers && **table.roles() != Roles::default()).then(|| RolesLine::from(&**table.roles()));
+        let mut parts = Parts::begin(if roles.is_some() { WITH_ROLES } else { FORMAT }, cluster, slot, store);
         push_line(&mut parts.beginning, &State { revision: parts.store.revision(), settings, users });
         for user in table.all().iter().filter(|_| administers) {
-            let Account { name, permissions, tokens } = user.account.clone();
-            push_line(&mut parts.beginning, &User { user: name, rights: permissions, token_hashes: tokens });
+            push_line(&mut parts.beginning, &User::from(user.account.clone()));
         }
+        roles.iter().for_each(|roles| push_line(&mut parts.beginning, roles));
         for (id, lease) in parts.store.leases() {
             push_line(&mut parts.beginning, &Lease { lease: id, ttl: lease.ttl });
         }
@@ -212,7 +316,7 @@ impl Parts {
     }
 }
 
-/// Writes a backup of the keys and leases of another store. It has no users and no settings.
+/// Writes a backup of another store.
 #[doc(hidden)]
 pub struct Writer<W> {
     output: W,
@@ -223,10 +327,24 @@ pub struct Writer<W> {
 impl<W: Write> Writer<W> {
     /// Writes the beginning of a backup of the store `cluster` at `revision`.
     pub fn new(output: W, cluster: &str, revision: Revision) -> io::Result<Self> {
+        Writer::with(output, cluster, &Beginning { revision, ..Beginning::default() })
+    }
+
+    /// The same with users and settings.
+    pub fn with(output: W, cluster: &str, beginning: &Beginning) -> io::Result<Self> {
+        let Beginning { revision, floor, settings, accounts, roles, enforced } = beginning.clone();
+        let roles = (roles != Roles::default()).then(|| RolesLine::from(&roles));
+        let users = match enforced {
+            true => Users::Enforced,
+            false if accounts.is_empty() && roles.is_none() => Users::None,
+            false => Users::Prepared,
+        };
         let mut writer = Writer { output, entries: 0, hasher: Hasher::new() };
-        writer.line(&Head { format: FORMAT, cluster: cluster.into(), slot: 0, floor: 0 })?;
-        writer.line(&State { revision, settings: BTreeMap::new(), users: Users::None })?;
-        Ok(writer)
+        let format = if roles.is_some() { WITH_ROLES } else { FORMAT };
+        writer.line(&Head { format, cluster: cluster.into(), slot: 0, floor })?;
+        writer.line(&State { revision, settings, users })?;
+        accounts.into_iter().try_for_each(|account| writer.line(&User::from(account)))?;
+        roles.iter().try_for_each(|roles| writer.line(roles)).map(|()| writer)
     }
 
     /// Writes a lease. It must come before its keys.
@@ -272,9 +390,9 @@ fn is_valid(part: Restore) -> bool {
 impl<R: BufRead> Reader<R> {
     /// Reads the beginning of a backup.
     pub fn new(input: R) -> Result<Self, String> {
-        let (head, mut lines) = Lines::new(input, FORMAT)?;
+        let (head, mut lines) = Lines::new(input, WITH_ROLES)?;
         let state = match head.format {
-            FORMAT => Some(lines.next()?.ok_or("is damaged: it lacks its second line")?),
+            FORMAT.. => Some(lines.next()?.ok_or("is damaged: it lacks its second line")?),
             _ => None,
         };
         Ok(Reader { head, state, lines, leases: BTreeSet::new() })
@@ -296,7 +414,7 @@ impl<R: BufRead> Reader<R> {
                 self.leases.insert(lease.lease);
             }
             Some(Line::Lease(_)) => self.lines.count(false)?,
-            Some(Line::User(_) | Line::Entry(_)) | None => {}
+            Some(Line::User(_) | Line::Roles(_) | Line::Entry(_)) | None => {}
         }
         Ok(line)
     }

@@ -66,7 +66,7 @@ fn restore(store: &mut Mvcc, bytes: &[u8]) {
         let part = match line {
             Line::Key(Key(record)) => Restore::Records(vec![record]),
             Line::Lease(lease) => Restore::Leases(vec![lease.into()]),
-            Line::User(_) | Line::Entry(_) => continue,
+            _ => continue,
         };
         let response = call(store, Request::Restore(part));
         assert!(!matches!(response, Response::Conflict(_)), "{response:?}");
@@ -179,5 +179,5 @@ fn a_backup_that_is_truncated_or_altered_anywhere_is_refused() {
     {
         assert!(read(text.replace(good, bad).as_bytes()).unwrap_err().contains("no store can hold"), "{bad}");
     }
-    assert!(read(text.replace("\"format\":2", "\"format\":3").as_bytes()).unwrap_err().contains("format 3"));
+    assert!(read(text.replace("\"format\":2", "\"format\":4").as_bytes()).unwrap_err().contains("format 4"));
 }

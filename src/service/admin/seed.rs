@@ -1,0 +1,141 @@
+//! Restores the snapshot that the founders have found in their directories, through the log.
+//!
+//! Whoever leads does it, and a new leader goes on. The state machine lets that happen only once:
+//! see [`Mvcc::is_seeded`].
+
+#![allow(clippy::disallowed_types, reason = "this is where files are")]
+
+use super::cluster::Cluster;
+use crate::service::backup::Backups;
+use crate::service::backup::etcd_snapshot::Snapshot;
+use crate::service::node::{Node, State};
+use crate::service::request::{Caller, Context, Credentials};
+use paxos_model::mvcc::limits::{LEASE_BATCH_MAX, RESTORE_BATCH_MAX};
+use paxos_model::mvcc::{Mvcc, Record, Request, Response, Restore};
+use paxos_runtime::config::Seed;
+use paxos_runtime::telemetry::log_throttle;
+use std::fs::{self, File};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep, timeout};
+
+/// The time for one part.
+const PART_TIME: Duration = Duration::from_secs(30);
+const PART_BYTES: usize = 512 << 10;
+/// Nothing announces a stop or a fence here, so a wait looks again after this time.
+const LOOK_TIME: Duration = Duration::from_millis(100);
+const RETRY_TIME: Duration = Duration::from_secs(1);
+/// For so long after the restore has begun, clients wait for its end instead of being refused.
+const HOLD_TIME: Duration = Duration::from_secs(5);
+
+async fn applied(node: &Node) -> Option<State> {
+    node.applied_state(Instant::now() + RETRY_TIME, 0).await.ok()
+}
+
+/// Resolves when the node may take clients. Until the restore has begun, they could write to the
+/// empty store.
+pub(crate) async fn until_begun(node: &Node) {
+    let (mut status, mut begun) = (node.status().clone(), None);
+    while node.deployment.serving.seed.is_some() && node.fenced().is_none() && !*node.stop.borrow() {
+        if let Some(state) = applied(node).await
+            && (state.machine.is_seeded()
+                || state.machine.is_restoring() && begun.get_or_insert_with(Instant::now).elapsed() >= HOLD_TIME)
+        {
+            return;
+        }
+        if timeout(LOOK_TIME, status.changed()).await.is_ok_and(|changed| changed.is_err()) {
+            return;
+        }
+    }
+}
+
+/// Ends when the cluster has its data.
+pub(crate) async fn run(cluster: Arc<Cluster>, backups: Arc<Backups>) {
+    let node = &cluster.node;
+    let Some(Seed { file, leftovers }) = &node.deployment.serving.seed else { return };
+    while !applied(node).await.is_some_and(|state| state.machine.is_seeded()) {
+        if node.status().borrow().role != "leader" || node.request_limits().is_none() {
+            sleep(LOOK_TIME).await;
+        } else if let Err(why) = restore(&cluster, &backups, File::open(file)).await {
+            log_throttle::warn(
+                "the snapshot is not restored yet",
+                "snapshot",
+                format!("{}: {why}. If a quota is used up, raise it and restart: the restore goes on", file.display()),
+            );
+            sleep(RETRY_TIME).await;
+        }
+    }
+    for path in leftovers.iter().filter(|path| path.exists()) {
+        if let Err(error) = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) } {
+            tracing::warn!(%error, path = %path.display(), "the restored snapshot cannot be removed");
+        }
+    }
+}
+
+/// Sends the records that `store` lacks. Deleted keys come last, since their collection raises the
+/// floor above the `ver` of others.
+fn send_records(
+    snapshot: &Snapshot,
+    store: &Mvcc,
+    bytes_max: usize,
+    parts: &mpsc::Sender<Restore>,
+) -> Result<(), String> {
+    let send = |records| parts.blocking_send(Restore::Records(records)).map_err(|_| "a part was refused".to_owned());
+    let (mut batch, mut bytes, mut deleted) = (Vec::new(), 0, Vec::new());
+    let mut add = |record: Record| {
+        bytes += record.size();
+        if batch.len() == RESTORE_BATCH_MAX || bytes > bytes_max && !batch.is_empty() {
+            send(std::mem::take(&mut batch))?;
+            bytes = record.size();
+        }
+        batch.push(record);
+        Ok::<(), String>(())
+    };
+    snapshot.records(|record| match record.exists() {
+        _ if store.get(&record.key) == record => Ok(()),
+        true => add(record),
+        false => {
+            deleted.push(record);
+            Ok(())
+        }
+    })?;
+    deleted.into_iter().try_for_each(&mut add)?;
+    send(batch)
+}
+
+async fn restore(cluster: &Cluster, backups: &Backups, file: std::io::Result<File>) -> Result<(), String> {
+    let (node, caller) = (&cluster.node, Caller::new(Credentials::Founder));
+    let context = || Context { caller: &caller, deadline: Instant::now() + PART_TIME, session: None };
+    let (length, file) = file.and_then(|file| Ok((file.metadata()?.len(), file))).map_err(|error| error.to_string())?;
+    let snapshot = spawn_blocking(move || Snapshot::open(file, length)).await.map_err(|error| error.to_string())??;
+    let (beginning, leases) = (snapshot.beginning.clone(), Vec::from_iter(snapshot.leases.clone()));
+    let write = async |part| match &cluster.store.call(&context(), Request::Restore(part), None).await {
+        _ if node.status().borrow().role != "leader" => Err("another node leads, and goes on".to_owned()),
+        Ok(returned) if matches!(returned.result, Ok(Response::Conflict(_))) => Err("the store has other keys".into()),
+        result => result.as_ref().map(drop).map_err(ToString::to_string),
+    };
+    backups.begin_restore(&context(), beginning.revision).await.map_err(|error| error.to_string())?;
+    let bytes_max = node.request_limits().map_or(PART_BYTES, |limits| limits.bytes.min(PART_BYTES));
+    for leases in leases.chunks(LEASE_BATCH_MAX) {
+        write(Restore::Leases(leases.to_vec())).await?;
+    }
+    let (sender, mut parts) = mpsc::channel(1);
+    let store = applied(node).await.map(|state| state.machine.clone()).unwrap_or_default();
+    let reading = spawn_blocking(move || send_records(&snapshot, &store, bytes_max, &sender));
+    while let Some(part) = parts.recv().await {
+        write(part).await?;
+    }
+    reading.await.map_err(|error| error.to_string())??;
+    write(Restore::Floor(beginning.floor)).await?;
+    for setting in beginning.settings {
+        if let Err(error) = cluster.change_settings(&context(), &[setting.clone()].into()).await {
+            tracing::warn!(%error, name = setting.0, "a setting of the snapshot was not restored");
+        }
+    }
+    let (users, enforced) = ((beginning.accounts, beginning.roles), beginning.enforced);
+    backups.end_restore(&context(), users, enforced).await.map_err(|error| error.to_string())?;
+    tracing::info!(revision = beginning.revision, "the snapshot is restored");
+    Ok(())
+}

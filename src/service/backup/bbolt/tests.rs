@@ -1,0 +1,69 @@
+use super::reader::Source;
+use super::{Layout, Reader, Writer};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use std::io::{self, Write};
+
+impl Source for &[u8] {
+    fn read_at(&self, bytes: &mut [u8], at: u64) -> io::Result<()> {
+        io::Read::read_exact(&mut self.get(at as usize..).unwrap_or_default(), bytes)
+    }
+}
+
+type Entries = Vec<(Vec<u8>, Vec<u8>)>;
+
+fn entries(count: u32, bytes: usize) -> Entries {
+    (0..count).map(|number| (number.to_be_bytes().to_vec(), vec![number as u8; bytes])).collect()
+}
+
+fn file(entries: &Entries) -> Vec<u8> {
+    let write = |output: &mut dyn Write, layout| {
+        let mut writer = Writer::new(output, layout)?;
+        entries.iter().try_for_each(|(key, value)| writer.put(key.clone(), value.clone()))?;
+        writer.end_bucket("some")?;
+        writer.end_bucket("none")?;
+        writer.finish()
+    };
+    let (layout, mut file) = (write(&mut io::sink(), Layout::default()).unwrap(), Vec::new());
+    assert_eq!((write(&mut file, layout).unwrap(), layout.bytes()), (layout, file.len() as u64));
+    file
+}
+
+fn read(file: &[u8], bucket: &str) -> Result<Entries, String> {
+    let (reader, mut found) = (Reader::open(file, file.len() as u64)?, Vec::new());
+    reader.each(bucket, &mut |key, value, at| {
+        assert_eq!(reader.bytes(at, value.len())?, value);
+        found.push((key.to_vec(), value.to_vec()));
+        Ok(())
+    })?;
+    Ok(found)
+}
+
+#[test]
+fn what_is_written_is_read() {
+    for (count, bytes) in [(0, 0), (1, 0), (3000, 1), (100, 9000), (101, 9000), (102, 9000), (2, 1 << 20)] {
+        let (written, file) = (entries(count, bytes), file(&entries(count, bytes)));
+        assert!(read(&file, "some") == Ok(written), "{count} of {bytes} bytes");
+        assert_eq!([read(&file, "none"), read(&file, "other")], [Ok(vec![]), Ok(vec![])]);
+        assert!(read(&file[..file.len() - 1], "some").unwrap_err().contains("truncated"));
+    }
+}
+
+/// The deep job `fuzz` raises the number of cases.
+#[test]
+fn no_damage_makes_the_reader_panic_or_read_more_than_the_file() {
+    let (whole, cases) = (file(&entries(60, 500)), std::env::var("FUZZ_CASES").map_or(5000, |it| it.parse().unwrap()));
+    let refused = (0..cases).filter(|seed| {
+        let (mut random, mut file) = (StdRng::seed_from_u64(*seed), whole.clone());
+        for _ in 0..random.random_range(1..4) {
+            // Heads and elements are at the beginnings of pages.
+            let within = random.random_range(0..if seed % 2 == 0 { 80 } else { 600 });
+            let at = random.random_range(0..file.len() / 4096) * 4096 + within;
+            file[at] = [0, 1, 2, 255, random.random()][random.random_range(0..5)];
+        }
+        let found = read(&file, "some");
+        assert!(found.iter().flatten().map(|(_, value)| value.len()).sum::<usize>() < file.len(), "seed {seed}");
+        found.is_err()
+    });
+    assert!(refused.count() as u64 > cases / 10);
+}

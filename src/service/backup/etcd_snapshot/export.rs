@@ -1,0 +1,152 @@
+//! Writes a state as etcd's snapshot, with its history.
+
+use super::messages::{KeyValue, Lease, Permission, Role, User, UserOptions};
+use super::{Changes, MARKS, OWN_BUCKET, Own};
+use crate::service::backup::bbolt::{Layout, Writer};
+use paxos_model::machine::StateMachine;
+use paxos_model::mvcc::{self, Access, Account, Item, ItemKey, KeyRange, Mvcc, ROOT, Revision, TableItem};
+use prost::Message;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Write};
+
+/// A state that is to become a snapshot.
+pub(crate) struct Export {
+    store: Mvcc,
+    settings: BTreeMap<String, u64>,
+    layout: Layout,
+}
+
+fn revision_bytes(revision: Revision, index: u64) -> Vec<u8> {
+    [&revision.to_be_bytes()[..], b"_", &index.to_be_bytes()].concat()
+}
+
+fn permission(keys: &KeyRange, access: Access) -> Permission {
+    Permission { kind: access as i32, key: keys.key.to_vec(), end: keys.end.to_vec() }
+}
+
+/// A key from before there were revisions has the first one.
+fn record_of(item: (ItemKey, Item)) -> Option<KeyValue> {
+    match item {
+        (ItemKey::Key(key), Item::Released(entry)) if !entry.val.is_empty() => {
+            let (key, value) = (key.as_bytes().into(), entry.val.as_bytes().into());
+            Some(KeyValue { key, create_revision: 1, mod_revision: 1, version: 1, value, lease: 0 })
+        }
+        (_, Item::Table(TableItem::Record(record))) => {
+            let mvcc::Record { create_revision, mod_revision, version, lease, .. } = *record;
+            let (key, value) = (record.key.to_vec(), record.value.to_vec());
+            Some(KeyValue { key, create_revision, mod_revision, version, value, lease })
+        }
+        _ => None,
+    }
+}
+
+impl Export {
+    /// This visits the whole state.
+    pub(crate) fn of(store: Mvcc, settings: BTreeMap<String, u64>) -> io::Result<Export> {
+        let export = Export { store, settings, layout: Layout::default() };
+        Ok(Export { layout: export.write(io::sink())?, ..export })
+    }
+
+    /// The length of the file, without the SHA-256 that follows it.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.layout.bytes()
+    }
+
+    pub(crate) fn write(&self, output: impl Write) -> io::Result<Layout> {
+        let (mut file, store) = (Writer::new(output, self.layout)?, &self.store);
+        let last_write = self.write_keys(&mut file)?;
+        for mark in MARKS.into_iter().filter(|_| store.compacted() > 0) {
+            file.put(mark, revision_bytes(store.compacted(), 0))?;
+        }
+        file.end_bucket("meta")?;
+        for (key, lease) in
+            BTreeMap::from_iter(store.leases().map(|(id, it)| (id.to_be_bytes(), Lease { id, ttl: it.ttl })))
+        {
+            file.put(key, lease.encode_to_vec())?;
+        }
+        file.end_bucket("lease")?;
+        let users = store.users();
+        let changes = Changes { last_write, auth_revision: users.version().max(1), is_enforced: users.are_enforced() };
+        file.put("authEnabled", [changes.is_enforced.into()])?;
+        file.put("authRevision", changes.auth_revision.to_be_bytes())?;
+        file.end_bucket("auth")?;
+        self.write_users(&mut file)?;
+        let (accounts, roles) = (users.all().iter().map(|user| user.account.clone().into()), (&**users.roles()).into());
+        let own =
+            Own { changes, floor: store.floor(), settings: self.settings.clone(), users: accounts.collect(), roles };
+        file.put("state", serde_json::to_vec(&own)?)?;
+        let all = KeyRange::all();
+        let odd = store.records_with_deleted(&all).filter(|record| record.ver != record.version.unsigned_abs());
+        for (count, record) in (0_u64..).zip(odd) {
+            file.put(
+                [&b"v"[..], &count.to_be_bytes()].concat(),
+                [&record.ver.to_be_bytes()[..], &record.key].concat(),
+            )?;
+        }
+        file.end_bucket(OWN_BUCKET)?;
+        // etcdutl of 3.5 takes these for granted.
+        ["alarm", "cluster", "members", "members_removed"].into_iter().try_for_each(|name| file.end_bucket(name))?;
+        file.finish()
+    }
+
+    /// Returns the revision of the last record.
+    fn write_keys(&self, file: &mut Writer<impl Write>) -> io::Result<Revision> {
+        let (mut last, mut index) = (0, 0);
+        for record in self.store.items(None).filter_map(record_of) {
+            index = if std::mem::replace(&mut last, record.mod_revision) == last { index + 1 } else { 0 };
+            let mut key = revision_bytes(last, index);
+            if record.version == 0 {
+                key.push(b't');
+                file.put(key, KeyValue { key: record.key, ..KeyValue::default() }.encode_to_vec())?;
+            } else {
+                file.put(key, record.encode_to_vec())?;
+            }
+        }
+        // etcdutl takes the revision from the last record, and itself adds an empty one to raise it.
+        if self.store.revision() > last.max(1) {
+            file.put(revision_bytes(self.store.revision(), 0), [])?;
+        }
+        file.end_bucket("key").map(|()| last)
+    }
+
+    /// etcd has no permissions of users, so they become a role. A token cannot become a password.
+    fn write_users(&self, file: &mut Writer<impl Write>) -> io::Result<()> {
+        let users = self.store.users();
+        let of_role = |role: &mvcc::Role| Vec::from_iter(role.grants.iter().map(|it| permission(&it.keys, it.access)));
+        let mut roles = BTreeMap::from_iter(users.roles().roles.iter().map(|it| (it.name.to_string(), of_role(it))));
+        for Account { name, permissions, .. } in users.all().iter().map(|user| &user.account) {
+            let holder = users.roles().holder(name).cloned().unwrap_or_default();
+            let mut held = BTreeSet::from_iter(holder.roles.iter().map(|role| role.to_string()));
+            let mut granted = BTreeMap::new();
+            for own in permissions {
+                match own {
+                    mvcc::Permission::Read(prefix) => {
+                        _ = granted.entry(KeyRange::prefix(prefix.as_bytes())).or_insert(Access::Read)
+                    }
+                    mvcc::Permission::Write(prefix) => {
+                        _ = granted.insert(KeyRange::prefix(prefix.as_bytes()), Access::ReadWrite)
+                    }
+                    mvcc::Permission::Admin => _ = held.insert(ROOT.into()),
+                    _ => {}
+                }
+            }
+            if !granted.is_empty() {
+                let mut role = format!("paxos:{name}");
+                while roles.contains_key(&role) {
+                    role.push('+');
+                }
+                roles.insert(role.clone(), granted.iter().map(|(keys, access)| permission(keys, *access)).collect());
+                held.insert(role);
+            }
+            let password = holder.password.map(|hash| hash.reveal().to_vec()).unwrap_or_default();
+            let options = Some(UserOptions { no_password: holder.has_no_password });
+            let user = User { name: name.to_string(), password, roles: held.into_iter().collect(), options };
+            file.put(name.as_bytes(), user.encode_to_vec())?;
+        }
+        file.end_bucket("authUsers")?;
+        for (name, permissions) in roles {
+            file.put(name.clone(), Role { name, permissions }.encode_to_vec())?;
+        }
+        file.end_bucket("authRoles")
+    }
+}

@@ -1,0 +1,326 @@
+//! Reads the present keys, the leases and the users of etcd's snapshot. Its history is left out, as
+//! in every restore. An error goes on after the name of the file.
+
+#![allow(clippy::disallowed_types, reason = "this is where files are")]
+
+use super::messages::{self, KeyOnly, KeyValue, decode};
+use super::{Changes, MARKS, OWN_BUCKET, Own};
+use crate::service::backup::bbolt::Reader;
+use crate::service::backup::format::format2::{Beginning, Writer, role_of};
+use paxos_model::machine::StateMachine;
+use paxos_model::mvcc::limits::{KEY_BYTES_MAX, LEASES_MAX, USERS_BYTES_MAX};
+use paxos_model::mvcc::{
+    Account, Call, Caller, Holder, KeyRange, LeaseId, Mvcc, PasswordHash, ROOT, Record, Reply, Request, RequestLimits,
+    Restore, Revision, Roles, long_key_bytes,
+};
+use sha2::{Digest, Sha256};
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, BufWriter, Write};
+
+/// The file has its records in the order of their revisions, and a backup in that of their keys.
+/// One reading of the file sorts so many bytes of keys.
+const SORTED_BYTES_MAX: usize = 96 << 20;
+/// What a key takes beside its bytes while it is sorted.
+const SORTED_KEY_BYTES: usize = 96;
+
+/// What [`Mvcc::data_bytes`] counts for a short key beside its record.
+const ENTRY_BYTES: u64 = 608;
+
+/// A snapshot of etcd, or the `db` that `etcdutl snapshot restore` has made of one.
+pub struct Snapshot {
+    file: Reader<File>,
+    /// All but the keys and the leases.
+    pub(crate) beginning: Beginning,
+    pub(crate) leases: BTreeMap<LeaseId, i64>,
+    /// The last entry of etcd's WAL whose effect it has.
+    pub applied: u64,
+    /// Whether the bucket of this store counts.
+    is_own: bool,
+    sorted_bytes_max: usize,
+}
+
+/// What a snapshot is, and what it needs of a node.
+#[derive(Default)]
+pub struct Measure {
+    /// Only snapshots with the same contents have this number.
+    pub digest: u64,
+    /// About the least that it takes of a disk.
+    pub stored_bytes: u64,
+    /// What it counts towards the memory quota.
+    pub data_bytes: u64,
+}
+
+/// Where the last record of a key is and how long, and its `ver` if that is not its version.
+type Found = (Option<(u64, usize)>, Option<u64>);
+
+/// The first keys of a range, as many as fit.
+struct Sorted {
+    keys: BTreeMap<Vec<u8>, Found>,
+    bytes_left: isize,
+    start: Vec<u8>,
+    end: Option<Vec<u8>>,
+}
+
+impl Sorted {
+    fn change(&mut self, key: Vec<u8>, change: impl FnOnce(&mut Found)) {
+        if key < self.start || self.end.as_ref().is_some_and(|end| key >= *end) {
+            return;
+        }
+        let (bytes, count) = ((key.len() + SORTED_KEY_BYTES) as isize, self.keys.len());
+        change(self.keys.entry(key).or_default());
+        self.bytes_left -= bytes * (self.keys.len() - count) as isize;
+        while self.bytes_left < 0 && self.keys.len() > 1 {
+            self.end = self.keys.pop_last().map(|(key, _)| key);
+            self.bytes_left += self.end.as_ref().map_or(0, |key| (key.len() + SORTED_KEY_BYTES) as isize);
+        }
+    }
+}
+
+fn number(bytes: &[u8]) -> Result<u64, String> {
+    bytes
+        .first_chunk()
+        .map(|bytes| u64::from_be_bytes(*bytes))
+        .ok_or_else(|| "is damaged: a number is too short".into())
+}
+
+fn unwritable(error: io::Error) -> String {
+    format!("cannot be converted in {}: {error}. TMPDIR names another directory", std::env::temp_dir().display())
+}
+
+impl Snapshot {
+    /// Reads all but the keys from the first `length` bytes of `file`.
+    pub fn open(file: File, length: u64) -> Result<Snapshot, String> {
+        let file = Reader::open(file, length)?;
+        if !file.has("key") || !file.has("meta") {
+            return Err("is a file of bbolt, but not of etcd".into());
+        }
+        let (mut revision, mut applied, mut changes) = (1, 0, Changes::default());
+        file.each("key", &mut |key, value, _| {
+            revision = revision.max(number(key)? as Revision);
+            // `--bump-revision` adds an empty record.
+            changes.last_write = if value.is_empty() { changes.last_write } else { number(key)? as Revision };
+            Ok(())
+        })?;
+        file.each("meta", &mut |key, value, _| {
+            if MARKS.iter().any(|mark| mark.as_bytes() == key) {
+                revision = revision.max(number(value)? as Revision);
+            }
+            applied = if key == b"consistent_index" { number(value)? } else { applied };
+            Ok(())
+        })?;
+        file.each("auth", &mut |key, value, _| {
+            changes.is_enforced |= key == b"authEnabled" && value != [0];
+            changes.auth_revision = if key == b"authRevision" { number(value)? } else { changes.auth_revision };
+            Ok(())
+        })?;
+        let mut leases = BTreeMap::new();
+        file.each("lease", &mut |_, value, _| {
+            let messages::Lease { id, ttl } = decode(value, "a lease")?;
+            leases.insert(id, ttl);
+            if leases.len() > LEASES_MAX { Err(format!("has more than {LEASES_MAX} leases")) } else { Ok(()) }
+        })?;
+        let mut own = None;
+        file.each(OWN_BUCKET, &mut |key, value, _| {
+            if key == b"state" {
+                own =
+                    Some(serde_json::from_slice::<Own>(value).map_err(|_| "is damaged: its settings cannot be read")?);
+            }
+            Ok(())
+        })?;
+        let own = own.filter(|own| own.changes == changes);
+        let (is_own, mut beginning) =
+            (own.is_some(), Beginning { revision, enforced: changes.is_enforced, ..Beginning::default() });
+        if let Some(Own { floor, settings, users, roles, .. }) = own {
+            let (accounts, roles) = (users.into_iter().map(Account::from).collect(), roles.try_into()?);
+            beginning = Beginning { floor, settings, accounts, roles, ..beginning };
+        } else {
+            (beginning.accounts, beginning.roles) = users_of(&file)?;
+        }
+        check(&beginning)?;
+        Ok(Snapshot { file, beginning, leases, applied, is_own, sorted_bytes_max: SORTED_BYTES_MAX })
+    }
+
+    /// Visits the present keys in their order, and the deleted ones whose `ver` is remembered.
+    pub(crate) fn records(&self, mut visit: impl FnMut(Record) -> Result<(), String>) -> Result<(), String> {
+        let mut next = Some(Vec::new());
+        while let Some(start) = next {
+            let mut sorted =
+                Sorted { keys: BTreeMap::new(), bytes_left: self.sorted_bytes_max as isize, start, end: None };
+            self.file.each("key", &mut |revision, value, at| {
+                let place = revision.get(17..).is_none_or(|mark| mark != b"t").then_some((at, value.len()));
+                let KeyOnly { key } = decode(value, "a record")?;
+                (!value.is_empty()).then(|| sorted.change(key, |found| found.0 = place));
+                Ok(())
+            })?;
+            self.file.each(OWN_BUCKET, &mut |key, value, _| {
+                if self.is_own && key.starts_with(b"v") {
+                    let ver = number(value)?;
+                    sorted.change(value[8..].to_vec(), |found| found.1 = Some(ver));
+                }
+                Ok(())
+            })?;
+            for (key, found) in sorted.keys.into_iter().filter(|(_, found)| *found != (None, None)) {
+                visit(self.record(key, found)?)?;
+            }
+            next = sorted.end;
+        }
+        Ok(())
+    }
+
+    fn record(&self, key: Vec<u8>, (place, ver): Found) -> Result<Record, String> {
+        let bytes = place.map(|(at, length)| self.file.bytes(at, length)).transpose()?.unwrap_or_default();
+        let KeyValue { value, create_revision, mod_revision, version, lease, .. } = decode(&bytes, "a record")?;
+        // etcd keeps a key whose lease it lacks.
+        let lease = if self.leases.contains_key(&lease) { lease } else { 0 };
+        let ver = ver.unwrap_or(version.unsigned_abs());
+        Ok(Record { key: key.into(), value: value.into(), create_revision, mod_revision, version, lease, ver })
+    }
+
+    /// Fails unless a node with these `limits` takes each of its keys.
+    pub fn measure(&self, limits: RequestLimits) -> Result<Measure, String> {
+        let (mut sum, mut measure) = (Summed(Sha256::new()), Measure::default());
+        self.write_within(BufWriter::new(&mut sum), limits, |record| {
+            measure.stored_bytes += record.size() as u64;
+            measure.data_bytes +=
+                (record.size() as u64 * 5 / 4 + ENTRY_BYTES + long_key_bytes(&record.key)) * u64::from(record.exists());
+        })?;
+        Ok(Measure { digest: number(&sum.0.finalize())?, ..measure })
+    }
+
+    /// Writes it as a backup of this store.
+    pub fn write_backup(&self, output: impl Write) -> Result<(), String> {
+        self.write_within(output, RequestLimits::CEILING, |_| ())
+    }
+
+    fn write_within(
+        &self,
+        output: impl Write,
+        limits: RequestLimits,
+        mut note: impl FnMut(&Record),
+    ) -> Result<(), String> {
+        let mut writer = Writer::with(output, "etcd", &self.beginning).map_err(unwritable)?;
+        self.leases.iter().try_for_each(|(id, ttl)| writer.lease(*id, *ttl)).map_err(unwritable)?;
+        self.records(|record| {
+            let refusal = Request::Restore(Restore::Records(vec![record.clone()])).validate_within(Some(limits)).err();
+            if refusal.is_none() && record.mod_revision <= self.beginning.revision {
+                note(&record);
+                return writer.key(record).map_err(unwritable);
+            }
+            let (name, key, value) = (format!("{:?}", record.key), record.key.len(), record.value.len());
+            Err(if key > KEY_BYTES_MAX || key + value > limits.bytes {
+                format!(
+                    "has the key {name:.120} of {key} bytes with a value of {value}. A key may have {KEY_BYTES_MAX} \
+                     bytes, and with its value as many as `--max-request-bytes`, here {}",
+                    limits.bytes
+                )
+            } else {
+                format!("is damaged: no store can have its record of the key {name:.120}")
+            })
+        })?;
+        writer.finish().map_err(unwritable)
+    }
+}
+
+struct Summed(Sha256);
+
+impl Write for Summed {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.update(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+fn users_of(file: &Reader<File>) -> Result<(Vec<Account>, Roles), String> {
+    let (mut accounts, mut roles, mut bytes) = (Vec::new(), Roles::default(), 0);
+    let mut count = |value: &[u8]| {
+        bytes += value.len();
+        if bytes > USERS_BYTES_MAX {
+            Err(format!("has more than {USERS_BYTES_MAX} bytes of users and roles"))
+        } else {
+            Ok(())
+        }
+    };
+    file.each("authRoles", &mut |_, value, _| {
+        let messages::Role { name, permissions } = count(value).and_then(|()| decode(value, "a role"))?;
+        let grants = permissions.into_iter().map(|it| (KeyRange { key: it.key.into(), end: it.end.into() }, it.kind));
+        roles.roles.push(role_of(&name, grants));
+        Ok(())
+    })?;
+    file.each("authUsers", &mut |_, value, _| {
+        let user: messages::User = count(value).and_then(|()| decode(value, "a user"))?;
+        let held = user.roles.iter().filter(|role| *role == ROOT || roles.role(role).is_some());
+        let holder = Holder {
+            name: user.name.into(),
+            roles: held.map(|role| role.as_str().into()).collect(),
+            has_no_password: user.options.is_some_and(|options| options.no_password),
+            password: PasswordHash::new(&user.password).filter(|_| !user.password.is_empty()),
+            serial: 0,
+        };
+        accounts.push(Account { name: holder.name.clone(), permissions: Vec::new(), tokens: Vec::new() });
+        roles.holders.push(holder);
+        Ok(())
+    })?;
+    Ok((accounts, roles))
+}
+
+/// Fails unless an empty store takes the revision and the users. They come last in a restore.
+fn check(beginning: &Beginning) -> Result<(), String> {
+    let mut store = Mvcc::default();
+    store.raise_level(Mvcc::highest_level());
+    let begin = Restore::Begin { revision: beginning.revision, clock: 0 };
+    for part in [begin, Beginning::end(beginning.accounts.clone(), beginning.roles.clone(), beginning.enforced)] {
+        if let Reply::Returned(returned) = store.apply(&Call::new(Caller::Anonymous, Request::Restore(part)).into()) {
+            returned
+                .result
+                .clone()
+                .map_err(|error| format!("has users or a revision that this store refuses: {error}"))?;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::service::backup::etcd_snapshot::Export;
+    use paxos_model::mvcc::{Delete, Operation, Put, Txn};
+
+    fn call(store: &mut Mvcc, operation: Operation) {
+        store.apply(&Call::new(Caller::Anonymous, Request::Txn(Txn::of(vec![operation]))).into());
+    }
+
+    #[test]
+    fn the_keys_come_back_in_order_however_few_are_sorted_at_a_time() {
+        let mut store = Mvcc::default();
+        store.raise_level(Mvcc::highest_level());
+        for number in 0..300_u32 {
+            let key = format!("k{}", number * 7919 % 101).as_str().into();
+            match number % 4 {
+                3 => call(&mut store, Operation::Delete(Delete { keys: KeyRange::one(key), previous: false })),
+                _ => call(
+                    &mut store,
+                    Operation::Put(Put { key, value: vec![1; number as usize].into(), ..Put::default() }),
+                ),
+            }
+        }
+        let (export, file) = (Export::of(store.clone(), BTreeMap::new()).unwrap(), tempfile::tempfile().unwrap());
+        export.write(&file).unwrap();
+        let mut snapshot = Snapshot::open(file, export.bytes()).unwrap();
+        assert_eq!(snapshot.beginning.revision, store.revision());
+        for bytes in [0, 1000, SORTED_BYTES_MAX] {
+            let mut found = Vec::new();
+            snapshot.sorted_bytes_max = bytes;
+            let visit = |record| {
+                found.push(record);
+                Ok(())
+            };
+            snapshot.records(visit).unwrap();
+            assert_eq!(found, Vec::from_iter(store.records_with_deleted(&KeyRange::all())), "with {bytes} bytes");
+        }
+    }
+}

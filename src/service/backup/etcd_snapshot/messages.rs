@@ -1,0 +1,106 @@
+//! What etcd keeps in its files, in protobuf. The tags are facts of its format.
+
+use prost::Message;
+
+#[derive(Message)]
+pub(super) struct KeyValue {
+    #[prost(bytes = "vec", tag = 1)]
+    pub(super) key: Vec<u8>,
+    #[prost(int64, tag = 2)]
+    pub(super) create_revision: i64,
+    #[prost(int64, tag = 3)]
+    pub(super) mod_revision: i64,
+    #[prost(int64, tag = 4)]
+    pub(super) version: i64,
+    #[prost(bytes = "vec", tag = 5)]
+    pub(super) value: Vec<u8>,
+    #[prost(int64, tag = 6)]
+    pub(super) lease: i64,
+}
+
+/// A [`KeyValue`] whose value is not copied.
+#[derive(Message)]
+pub(super) struct KeyOnly {
+    #[prost(bytes = "vec", tag = 1)]
+    pub(super) key: Vec<u8>,
+}
+
+#[derive(Message)]
+pub(super) struct Lease {
+    #[prost(int64, tag = 1)]
+    pub(super) id: i64,
+    #[prost(int64, tag = 2)]
+    pub(super) ttl: i64,
+}
+
+#[derive(Message)]
+pub(super) struct User {
+    #[prost(string, tag = 1)]
+    pub(super) name: String,
+    #[prost(bytes = "vec", tag = 2)]
+    pub(super) password: Vec<u8>,
+    #[prost(string, repeated, tag = 3)]
+    pub(super) roles: Vec<String>,
+    #[prost(message, optional, tag = 4)]
+    pub(super) options: Option<UserOptions>,
+}
+
+#[derive(Message)]
+pub(super) struct UserOptions {
+    #[prost(bool, tag = 1)]
+    pub(super) no_password: bool,
+}
+
+#[derive(Message)]
+pub(super) struct Role {
+    #[prost(string, tag = 1)]
+    pub(super) name: String,
+    #[prost(message, repeated, tag = 2)]
+    pub(super) permissions: Vec<Permission>,
+}
+
+#[derive(Message)]
+pub(super) struct Permission {
+    /// The number of an [`Access`](paxos_model::mvcc::Access).
+    #[prost(int32, tag = 1)]
+    pub(super) kind: i32,
+    #[prost(bytes = "vec", tag = 2)]
+    pub(super) key: Vec<u8>,
+    #[prost(bytes = "vec", tag = 3)]
+    pub(super) end: Vec<u8>,
+}
+
+/// The metadata of the WAL has the IDs of member and cluster, and a snapshot its index and term.
+#[derive(Message)]
+pub(super) struct Numbers {
+    #[prost(uint64, tag = 1)]
+    pub(super) first: u64,
+    #[prost(uint64, tag = 2)]
+    pub(super) second: u64,
+}
+
+#[derive(Message)]
+pub(super) struct WalRecord {
+    #[prost(int64, tag = 1)]
+    pub(super) kind: i64,
+    #[prost(bytes = "vec", tag = 3)]
+    pub(super) data: Vec<u8>,
+}
+
+/// An entry has its kind, term and index, a change of members its ID, kind and member, and the hard
+/// state its term, vote and commit.
+#[derive(Message)]
+pub(super) struct WalEntry {
+    #[prost(uint64, tag = 1)]
+    pub(super) first: u64,
+    #[prost(uint64, tag = 2)]
+    pub(super) second: u64,
+    #[prost(uint64, tag = 3)]
+    pub(super) third: u64,
+    #[prost(bytes = "vec", tag = 4)]
+    pub(super) data: Vec<u8>,
+}
+
+pub(super) fn decode<M: Message + Default>(bytes: &[u8], what: &str) -> Result<M, String> {
+    M::decode(bytes).map_err(|error| format!("is damaged: {what} cannot be read: {error}"))
+}
