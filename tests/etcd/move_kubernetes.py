@@ -25,13 +25,6 @@ class Etcdctl:
     def keys(self):
         return json.loads(self("get", "", "--prefix", "-w", "json")).get("kvs", [])
 
-    def values(self):
-        return {kv["key"]: kv.get("value") for kv in self.keys()}
-
-    def count(self):
-        fields = self("get", "", "--prefix", "--limit", "1", "-w", "fields").splitlines()
-        return next(line for line in fields if line.startswith('"Count"'))
-
 
 def fill(j, k):
     k.kubectl("create", "namespace", "shop")
@@ -70,10 +63,6 @@ def differing(before, after):
     return [name for name in {**before, **after} if before.get(name) != after.get(name)]
 
 
-def without_versions(found):
-    return {name: {**item, "metadata": {**item["metadata"], "resourceVersion": None}} for name, item in found.items()}
-
-
 def goes_on(k, earlier, name):
     """Clients that have seen the objects `earlier` can go on writing and watching."""
     newest = max(int(version(item)) for item in earlier.values())
@@ -87,24 +76,14 @@ def goes_on(k, earlier, name):
              f"a watch of {kind} from before the move")
 
 
-def fresh_etcd(j, programs, bump):
-    """An empty etcd whose revision is raised by `bump`."""
+def restored_etcd(j, programs, snapshot):
     client, peer = f"127.0.0.1:{j.port()}", f"http://127.0.0.1:{j.port()}"
-    etcdctl = Etcdctl(j, client)
-    member = ["--name=back", f"--initial-cluster=back={peer}", f"--initial-advertise-peer-urls={peer}"]
-
-    def start(data):
-        child = j.start(data, programs / "etcd", f"--data-dir={data}", *member, f"--listen-peer-urls={peer}",
-                        f"--listen-client-urls=http://{client}", f"--advertise-client-urls=http://{client}")
-        j.until("etcd is healthy", lambda: etcdctl("endpoint", "health") or True, 60, alive=[child])
-        return child
-
-    empty = start("empty")
-    etcdctl("snapshot", "save", "empty.db")
-    j.stop(empty)
-    j.run(programs / "etcdutl", "snapshot", "restore", "empty.db", "--data-dir", "etcd-data", *member,
-          "--bump-revision", bump, "--mark-compacted")
-    start("etcd-data")
+    member = ["--name=back", "--data-dir=back", f"--initial-cluster=back={peer}",
+              f"--initial-advertise-peer-urls={peer}"]
+    j.run(programs / "etcdutl", "snapshot", "restore", snapshot, *member)
+    child = j.start("back", programs / "etcd", *member, f"--listen-peer-urls={peer}",
+                    f"--listen-client-urls=http://{client}", f"--advertise-client-urls=http://{client}")
+    j.until("etcd is healthy", lambda: Etcdctl(j, client)("endpoint", "health") or True, 60, alive=[child])
     return client
 
 
@@ -119,7 +98,7 @@ def travel(j):
     j.stop(k.server, seconds=30)
 
     j.step("`kv import` copies every key with its revisions and its lease")
-    cluster = Cluster(j).start()
+    cluster = Cluster(j, flags=["--etcd-snapshots"]).start()
     ours = Etcdctl(j, cluster.endpoints[0])
     print("         ", cluster.kv("import", "--from-etcd", source, seconds=120).strip())
     keys = Etcdctl(j, source).keys()
@@ -138,23 +117,14 @@ def travel(j):
     on_nodes = objects(j, k)
     j.stop(k.server, seconds=30)
 
-    j.step("`etcdctl make-mirror` copies the keys back, into an etcd with a higher revision")
-    header, *rows = (line.split() for line in cluster.kv("status", "--wide").splitlines())
-    revision = max(int(row[header.index("revision")]) for row in rows)
-    j.endpoints = [fresh_etcd(j, programs, revision + 1_000_000_000)]
-    back = Etcdctl(j, j.endpoints[0])
-    mirror = j.start("make-mirror", *ours.command, "make-mirror", j.endpoints[0])
-    j.until("both have as many keys", lambda: back.count() == ours.count(), 120, alive=[mirror])
-    j.stop(mirror)
-    same(differing(ours.values(), back.values()), [], "keys that differ")
-    for leased in ("events", "masterleases"):
-        back("del", "--prefix", f"/{j.name}/{leased}/")
+    j.step("a snapshot takes the keys back to etcd")
+    ours("snapshot", "save", "ours.db")
     cluster.close()
+    j.endpoints = [restored_etcd(j, programs, "ours.db")]
 
-    j.step("Kubernetes starts on etcd again, and has every object but the events")
+    j.step("Kubernetes starts on etcd again, and has every object with its resource version")
     k.start("0", EVENT_TTL)
-    kept = {name: item for name, item in on_nodes.items() if name[0] != "events"}
-    same(differing(without_versions(kept), without_versions(objects(j, k))), [], "objects that differ")
+    same(differing(on_nodes, objects(j, k)), [], "objects that differ")
     goes_on(k, on_nodes, "moved-back")
     return f"{len(on_etcd)} objects in {len(keys)} keys moved in and back"
 

@@ -270,15 +270,28 @@ fn a_founder_comes_late_with_the_state_existing_and_a_failed_start_decides_nothi
 }
 
 #[test]
-fn no_login_succeeds_whose_token_should_expire() {
-    let mut members = Members::new(1);
-    members.start(0, &members.list([0]), &["--auth-token=jwt,priv-key=key.pem,sign-method=RS256,ttl=10m"]);
-    members.until_ready(0);
-    let token = node(&members.cluster, &["token", "m0.etcd/member/nodes.json", "0"]);
-    let login = json!({"name": "admin", "password": token.split_whitespace().last()});
-    let refusal =
-        until("users", || Some(members.post(0, "auth/authenticate", login.clone())).filter(|it| it["code"] != 9));
-    assert!(refusal["error"].as_str().unwrap().contains("tokens that expire"), "{refusal}");
+fn a_token_expires_as_the_flags_say() {
+    let mut members = Members::new(2);
+    members.start(0, &members.list([0]), &["--auth-token-ttl=2", "--bcrypt-cost=4"]);
+    members.start(1, &members.list([1]), &["--auth-token=jwt,priv-key=key.pem,sign-method=RS256,ttl=3s"]);
+    (0..2).for_each(|n| members.until_ready(n));
+    let root = json!({"name": "root", "password": "secret", "user": "root", "role": "root"});
+    for (n, path) in [0, 1].into_iter().flat_map(|n| ["user/add", "user/grant", "enable"].map(|path| (n, path))) {
+        assert_eq!(members.post(n, &format!("auth/{path}"), root.clone())["code"], Value::Null);
+    }
+    let log_in = |n| (n, members.post(n, "auth/authenticate", root.clone())["token"].as_str().unwrap().to_owned());
+    let counts = |(n, token): &(usize, String)| {
+        let mut curl = Command::new("curl");
+        curl.args(["-sf", "--noproxy", "*", "-d", "{}", "-H", &format!("authorization: {token}")]);
+        curl.arg(format!("http://{}/v3/auth/user/list", members.cluster.stores[*n])).output().unwrap().status.success()
+    };
+    let [unused, used, fixed] = [0, 0, 1].map(log_in);
+    assert!(counts(&fixed));
+    until("the fixed time to end, however the token is used", || {
+        assert!(counts(&used), "a token that is in use has expired");
+        (!counts(&fixed)).then_some(())
+    });
+    assert!(counts(&used) && !counts(&unused) && counts(&log_in(0)));
 }
 
 #[test]

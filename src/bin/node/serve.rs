@@ -389,9 +389,12 @@ async fn until_stopped<T>(
     event: impl Future<Output = T>,
 ) -> Result<Option<T>, String> {
     signals.serve();
-    // Every line that etcd prints is one of its log.
-    for (number, server) in servers.iter().filter(|_| env!("CARGO_BIN_NAME") != "paxos-etcd") {
-        print_line(format_args!("node {number} serves {}/kvstore/", server.url()));
+    for (number, server) in &*servers {
+        let line = format!("node {number} serves {}/kvstore/", server.url());
+        // Every line that etcd prints is JSON.
+        let is_etcd = env!("CARGO_BIN_NAME") == "paxos-etcd";
+        let line = if is_etcd { serde_json::json!({"level": "info", "msg": line}).to_string() } else { line };
+        print_line(format_args!("{line}"));
     }
     tell_more(servers);
     service_manager::tell(service_manager::READY);

@@ -40,7 +40,9 @@ fn both_apis_have_one_keyspace_and_errors_have_the_texts_of_etcd() {
     ] {
         assert_eq!(client.call(path, request), Err((code, format!("etcdserver: {text}"))));
     }
-    for (path, advice) in [("/etcdserverpb.Auth/UserAdd", "kv user"), ("/etcdserverpb.KV/RangeStream", "unknown")] {
+    for (path, advice) in
+        [("/etcdserverpb.Maintenance/Downgrade", "kv upgrade"), ("/etcdserverpb.KV/RangeStream", "unknown")]
+    {
         assert!(matches!(client.call(path, a()), Err((12, why)) if why.contains(advice)), "{path}");
     }
 }

@@ -8,6 +8,7 @@ mod gateway;
 mod grpc;
 mod limits;
 mod proxies;
+mod roles;
 mod users;
 mod watches;
 

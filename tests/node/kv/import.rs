@@ -214,7 +214,7 @@ fn a_snapshot_is_restored_only_with_its_hash() {
         assert_refused(restore(&damaged), 1, "SHA-256");
     }
     assert_refused(restore(&snapshot[..snapshot.len() - 1]), 1, "is damaged");
-    assert_refused(restore(&[&[0; 16][..], b"\xed\xda\x0c\xed", &[0; 4108]].concat()), 1, "import --from-etcd");
+    assert_refused(restore(&[&[0; 16][..], b"\xed\xda\x0c\xed", &[0; 4108]].concat()), 1, "SHA-256");
     let (status, out, err) = restore(&snapshot);
     assert!(status == 0 && out.contains(r#""restored":1"#), "{status} {out} {err}");
     assert_eq!(kv(&to.stores, &["get", "--raw", "k"]).1, "v");
