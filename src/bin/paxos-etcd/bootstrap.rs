@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `member/paxos` | the data directory of the node, as `node` has it, with `bootstrap.json` |
 //! | `member/snap` | a file in the place of a directory, so that etcd does not start empty |
-//! | `member/restore` | etcd's `member/snap` after `etcdutl snapshot restore`, until it is restored |
+//! | `member/restore` | the `member/snap` of `etcdutl snapshot restore`, until it is restored |
 //! | `member/fixtures` | the certificates of `--auto-tls` and `--peer-auto-tls` |
 
 use super::flags::Flags;

@@ -23,7 +23,7 @@ pub(crate) fn wal_files(folder: &Path) -> Vec<PathBuf> {
 }
 
 impl Restored {
-    /// `None` unless the folder `snap` has a `db`, and the folder `wal` exactly the WAL of a restore.
+    /// `None` unless the folder `snap` has a `db`, and `wal` exactly the WAL of a restore.
     pub(crate) fn find(snap: &Path, wal: &Path) -> Option<Restored> {
         let ([wal], db) = (<[PathBuf; 1]>::try_from(wal_files(wal)).ok()?, snap.join("db"));
         let cluster = RestoredCluster::of_wal(BufReader::new(File::open(wal).ok()?))?;

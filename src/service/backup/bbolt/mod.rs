@@ -7,8 +7,8 @@
 //! |---|---|
 //! | page | number 8, kind 2, count of elements 2, count of further pages 4; then the elements |
 //! | element of a branch | distance to its key 4, length of the key 4, page 8 |
-//! | element of a leaf | whether it is a bucket 4, distance to its key 4, lengths of key and value 4 each |
-//! | meta | magic 4, version 4, page size 4, flags 4, bucket 16, free list 8, pages 8, commit 8, checksum 8 |
+//! | element of a leaf | flags 4, distance to its key 4, lengths of key and value 4 each |
+//! | meta | magic, version, page size, flags 4 each; bucket 16; free list, pages, commit, sum 8 each |
 //! | bucket | its root 8, a counter 8; with the root 0, its only page follows |
 
 mod reader;

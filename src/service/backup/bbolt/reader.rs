@@ -9,7 +9,7 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 
-/// The largest page with its further ones. A leaf has up to four values that are larger than a page.
+/// The largest page with its further ones. A leaf has up to four values larger than a page.
 const NODE_BYTES_MAX: u64 = 128 << 20;
 const DEPTH_MAX: usize = 32;
 const BUCKETS_MAX: usize = 1024;

@@ -102,7 +102,7 @@ impl Export {
                 file.put(key, record.encode_to_vec())?;
             }
         }
-        // etcdutl takes the revision from the last record, and itself adds an empty one to raise it.
+        // etcdutl takes the revision from the last record, and adds an empty one to raise it.
         if self.store.revision() > last.max(1) {
             file.put(revision_bytes(self.store.revision(), 0), [])?;
         }
