@@ -63,7 +63,7 @@ def differing(before, after):
     return [name for name in {**before, **after} if before.get(name) != after.get(name)]
 
 
-def goes_on(k, earlier, name):
+def goes_on(k, earlier, name, has_history=False):
     """Clients that have seen the objects `earlier` can go on writing and watching."""
     newest = max(int(version(item)) for item in earlier.values())
     for kind in KINDS:
@@ -72,8 +72,10 @@ def goes_on(k, earlier, name):
         made = k.ask("POST", path, thing(name, 1))
         expect(int(version(made)) > newest, f"resource version {version(made)} follows {newest}")
         same([(e["type"], version(e["object"])) for e in k.watch(path, since)], [("ADDED", version(made))], "the watch")
-        same([(e["type"], e["object"].get("code")) for e in k.watch(path, newest - 1)], [("ERROR", 410)],
-             f"a watch of {kind} from before the move")
+        events = [(e["type"], e["object"].get("code")) for e in k.watch(path, newest - 1)]
+        # The API server's cache of a kind has no history, whatever the store has.
+        is_resumed = has_history and events[-1:] == [("ADDED", None)]
+        expect(is_resumed or events == [("ERROR", 410)], f"a watch of {kind} from before the move has {events}")
 
 
 def restored_etcd(j, programs, snapshot):
@@ -125,7 +127,7 @@ def travel(j):
     j.step("Kubernetes starts on etcd again, and has every object with its resource version")
     k.start("0", EVENT_TTL)
     same(differing(on_nodes, objects(j, k)), [], "objects that differ")
-    goes_on(k, on_nodes, "moved-back")
+    goes_on(k, on_nodes, "moved-back", has_history=True)
     return f"{len(on_etcd)} objects in {len(keys)} keys moved in and back"
 
 

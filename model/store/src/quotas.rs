@@ -21,7 +21,7 @@ const DECLARATIONS_MAX: usize = 1024;
 const ENTRY_BYTES: u64 = 448;
 /// That covers a key of this length.
 const SHORT_KEY_BYTES: usize = 32;
-/// A deletion has its key in two items, whose half empty pages are in memory until they are saved.
+/// A deletion has its key in two items. Their pages, half empty, are in memory until they are saved.
 const KEY_COPIES: u64 = 6;
 
 /// The memory that the deletion of `key` takes beyond that of a short one, in bytes.
