@@ -1,14 +1,11 @@
 //! Implements the same operations for the two measured protocols: etcd's gRPC API, which both
 //! stores serve, and our HTTP API.
 
-use crate::cluster::System;
 use crate::credentials::credentials;
 use crate::http::{Connection, request};
-use anyhow::{Context, Result, bail, ensure};
-use etcd_client::{
-    Certificate, Client, Compare, CompareOp, ConnectOptions, GetOptions, KvClient, ResponseHeader, TlsOptions, Txn,
-    TxnOp,
-};
+use crate::light::CONNECTIONS;
+use anyhow::{Context, Result, ensure};
+use etcd_client::{Certificate, Client, ConnectOptions, GetOptions, KvClient, ResponseHeader, TlsOptions, Txn, TxnOp};
 use serde_json::{Value, json};
 use std::ops::Range;
 
@@ -28,75 +25,34 @@ pub(crate) enum Protocol {
     Http,
 }
 
-/// A system, and the protocol through which it is measured.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Api {
-    pub(crate) system: System,
-    pub(crate) protocol: Protocol,
-}
-
-/// An operation of a client. A key is a number here, and has the same name in both systems.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Operation {
-    /// Writes a key.
-    Put,
-    /// Reads a key, linearizably.
-    Read,
-    /// Reads a key from the node's own state, without a quorum.
-    LocalRead,
-    /// Writes a key as Kubernetes does: only if its revision is the one that the client knows.
-    Update,
-    /// Lists all keys, linearizably and without their values.
-    Keys,
-}
-
-impl Api {
-    pub(crate) const fn grpc(system: System) -> Api {
-        Api { system, protocol: Protocol::Grpc }
-    }
-
-    pub(crate) const fn http(system: System) -> Api {
-        Api { system, protocol: Protocol::Http }
-    }
-
-    /// The API for benchmarks that do not compare APIs: gRPC, if `system` serves it.
-    pub(crate) fn of(system: System) -> Api {
-        if system == System::OursLevel1 { Api::http(system) } else { Api::grpc(system) }
-    }
-
-    /// The API's name in the report.
-    pub(crate) fn name(self) -> String {
-        let protocol = match self.protocol {
-            Protocol::Grpc => "gRPC",
-            Protocol::Http => "HTTP",
-        };
-        match self.system.name().split_once(", ") {
-            Some((store, variant)) => format!("{store}, {protocol}, {variant}"),
-            None => format!("{}, {protocol}", self.system.name()),
-        }
-    }
-
+impl Protocol {
     /// How many values of `bytes` bytes [`Caller::put_all`] takes at once.
     pub(crate) fn bulk(self, bytes: usize) -> u64 {
         // etcd's limit for a transaction, and ours for a request of a restore.
-        let most = if self.protocol == Protocol::Grpc { 128 } else { 32 };
-        (BULK_BYTES / bytes).clamp(1, most) as u64
+        let most = if self == Protocol::Grpc { 128 } else { 32 };
+        (BULK_BYTES / bytes.max(1)).clamp(1, most) as u64
     }
 }
 
-/// The URL of the node at `address` for gRPC, and the TLS options if `system` needs them.
-pub(crate) fn endpoint(system: System, address: &str) -> Result<(String, Option<TlsOptions>)> {
-    if !system.encrypts() {
+/// The URL of the node at `address` for gRPC, and the options for TLS.
+pub(crate) fn endpoint(tls: bool, address: &str) -> Result<(String, Option<TlsOptions>)> {
+    if !tls {
         return Ok((format!("http://{address}"), None));
     }
     let tls = TlsOptions::new().ca_certificate(Certificate::from_pem(&credentials()?.ca)).domain_name("localhost");
     Ok((format!("https://{address}"), Some(tls)))
 }
 
+/// The same as [`endpoint`], in the form that [`Client::connect`] takes.
+pub(crate) fn options(tls: bool, address: &str) -> Result<(String, ConnectOptions)> {
+    let (url, tls) = endpoint(tls, address)?;
+    Ok((url, tls.into_iter().fold(ConnectOptions::new(), ConnectOptions::with_tls)))
+}
+
 /// A gRPC client with a connection of its own.
-pub(crate) async fn connect(system: System, address: &str) -> Result<Client> {
-    let (url, tls) = endpoint(system, address)?;
-    Ok(Client::connect([url], tls.map(|tls| ConnectOptions::new().with_tls(tls))).await?)
+pub(crate) async fn connect(tls: bool, address: &str) -> Result<Client> {
+    let (url, options) = options(tls, address)?;
+    Ok(Client::connect([url], Some(options)).await?)
 }
 
 /// The revision of the store that an answer names.
@@ -111,19 +67,19 @@ pub(crate) enum Caller {
     Grpc(Box<KvClient>),
 }
 
-/// Connects `clients` callers to the node at `address`. Over gRPC, they share `channels`
+/// Connects `clients` callers to the node at `address`. Over gRPC, they share [`CONNECTIONS`]
 /// connections.
-pub(crate) async fn callers(api: Api, address: &str, clients: usize, channels: usize) -> Result<Vec<Caller>> {
+pub(crate) async fn callers(protocol: Protocol, tls: bool, address: &str, clients: usize) -> Result<Vec<Caller>> {
     let mut callers = Vec::with_capacity(clients);
     let mut shared = Vec::new();
     for number in 0..clients {
-        callers.push(match api.protocol {
-            Protocol::Http => Caller::Http(Connection::open(address, api.system.encrypts()).await?),
+        callers.push(match protocol {
+            Protocol::Http => Caller::Http(Connection::open(address, tls).await?),
             Protocol::Grpc => {
-                if shared.len() < channels {
-                    shared.push(connect(api.system, address).await?.kv_client().max_decoding_message_size(MESSAGE_MAX));
+                if shared.len() < CONNECTIONS {
+                    shared.push(connect(tls, address).await?.kv_client().max_decoding_message_size(MESSAGE_MAX));
                 }
-                Caller::Grpc(Box::new(shared[number % channels].clone()))
+                Caller::Grpc(Box::new(shared[number % CONNECTIONS].clone()))
             }
         });
     }
@@ -157,29 +113,11 @@ impl Caller {
         Ok(())
     }
 
-    /// Sends Kubernetes' transaction for an update of a key that was last written at the revision
-    /// `known`. Returns the new revision, and fails if the comparison does.
-    pub(crate) async fn update(&mut self, key: u64, known: i64, val: &str) -> Result<i64> {
-        let Caller::Grpc(client) = self else { bail!("updates are measured only over gRPC") };
-        let key = name(key);
-        let transaction = Txn::new()
-            .when([Compare::mod_revision(key.as_str(), CompareOp::Equal, known)])
-            .and_then([TxnOp::put(key.as_str(), val, None)])
-            .or_else([TxnOp::get(key.as_str(), None)]);
-        let answer = client.txn(transaction).await?;
-        ensure!(answer.succeeded(), "{key} does not have the revision {known} of its last write");
-        revision(answer.header())
-    }
-
-    /// Reads a key, and returns the size of the answer in bytes. A `local` read needs no quorum.
-    pub(crate) async fn read(&mut self, key: u64, local: bool) -> Result<usize> {
+    /// Reads a key, linearizably, and returns the size of the answer in bytes.
+    pub(crate) async fn read(&mut self, key: u64) -> Result<usize> {
         match self {
-            Caller::Http(connection) => {
-                exchange(connection, "GET", &(path(key) + if local { "?consistency=local" } else { "" }), "").await
-            }
-            Caller::Grpc(client) => {
-                range(client, name(key), local.then(|| GetOptions::new().with_serializable())).await
-            }
+            Caller::Http(connection) => exchange(connection, "GET", &path(key), "").await,
+            Caller::Grpc(client) => range(client, name(key), None).await,
         }
     }
 

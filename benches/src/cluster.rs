@@ -1,6 +1,7 @@
 //! Starts a three-node cluster, either ours or etcd's, on this machine. Each node is a process with
-//! a fresh directory. The empty server is a cluster of one process.
+//! a fresh directory.
 
+use crate::api::Protocol;
 use crate::credentials::credentials;
 use crate::http::Connection;
 use crate::launcher::Launcher;
@@ -20,6 +21,8 @@ const START_TIME: Duration = Duration::from_secs(30);
 const STATUS_TIME: Duration = Duration::from_secs(1);
 /// The limit of each store, of both systems. No benchmark writes as much.
 const STORE_MAX_MIB: u64 = 8192;
+/// The option with which our node lets a client turn on users, as etcd does.
+const ETCD_AUTH: &str = "--etcd-auth";
 
 /// The system that is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,36 +30,19 @@ pub(crate) enum System {
     Ours,
     /// At feature level 1, which has no revisions.
     OursLevel1,
-    /// With all connections encrypted.
-    OursTls,
     /// Another binary of our node, such as that of a release.
     Baseline,
     Etcd,
-    /// With all connections encrypted.
-    EtcdTls,
-    /// The server that does nothing.
-    Empty,
 }
 
 impl System {
-    pub(crate) fn encrypts(self) -> bool {
-        matches!(self, System::OursTls | System::EtcdTls)
-    }
-
-    pub(crate) fn is_ours(self) -> bool {
-        matches!(self, System::Ours | System::OursLevel1 | System::OursTls | System::Baseline)
-    }
-
     /// The system's name in the report.
     pub(crate) fn name(self) -> &'static str {
         match self {
             System::Ours => "ours",
-            System::OursLevel1 => "ours, level 1",
-            System::OursTls => "ours, TLS",
+            System::OursLevel1 => "level 1",
             System::Baseline => "baseline",
             System::Etcd => "etcd",
-            System::EtcdTls => "etcd, TLS",
-            System::Empty => "empty server",
         }
     }
 }
@@ -70,9 +56,26 @@ pub(crate) struct Paths {
     pub(crate) directory: PathBuf,
 }
 
+impl Paths {
+    pub(crate) fn program(&self, system: System) -> &Path {
+        match (system, &self.baseline) {
+            (System::Etcd, _) => &self.etcd,
+            (System::Baseline, Some(baseline)) => baseline,
+            _ => &self.node,
+        }
+    }
+
+    /// Whether `system` has etcd's users and passwords. Older releases of our node do not.
+    pub(crate) fn has_etcd_users(&self, system: System) -> bool {
+        let help = || Command::new(self.program(system)).arg("--help").output();
+        system == System::Etcd || help().is_ok_and(|help| String::from_utf8_lossy(&help.stdout).contains(ETCD_AUTH))
+    }
+}
+
 /// A running cluster. When this is dropped, the processes are killed and the directory is removed.
 pub(crate) struct Cluster {
     system: System,
+    tls: bool,
     launcher: Launcher,
     servers: Vec<Server>,
     /// The address of each node for clients, as `HOST:PORT`.
@@ -83,27 +86,22 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Starts the nodes, and waits until one of them leads. The empty server answers reads with a
-    /// value of `bytes` bytes.
-    pub(crate) async fn start(system: System, paths: &Paths, bytes: usize) -> Result<Cluster> {
+    /// Starts the nodes, and waits until one of them leads. With `tls`, all connections have TLS,
+    /// and a client may turn on users.
+    pub(crate) async fn start(system: System, paths: &Paths, tls: bool) -> Result<Cluster> {
         let directory = tempfile::Builder::new().prefix("versus-").tempdir_in(&paths.directory)?;
         let mut launcher = Launcher::new(directory.path());
         let [peers, clients] = [(); 2].map(|()| (0..NODES).map(|_| launcher.address()).collect::<Vec<_>>());
         let commands = match system {
-            System::Ours | System::OursLevel1 | System::OursTls => {
-                ours(&paths.node, &launcher, &peers, &clients, system)?
-            }
-            System::Baseline => {
-                ours(paths.baseline.as_ref().context("no --baseline")?, &launcher, &peers, &clients, system)?
-            }
-            System::Etcd | System::EtcdTls => etcd(&paths.etcd, &launcher, &peers, &clients, system.encrypts())?,
-            System::Empty => vec![empty(&clients[0], bytes)],
+            System::Etcd => etcd(&paths.etcd, &launcher, &peers, &clients, tls)?,
+            _ => ours(paths.program(system), &launcher, &peers, &clients, system, tls)?,
         };
         let mut servers = Vec::new();
         for (index, mut command) in commands.into_iter().enumerate() {
             servers.push(Server(launcher.start(index, &mut command, Stdio::null())?.id()));
         }
-        let mut cluster = Cluster { system, launcher, servers, addresses: clients, leader: 0, _directory: directory };
+        let mut cluster =
+            Cluster { system, tls, launcher, servers, addresses: clients, leader: 0, _directory: directory };
         cluster.find_leader().await?;
         Ok(cluster)
     }
@@ -116,7 +114,7 @@ impl Cluster {
                 if let Some(status) = self.launcher.collect(index)? {
                     bail!("node {index} of {:?} ended with {status}{}", self.system, self.launcher.log_tail(index));
                 }
-                let asked = timeout(STATUS_TIME, leads(self.system, &self.addresses[index]));
+                let asked = timeout(STATUS_TIME, leads(self.system, self.tls, &self.addresses[index]));
                 if matches!(asked.await, Ok(Ok(true))) {
                     return Ok(std::mem::replace(&mut self.leader, index) != index);
                 }
@@ -126,8 +124,13 @@ impl Cluster {
         bail!("no node of {:?} leads after {START_TIME:?}", self.system)
     }
 
-    pub(crate) fn system(&self) -> System {
-        self.system
+    pub(crate) fn has_tls(&self) -> bool {
+        self.tls
+    }
+
+    /// The protocol through which the store is filled: gRPC, if the nodes serve it.
+    pub(crate) fn protocol(&self) -> Protocol {
+        if self.system == System::OursLevel1 { Protocol::Http } else { Protocol::Grpc }
     }
 
     /// The index of the leader.
@@ -162,12 +165,13 @@ fn ours(
     peers: &[String],
     clients: &[String],
     system: System,
+    tls: bool,
 ) -> Result<Vec<Command>> {
     let mut options = vec![("store_max_mib", json!(STORE_MAX_MIB))];
     if system == System::OursLevel1 {
         options.push(("initial_feature_level", json!(1)));
     }
-    if system.encrypts() {
+    if tls {
         let file = |name| credentials().map(|made| made.file(name));
         let tls =
             json!({"certificate": file("node{node}.pem")?, "key": file("node{node}.key")?, "ca": file("ca.pem")?});
@@ -178,19 +182,14 @@ fn ours(
     let command = |index: usize| {
         let mut command = Command::new(program);
         command.arg(launcher.config()).arg(index.to_string()).args(["--log-level", "error"]);
+        command.args(tls.then_some(ETCD_AUTH));
         command
     };
     Ok((0..NODES).map(command).collect())
 }
 
-fn etcd(
-    program: &Path,
-    launcher: &Launcher,
-    peers: &[String],
-    clients: &[String],
-    encrypts: bool,
-) -> Result<Vec<Command>> {
-    let scheme = if encrypts { "https" } else { "http" };
+fn etcd(program: &Path, launcher: &Launcher, peers: &[String], clients: &[String], tls: bool) -> Result<Vec<Command>> {
+    let scheme = if tls { "https" } else { "http" };
     let url = |address: &str| format!("{scheme}://{address}");
     let members: Vec<String> = peers.iter().enumerate().map(|(at, peer)| format!("n{at}={}", url(peer))).collect();
     let command = |index: usize| {
@@ -206,7 +205,7 @@ fn etcd(
             "--logger=zap".into(),
             "--log-level=error".into(),
         ]);
-        if encrypts {
+        if tls {
             let made = credentials()?;
             let (certificate, key) = (made.file(&format!("node{index}.pem")), made.file(&format!("node{index}.key")));
             command.arg("--cert-file").arg(&certificate).arg("--key-file").arg(&key);
@@ -216,13 +215,6 @@ fn etcd(
         Ok(command)
     };
     (0..NODES).map(command).collect()
-}
-
-fn empty(address: &str, bytes: usize) -> Command {
-    // This path is valid even if a build has replaced the file meanwhile.
-    let mut command = Command::new("/proc/self/exe");
-    command.args(["--serve-empty", address, "--values", &bytes.to_string()]);
-    command
 }
 
 /// Fails unless `program` is etcd 3.5 or later.
@@ -242,12 +234,9 @@ pub(crate) fn check_etcd(program: &Path) -> Result<()> {
 }
 
 /// Whether the node at `address` says that it leads.
-async fn leads(system: System, address: &str) -> Result<bool> {
-    let mut connection = Connection::open(address, system.encrypts()).await?;
-    if system == System::Empty {
-        return Ok(true);
-    }
-    let request = if system.is_ours() {
+async fn leads(system: System, tls: bool, address: &str) -> Result<bool> {
+    let mut connection = Connection::open(address, tls).await?;
+    let request = if system != System::Etcd {
         crate::http::request("GET", "/status", "")
     } else {
         crate::http::request("POST", "/v3/maintenance/status", "{}")
@@ -257,7 +246,7 @@ async fn leads(system: System, address: &str) -> Result<bool> {
         bail!("{address} answers {status}");
     }
     let said: Value = serde_json::from_slice(body).context("its status is no JSON")?;
-    Ok(if system.is_ours() {
+    Ok(if system != System::Etcd {
         said["role"] == "leader"
     } else {
         said["leader"].is_string() && said["leader"] == said["header"]["member_id"]

@@ -16,7 +16,7 @@ pub(crate) struct Credentials {
     directory: TempDir,
     /// The authority, as text.
     pub(crate) ca: Vec<u8>,
-    pub(crate) client: Arc<ClientConfig>,
+    pub(crate) client: ClientConfig,
 }
 
 static CREDENTIALS: OnceLock<Credentials> = OnceLock::new();
@@ -44,7 +44,7 @@ impl Credentials {
         #[allow(deprecated, reason = "the nodes use the same algorithms")]
         let provider = Arc::new(ring::default_provider());
         let client = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
-        let client = Arc::new(client.with_root_certificates(roots).with_no_client_auth());
+        let client = client.with_root_certificates(roots).with_no_client_auth();
         if CREDENTIALS.set(Credentials { directory, ca, client }).is_err() {
             bail!("certificates were made twice");
         }

@@ -3,6 +3,7 @@
 
 use crate::credentials::credentials;
 use anyhow::{Context, Result, bail};
+use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -12,7 +13,8 @@ const HEADERS_MAX: usize = 32;
 /// The largest answer that is accepted, in bytes. A listing of all keys is smaller.
 const ANSWER_MAX: usize = 256 << 20;
 
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+/// A connection, with or without TLS.
+pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
@@ -36,17 +38,22 @@ pub(crate) fn request(method: &str, path: &str, body: &str) -> Vec<u8> {
     format!("{method} {path} HTTP/1.1\r\nhost: localhost\r\ncontent-length: {}\r\n\r\n{body}", body.len()).into_bytes()
 }
 
+/// Connects to `address`, which is `HOST:PORT`. With TLS, it asks for the protocol `alpn`.
+pub(crate) async fn dial(address: &str, tls: bool, alpn: Option<&[u8]>) -> Result<Box<dyn Stream>> {
+    let stream = TcpStream::connect(address).await.with_context(|| format!("cannot connect to {address}"))?;
+    stream.set_nodelay(true)?;
+    if !tls {
+        return Ok(Box::new(stream));
+    }
+    let mut config = credentials()?.client.clone();
+    config.alpn_protocols.extend(alpn.map(Vec::from));
+    Ok(Box::new(TlsConnector::from(Arc::new(config)).connect("localhost".try_into()?, stream).await?))
+}
+
 impl Connection {
     /// Connects to `address`, which is `HOST:PORT`.
-    pub(crate) async fn open(address: &str, encrypts: bool) -> Result<Connection> {
-        let stream = TcpStream::connect(address).await.with_context(|| format!("cannot connect to {address}"))?;
-        stream.set_nodelay(true)?;
-        let stream: Box<dyn Stream> = if encrypts {
-            let connector = TlsConnector::from(credentials()?.client.clone());
-            Box::new(connector.connect("localhost".try_into()?, stream).await?)
-        } else {
-            Box::new(stream)
-        };
+    pub(crate) async fn open(address: &str, tls: bool) -> Result<Connection> {
+        let stream = dial(address, tls, None).await?;
         Ok(Connection { stream, answer: Vec::with_capacity(READ_BYTES), body: Vec::new() })
     }
 

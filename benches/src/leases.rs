@@ -19,7 +19,7 @@ use tonic::{Request, Streaming};
 use tonic_prost::ProstCodec;
 
 /// The number of streams that renew the leases, each on a connection of its own.
-pub(crate) const STREAMS: usize = 4;
+const STREAMS: usize = 4;
 const GRANTERS: usize = 128;
 const TTL_SECONDS: i64 = 10;
 const TICK: Duration = Duration::from_millis(500);
@@ -55,7 +55,7 @@ struct Keeper {
 
 impl Keeper {
     async fn open(cluster: &Cluster, leases: Vec<i64>) -> Result<Keeper> {
-        let (url, tls) = endpoint(cluster.system(), cluster.address())?;
+        let (url, tls) = endpoint(cluster.has_tls(), cluster.address())?;
         let mut endpoint = Endpoint::from_shared(url)?;
         if let Some(tls) = tls {
             endpoint = endpoint.tls_config(tls)?;
@@ -105,7 +105,7 @@ pub(crate) async fn keep_alive(cluster: &Cluster, leases: usize) -> Result<Measu
 
 async fn grant_and_renew(cluster: &Cluster, leases: usize) -> Result<Measured> {
     let share = |part: usize, parts: usize| (1..=leases as i64).skip(part).step_by(parts);
-    let mut client = connect(cluster.system(), cluster.address()).await?;
+    let mut client = connect(cluster.has_tls(), cluster.address()).await?;
     let (mut granters, granting) = (JoinSet::new(), Instant::now());
     for granter in 0..GRANTERS {
         let (mut client, ids) = (client.lease_client(), share(granter, GRANTERS));

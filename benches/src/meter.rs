@@ -36,15 +36,6 @@ impl Measured {
         Ok(())
     }
 
-    /// Adds another round of the same load.
-    pub(crate) fn add(&mut self, round: &Measured) {
-        self.count += round.count;
-        self.latencies.add(&round.latencies).expect("all histograms have the same bounds");
-        self.seconds += round.seconds;
-        self.cpu.iter_mut().zip(round.cpu).for_each(|(sum, one)| *sum += one);
-        self.threads.iter_mut().flatten().zip(round.threads.iter().flatten()).for_each(|(sum, one)| *sum += one);
-    }
-
     /// Requests or events per second.
     pub(crate) fn rate(&self) -> f64 {
         self.count as f64 / self.seconds
@@ -58,12 +49,6 @@ impl Measured {
     /// Divides `seconds` among the requests or events, and returns microseconds.
     pub(crate) fn each_us(&self, seconds: f64) -> f64 {
         seconds * 1e6 / self.count.max(1) as f64
-    }
-
-    /// CPU time of all nodes for each request or event, in microseconds. Of all the figures, this
-    /// one is least affected by other programs on the machine.
-    pub(crate) fn cost_us(&self) -> f64 {
-        self.each_us(self.cpu[1] + self.cpu[2])
     }
 }
 

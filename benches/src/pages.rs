@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
 /// The number of keys in a page.
-pub(crate) const PAGE: i64 = 500;
+const PAGE: i64 = 500;
 
 /// Measures the pages of whole listings, for at least `time`. The store must hold `keys` keys with
 /// values of `bytes` bytes.
@@ -41,7 +41,7 @@ pub(crate) async fn mod_revisions(cluster: &Cluster, keys: u64) -> Result<Vec<i6
 }
 
 async fn client(cluster: &Cluster) -> Result<KvClient> {
-    Ok(connect(cluster.system(), cluster.address()).await?.kv_client().max_decoding_message_size(MESSAGE_MAX))
+    Ok(connect(cluster.has_tls(), cluster.address()).await?.kv_client().max_decoding_message_size(MESSAGE_MAX))
 }
 
 /// Passes each entry to `visit`, and returns the latency of each page. Fails unless the listing has

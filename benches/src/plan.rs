@@ -1,116 +1,80 @@
-//! The plan of the measurements, which follows from the arguments of the program.
+//! Decides what is measured, and in which order.
+//!
+//! In each round of a row, the systems are measured one right after the other. Their order changes
+//! with each round, so that background load on the machine does not always slow down the same one.
 
+use crate::api::Protocol;
 use crate::cluster::{Paths, System};
-use clap::ValueEnum;
+use crate::report::{Report, Sample};
+use crate::rows::{Row, Work};
 use std::time::Duration;
 
-/// Sizes of values in bytes: a small one, one like an object of Kubernetes, and a large one.
-pub(crate) const SMALL: usize = 32;
-pub(crate) const OBJECT: usize = 2048;
-pub(crate) const LARGE: usize = 4096;
-
-/// The benchmarks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
-pub(crate) enum Benchmark {
-    /// Writes of one key.
-    Puts,
-    /// Linearizable reads of one key.
-    Reads,
-    /// Reads of one key from the node's own state, without a quorum.
-    Local,
-    /// Kubernetes' updates of 2 KiB, with a watcher that wants the previous values.
-    Updates,
-    /// Latencies at half of etcd's highest rate, with the largest number of clients: of those of
-    /// puts, reads and updates that are selected, or else of all three.
-    Tails,
-    /// Events that 1,000 watchers of one prefix get.
-    Watchers,
-    /// Puts with and without 10,000 watchers of other keys.
-    IdleWatchers,
-    /// CPU time for keeping 10,000 leases alive.
-    Leases,
-    /// Listings of 100,000 keys, without their values.
-    Keys,
-    /// Listings of 100,000 keys with values of 2 KiB, in pages of 500.
-    Pages,
-    /// The time from the leader's death to the first acknowledged write.
-    Failover,
-    /// Bytes written to disk for each write.
-    Disk,
-    /// Memory of a node with 1,000,000 keys.
-    Memory,
-}
-
-/// What can be measured beside etcd.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Target {
-    /// Our nodes, with the client that also drives etcd.
-    Grpc,
-    /// Our nodes through our HTTP API, for puts, reads and listings of keys.
-    Http,
-    /// A gRPC server that does nothing, which shows the limit of the client and the machine.
-    Empty,
-}
-
-/// What a load consists of.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Kind {
-    Puts,
-    Reads,
-    Local,
-    Updates,
-    /// Events of many watchers of one prefix.
-    Events,
-    /// Puts on the cluster of `Watched`, without its watchers.
-    Unwatched,
-    /// Puts beside many watchers of other keys.
-    Watched,
-    Leases,
-    Keys,
-    Pages,
-}
-
-/// A load, which is measured through each API in each round.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Case {
-    /// Whether the rate is half of etcd's highest.
-    pub(crate) tail: bool,
-    pub(crate) kind: Kind,
-    /// The size of values.
-    pub(crate) bytes: usize,
-    pub(crate) clients: usize,
-}
-
-/// Which benchmarks are run, and how.
+/// Which rows are measured, and how.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) paths: Paths,
-    /// The systems that are measured: at least one.
+    /// The systems that are measured. The first is ours.
     pub(crate) systems: Vec<System>,
-    pub(crate) benchmarks: Vec<Benchmark>,
-    pub(crate) targets: Vec<Target>,
-    /// Whether reads of large values, which have no goal, are left out.
-    pub(crate) goals_only: bool,
+    pub(crate) rows: Vec<Row>,
     pub(crate) rounds: usize,
-    pub(crate) clients: Vec<usize>,
-    pub(crate) values: Vec<usize>,
-    /// Requests per second, of all clients together. Without a rate, each client sends its next
-    /// request as soon as the previous one is answered.
+    /// Whether the open loops are measured.
+    pub(crate) tails: bool,
+    /// Requests per second of the open loops, in place of half of the highest rate.
     pub(crate) rate: Option<f64>,
-    pub(crate) threads: usize,
-    pub(crate) channels: usize,
     /// The number of keys that are written and read.
     pub(crate) keys: u64,
-    /// The number of keys in a listing.
-    pub(crate) listed: u64,
-    /// The number of keys for which memory is measured.
-    pub(crate) held: u64,
-    /// The number of watchers of one prefix.
-    pub(crate) watchers: usize,
-    /// The number of watchers of keys that nobody writes.
-    pub(crate) idle_watchers: usize,
-    pub(crate) leases: usize,
-    pub(crate) failovers: usize,
     pub(crate) warm: Duration,
     pub(crate) time: Duration,
+}
+
+impl Plan {
+    /// Measures all rows. A measurement that fails is noted in the report, and the others go on.
+    pub(crate) async fn run(&self, report: &mut Report) {
+        for row in &self.rows {
+            self.rounds_of(report, *row, None).await;
+        }
+        // An open loop has no number of clients, so rows that differ only in it share one.
+        for (index, row) in self.rows.iter().enumerate().filter(|(_, row)| self.tails && row.has_tail()) {
+            if !self.rows[index + 1..].iter().any(|later| later.has_requests_of(*row))
+                && let Some(rate) = self.rate.or_else(|| Some(report.highest_rate(*row, self.reference())? / 2.0))
+            {
+                self.rounds_of(report, *row, Some(rate.round().max(1.0))).await;
+            }
+        }
+    }
+
+    /// The system whose highest rate sets that of the open loops.
+    pub(crate) fn reference(&self) -> System {
+        [System::Etcd, System::Baseline].into_iter().find(|it| self.systems.contains(it)).unwrap_or(System::Ours)
+    }
+
+    async fn rounds_of(&self, report: &mut Report, row: Row, rate: Option<f64>) {
+        let mut systems: Vec<System> = self.systems.iter().copied().filter(|it| self.supports(*it, row)).collect();
+        for _ in 0..self.rounds {
+            for system in systems.iter().copied() {
+                let name = format!("{} ({}), {}", row.name, row.describe(rate), system.name());
+                match self.measure(row, system, rate).await {
+                    Ok(figures) => {
+                        eprintln!("{name}: {:.2} {}", figures[0].value, figures[0].name);
+                        report.samples.push(Sample { row, rate, system, figures });
+                    }
+                    Err(error) => {
+                        eprintln!("{name}: {error:#}");
+                        report.failures.push(format!("{name}: {error:#}"));
+                    }
+                }
+            }
+            let shift = systems.len().min(1);
+            systems.rotate_left(shift);
+        }
+    }
+
+    fn supports(&self, system: System, row: Row) -> bool {
+        match row.work {
+            Work::Ordinary(_, Protocol::Http) => system != System::Etcd,
+            _ if system == System::OursLevel1 => false,
+            Work::Secure => self.paths.has_etcd_users(system),
+            _ => true,
+        }
+    }
 }

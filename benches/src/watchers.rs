@@ -19,7 +19,7 @@ use tokio::time::timeout;
 const STREAMS: usize = 10;
 /// The number of puts in a burst of [`fan_out`], and the number of clients that send them.
 const BURST: u64 = 500;
-pub(crate) const WRITERS: usize = 16;
+const WRITERS: usize = 16;
 /// The longest time until all watches are created, or until all events have arrived.
 const CATCH_UP_TIME: Duration = Duration::from_secs(120);
 
@@ -66,13 +66,13 @@ pub(crate) struct Watchers {
 impl Watchers {
     /// Creates `count` watches at the leader, and waits until all are confirmed.
     pub(crate) async fn start(cluster: &Cluster, interest: Interest, count: usize) -> Result<Watchers> {
-        let mut client = connect(cluster.system(), cluster.address()).await?.kv_client();
+        let mut client = connect(cluster.has_tls(), cluster.address()).await?.kv_client();
         let began = current_revision(&mut client).await?;
         let (tally, mut streams) = (Arc::<Tally>::default(), JoinSet::new());
         let each = count.div_ceil(STREAMS);
         for first in (0..count).step_by(each) {
             let watches = each.min(count - first);
-            let client = connect(cluster.system(), cluster.address()).await?;
+            let client = connect(cluster.has_tls(), cluster.address()).await?;
             let mut requests = (0..watches).map(|index| {
                 let (key, options) = interest.request(first + index);
                 // The ID 0 would let the server choose.
