@@ -36,9 +36,15 @@ CHECK_AND_RENEW = "CHECK_RECORD=renew cargo run --bin check"
 TEST = "cargo test"
 # Without these, or without root, the tests of full disks skip ext4 and XFS.
 FILE_SYSTEMS = apt("[ -x /usr/sbin/mkfs.xfs ] && [ -x /usr/sbin/mkfs.ext4 ]", "xfsprogs e2fsprogs")
+# Counts the work of the node that the tests have built.
+COSTS = (*apt("command -v valgrind", "valgrind"), "python3 -B benches/costs.py")
 
 # The parts of a plain run that can be run by name.
-PARTS = {"tests": (*FILE_SYSTEMS, CHECK_AND_RENEW, TEST), "lints": (FORMAT, *LINT_SCRIPTS, *LINT_RUST)}
+PARTS = {
+    "tests": (*FILE_SYSTEMS, CHECK_AND_RENEW, TEST),
+    "costs": ("cargo build --bin node", *COSTS),
+    "lints": (FORMAT, *LINT_SCRIPTS, *LINT_RUST),
+}
 
 # The gate runs after small edits, so it compiles incrementally. The model's tests are too short to
 # be worth optimising.
