@@ -6,12 +6,16 @@ import json
 import common
 import use_kubernetes
 from common import expect, same
-from launcher import Cluster
+from launcher import Cluster, Processes
 from use_kubernetes import KINDS, VERSION, WIDGETS, at, thing, version
 from with_etcd import start_cluster
 
 WIDGETS_PATH = "/apis/journey.test/v1/namespaces/shop/widgets"
 EVENT_TTL = "1h"
+USERS = (
+    "role add reader", "role grant-permission reader --prefix read /registry/", "user add alice:secret",
+    "user grant-role alice reader", "role add root", "user add root:secret", "user grant-role root root", "auth enable",
+)
 
 
 class Etcdctl:
@@ -89,6 +93,22 @@ def restored_etcd(j, programs, snapshot):
     return client
 
 
+def import_users(j, source):
+    """Uses a cluster of its own: one with users gives a snapshot only to an administrator."""
+    theirs = Etcdctl(j, source)
+    for command in USERS:
+        theirs(*command.split())
+    with Processes() as processes:
+        cluster = Cluster(processes, 1, flags=["--etcd-auth"]).start()
+        cluster.kv("import", "--from-etcd", source, "--etcd-user=root:secret", seconds=120)
+        ours = Etcdctl(j, cluster.endpoints[0])
+        # The node answers without a login, since it enforces nothing yet.
+        for command in ("user list", "role list", "user get root", "user get alice", "role get reader"):
+            same(ours(*command.split()), theirs("--user=root:secret", *command.split()), command)
+        # Root has no password, so nobody could log in.
+        j.run(*ours.command, "auth", "enable", fails="administrator")
+
+
 def travel(j):
     k, programs = use_kubernetes.Cluster(j), common.etcd_programs(common.REFERENCE)
     j.step("Kubernetes runs on etcd, and is stopped")
@@ -128,6 +148,10 @@ def travel(j):
     k.start("0", EVENT_TTL)
     same(differing(on_nodes, objects(j, k)), [], "objects that differ")
     goes_on(k, on_nodes, "moved-back", has_history=True)
+    j.stop(k.server, seconds=30)
+
+    j.step("`kv import` copies users and roles, without passwords and not enforced")
+    import_users(j, j.endpoints[0])
     return f"{len(on_etcd)} objects in {len(keys)} keys moved in and back"
 
 
