@@ -35,6 +35,10 @@ pub fn deletion_bytes(key: &[u8]) -> u64 {
     DELETION_BYTES + paxos_model::mvcc::long_key_bytes(key)
 }
 
+/// How often the largest request is in memory beyond what the pressure has seen: as a body, a
+/// message, a record and a page, and for a few requests at once.
+const COPIES: u64 = 12;
+
 struct Limits {
     quota: u64,
     /// Where the system ends the process, if the quota was not set.
@@ -44,6 +48,8 @@ struct Limits {
 static LIMITS: OnceLock<Limits> = OnceLock::new();
 static IS_ENFORCED: AtomicBool = AtomicBool::new(false);
 static RESERVED: AtomicU64 = AtomicU64::new(0);
+/// The size of the largest request or message lately. It fades with each [`note_usage`].
+static LARGEST: AtomicU64 = AtomicU64::new(0);
 static PRESSURE: LazyLock<watch::Sender<Pressure>> = LazyLock::new(watch::Sender::default);
 
 fn number_in(file: &Path) -> Option<u64> {
@@ -131,9 +137,19 @@ pub fn reserve(bytes: u64) {
     RESERVED.store(bytes, Relaxed);
 }
 
+/// Notes a request or a message of so many `bytes`. Those that are under way with it cannot be
+/// refused any more, so memory is kept free for them.
+pub(crate) fn note_arrival(bytes: usize) {
+    if bytes as u64 > LARGEST.load(Relaxed) {
+        LARGEST.fetch_max(bytes as u64, Relaxed);
+    }
+}
+
 /// The pressure at which the process is with `used` bytes.
 pub fn pressure_at(used: u64) -> Pressure {
-    match (used + RESERVED.load(Relaxed)) / (limit() / 16).max(1) {
+    // The last 16th is free in any case.
+    let under_way = (COPIES * LARGEST.load(Relaxed)).saturating_sub(limit() / 16).min(limit() / 3);
+    match (used + under_way + RESERVED.load(Relaxed)) / (limit() / 16).max(1) {
         ..10 => Pressure::Low,
         10..14 => Pressure::Tight,
         14 => Pressure::Short,
@@ -149,6 +165,7 @@ pub fn is_at_last_limit() -> bool {
 /// Notes that the process uses `used` bytes.
 pub fn note_usage(used: u64) {
     let now = pressure_at(used);
+    LARGEST.fetch_sub(LARGEST.load(Relaxed) / 128, Relaxed);
     PRESSURE.send_if_modified(|before| std::mem::replace(before, now) != now);
 }
 

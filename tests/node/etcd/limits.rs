@@ -178,6 +178,26 @@ fn the_largest_requests_reach_a_peer_a_restart_and_a_backup() {
 }
 
 #[test]
+fn a_stream_of_the_largest_requests_stays_within_the_quota() {
+    const MIB: u64 = 300;
+    let (cluster, _) = capped(&[MIB; 3], &[], &["--max-request-bytes", "10485760"]);
+    let write = |client: Client, key: String| {
+        (0..5).for_each(|_| drop(until("a put", || client.call(PUT, put(&key, 10 << 20)).ok())));
+    };
+    std::thread::scope(|scope| {
+        let writers = [0, 1, 2].map(|node| {
+            let client = connect(&cluster, node);
+            scope.spawn(move || write(client, node.to_string()))
+        });
+        while !writers.iter().all(|writer| writer.is_finished()) {
+            let used = [0, 1, 2].map(|node| cluster.memory_kib(node, "RssAnon") >> 10);
+            assert!(used.iter().all(|used| *used <= MIB), "{used:?} MiB");
+            std::thread::park_timeout(std::time::Duration::from_millis(5));
+        }
+    });
+}
+
+#[test]
 fn a_large_deletion_returns_its_previous_values_and_its_watchers_outlast_a_small_history() {
     const KEYS: usize = 130_000;
     let (cluster, client) = capped(&[QUOTA_MIB], &[], &["--max-txn-ops", "10000"]);

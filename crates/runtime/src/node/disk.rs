@@ -13,7 +13,7 @@ use crate::storage::{CommitError, Store, Usage};
 use crate::{MessageOf, StoredOf};
 use crossbeam_channel::{Receiver, Sender, TryRecvError};
 use paxos_model::kv::Kv;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -122,14 +122,19 @@ pub(super) fn work<M: Hosted>(
             last = value;
             router.vitals.time_commit(|| order.carry_out(store, router))
         };
-        match orders.try_recv().map(carry_out).map(|report| reports.send(report)) {
-            Ok(Ok(())) => actor_bell.ring(),
+        let tell = |report: Report<M>| {
+            let has_work = !matches!(&report, Report::Committed(to_self, ..) if to_self.is_empty());
+            reports.send(report).ok().map(|()| has_work || router.awaits_report.swap(false, SeqCst))
+        };
+        match orders.try_recv().map(carry_out).map(tell) {
+            Ok(Some(true)) => actor_bell.ring(),
+            Ok(Some(false)) => {}
             Err(TryRecvError::Empty) if now() >= idle_at => store.while_idle(),
             Err(TryRecvError::Empty) => {
                 own_bell.wait(idle_at.saturating_duration_since(now()));
                 continue;
             }
-            Ok(Err(_)) | Err(TryRecvError::Disconnected) => return,
+            Ok(None) | Err(TryRecvError::Disconnected) => return,
         }
         idle_at = now() + IDLE;
     }

@@ -131,6 +131,7 @@ impl<M: Hosted> NodeHandle<M> {
     /// The same for a message that may have come with its sender's report.
     pub(crate) fn deliver_envelope(&self, src: Id, envelope: super::Envelope<M>) -> bool {
         let bytes = sizes::of_message::<M>(&envelope.0);
+        memory::note_arrival(bytes);
         let before = self.inbox_bytes.fetch_add(bytes, Ordering::Relaxed);
         let fits = before == 0 || before + bytes <= memory::part(16, INBOX_BYTES);
         let taken = fits && self.peers.try_send((src, envelope, bytes)).is_ok();

@@ -52,11 +52,12 @@ mod keepalive;
 mod leadership;
 mod member_events;
 mod output_router;
+mod pacing;
 mod peer_contact;
 mod pending_requests;
 mod round_trips;
 mod run;
-mod sizes;
+pub(crate) mod sizes;
 mod timers;
 #[doc(hidden)]
 pub mod vitals;

@@ -54,6 +54,8 @@ pub struct OutputRouter<M: Hosted = Kv> {
     pub(super) vitals: Arc<Vitals>,
     /// What the store said after its last commit. A `Report` is released, and can't carry it.
     pub(super) store_wants_applied: AtomicBool,
+    /// Whether outputs wait for the commit under way. If not, its report need not wake the loop.
+    pub(super) awaits_report: AtomicBool,
     granted: Mutex<Granted>,
     unsaved: Mutex<Option<StoredOf<M>>>,
 }
@@ -72,6 +74,7 @@ impl<M: Hosted> OutputRouter<M> {
             vitals,
             keepalive: Keepalive::default(),
             store_wants_applied: AtomicBool::new(false),
+            awaits_report: AtomicBool::new(false),
             granted: Mutex::default(),
             unsaved: Mutex::default(),
         }

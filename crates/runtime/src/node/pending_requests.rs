@@ -133,6 +133,7 @@ impl<M: Hosted> PendingRequests<M> {
     /// Adds a request that takes `bytes` bytes and must be answered by `deadline`. Returns its
     /// number and the receiver of its answer, like [`PendingRequests::begin`].
     fn insert(&self, deadline: Instant, bytes: usize) -> Result<(u64, oneshot::Receiver<ClientAnswer<M>>), Overloaded> {
+        memory::note_arrival(bytes);
         let mut table = self.table();
         if table.closed || (table.queued_bytes > 0 && table.queued_bytes + bytes > QUEUED_BYTES) {
             return Err(Overloaded);

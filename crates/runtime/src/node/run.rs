@@ -14,6 +14,7 @@ use super::keepalive;
 use super::leadership::Leadership;
 use super::member_events;
 use super::output_router::{OutputRouter, Peers};
+use super::pacing::Paced;
 use super::peer_contact::PeerContact;
 use super::pending_requests::PendingRequests;
 use super::timers::now;
@@ -65,7 +66,7 @@ pub fn start<M: Hosted, S: Store<M>>(
     peers: Arc<dyn Peers<M>>,
     trace: Option<Trace<M>>,
 ) -> Result<(NodeHandle<M>, JoinHandle<Ended>), String> {
-    start_boxed(settings, Loaded::of(Box::new(store))?, peers, trace, watch::channel(Admission::default()).1)
+    start_boxed(settings, Loaded::of(Box::new(store))?, (peers, false), trace, watch::channel(Admission::default()).1)
 }
 
 /// A store, and the value that was read from it.
@@ -82,11 +83,11 @@ impl<M: Hosted> Loaded<M> {
 }
 
 /// [`start`] without a type parameter, so that it is compiled once, and not with each program.
-/// `admission` says how far the node takes part.
+/// `admission` says how far the node takes part. Unless it `is_paced`, `peers` get every message.
 pub(crate) fn start_boxed<M: Hosted>(
     settings: Settings,
     Loaded { mut store, stored }: Loaded<M>,
-    peers: Arc<dyn Peers<M>>,
+    (peers, is_paced): (Arc<dyn Peers<M>>, bool),
     trace: Option<Trace<M>>,
     admission: watch::Receiver<Admission>,
 ) -> Result<(NodeHandle<M>, JoinHandle<Ended>), String> {
@@ -94,7 +95,8 @@ pub(crate) fn start_boxed<M: Hosted>(
     let differences = DifferenceLog::new(CommonSettings::of_file(&settings.configuration, &settings.options));
     store.allow_compaction(Configurations::new(settings.configuration.clone()));
     let usage = store.usage();
-    let router = Arc::new(OutputRouter::new(settings.id, peers, trace));
+    let paced = Arc::new(Paced::new(peers.clone(), settings.options.resend));
+    let router = Arc::new(OutputRouter::new(settings.id, if is_paced { paced.clone() } else { peers }, trace));
     router.start_granting(&mut store, stored.as_ref());
     let store_router = router.clone();
     store.0.on_long_commit(Box::new(move || store_router.keepalive().set_writes_snapshot(true)));
@@ -149,6 +151,7 @@ pub(crate) fn start_boxed<M: Hosted>(
         let mut running = ActorThread {
             driver,
             router,
+            paced,
             _keeps_alive: keeps_alive,
             turns: 0,
             clients,
@@ -266,6 +269,7 @@ impl<M: Hosted> Drop for CloseOnDrop<M> {
 struct ActorThread<M: Hosted> {
     driver: ReplicaDriver<M>,
     router: Arc<OutputRouter<M>>,
+    paced: Arc<Paced<M>>,
     /// The keepalive thread ends when this is dropped.
     _keeps_alive: Sender<()>,
     /// The number of turns of the loop so far.
@@ -327,8 +331,9 @@ impl<M: Hosted> ActorThread<M> {
                 return Err(differing_state::why(slot));
             }
             self.log_changes();
+            let held_until = self.paced.flush(now());
             if !self.has_more() {
-                self.wait();
+                self.wait(held_until);
             }
         }
     }
@@ -386,6 +391,7 @@ impl<M: Hosted> ActorThread<M> {
         self.inbox_bytes.fetch_sub(bytes, Ordering::Relaxed);
         let now = now();
         self.contact.heard(src, now);
+        self.paced.received(&envelope.0, now);
         // The old state stays until the whole snapshot is here.
         if let Message::Part { pieces, .. } = &mut envelope.0 {
             if memory::is_at_last_limit() {
@@ -437,9 +443,15 @@ impl<M: Hosted> ActorThread<M> {
         self.publish_common();
     }
 
-    /// Sleeps until there may be something to do.
-    fn wait(&mut self) {
-        let pause = self.driver.next_wake().map(|at| at.saturating_duration_since(now()));
+    /// Sleeps until there may be something to do, and `until` a time at most.
+    fn wait(&mut self, until: Option<Instant>) {
+        // The disk thread sends its report before it swaps the flag, so one sees the other.
+        self.router.awaits_report.swap(self.driver.has_outputs(), Ordering::SeqCst);
+        if !self.reports.is_empty() {
+            return;
+        }
+        let next = self.driver.next_wake().into_iter().chain(until).min();
+        let pause = next.map(|at| at.saturating_duration_since(now()));
         self.router.keepalive().begin_turn(0);
         self.bell.wait(pause.map_or(CHECK_INTERVAL, |pause| pause.min(CHECK_INTERVAL)));
     }
@@ -452,6 +464,7 @@ impl<M: Hosted> ActorThread<M> {
             self.order_disk();
             self.driver.drop_own();
             if !self.driver.awaits_disk() {
+                self.paced.flush(end);
                 return Ok(());
             }
             // Requests that arrive meanwhile do not wake this thread, but have deadlines, too.

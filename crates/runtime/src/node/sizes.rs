@@ -25,7 +25,7 @@ pub(super) fn of_request<M: Hosted>(request: &RequestOf<M>) -> usize {
 }
 
 /// About how many bytes of memory `message` takes.
-pub(super) fn of_message<M: Hosted>(message: &MessageOf<M>) -> usize {
+pub(crate) fn of_message<M: Hosted>(message: &MessageOf<M>) -> usize {
     match message.properties().payload {
         Payload::Request(request) => of_request::<M>(request),
         Payload::Operations(operations) => of_operations::<M>(operations),

@@ -29,10 +29,11 @@ impl Timers {
     /// Sets `timer` to run out after a random delay from `range`. If it is set already, this
     /// replaces the earlier time.
     pub(super) fn set(&mut self, timer: Timer, range: Range<Duration>, now: Instant) {
-        self.cancel(&timer);
         let delay = if range.is_empty() { range.start } else { self.random.random_range(range) };
         let at = now + delay;
-        self.at.insert(timer.clone(), at);
+        if let Some(before) = self.at.insert(timer.clone(), at) {
+            self.due.remove(&(before, timer.clone()));
+        }
         self.due.insert((at, timer), ());
     }
 

@@ -7,7 +7,7 @@ use super::{client_limits, element_limit};
 use crate::Msg;
 use crate::machine::Hosted;
 use crate::machine::mvcc::COMMAND_BYTES_MAX;
-use crate::node::Envelope;
+use crate::node::{Envelope, sizes};
 use crate::storage::identity::StoreId;
 use paxos_model::kv::Kv;
 use paxos_model::replica::acceptor::VOTES_BYTES_MAX;
@@ -15,6 +15,9 @@ use paxos_model::replica::message::MessageOf;
 use paxos_model::replica::room::Report;
 use paxos_model::replica::settings::WINDOW_MAX;
 use serde::{Deserialize, Serialize};
+
+/// The bytes of a message. An `Arc<[u8]>` would copy them once more.
+pub(crate) type Encoded = std::sync::Arc<Vec<u8>>;
 
 /// The protocol version that a node states in its handshake (`Hello`). It stays fixed, because
 /// nodes of the first release refuse any other. [`super::versions`] explains how nodes agree on a
@@ -63,7 +66,8 @@ pub fn encode(message: &Msg) -> Option<Vec<u8>> {
 /// The same for a machine of one's own.
 #[doc(hidden)]
 pub fn encode_for<M: Hosted>(message: &MessageOf<M>) -> Option<Vec<u8>> {
-    let bytes = postcard::to_stdvec(message).expect("every message has a form in bytes");
+    let room = Vec::with_capacity(sizes::of_message::<M>(message));
+    let bytes = crate::machine::in_bytes(message, room);
     (bytes.len() <= MESSAGE_MAX).then_some(bytes)
 }
 
@@ -123,11 +127,16 @@ impl Seal {
 
 /// Appends a frame with `body` to `to`.
 pub fn frame(to: &mut Vec<u8>, seal: Seal, body: &[u8]) {
+    header_of(to, seal, body);
+    to.extend_from_slice(body);
+}
+
+/// Appends only the header of that frame.
+pub(super) fn header_of(to: &mut Vec<u8>, seal: Seal, body: &[u8]) {
     let length = u32::try_from(body.len()).expect("a message is shorter than 4 GiB");
     to.extend_from_slice(&length.to_le_bytes());
     to.extend_from_slice(&seal.checksum(&length.to_le_bytes()).to_le_bytes());
     to.extend_from_slice(&seal.checksum(body).to_le_bytes());
-    to.extend_from_slice(body);
 }
 
 /// Reads a frame's header. Returns the length and the checksum of the body, or none if the length

@@ -5,9 +5,9 @@
 //! connection to the *senders*, the threads that send messages. A sender that cannot write
 //! everything at once gives the connection back, and messages are queued again.
 
-use super::codec::{self, Seal};
+use super::codec::{self, Encoded, Seal};
 use crate::tls::WritingHalf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Longer messages are left to the queue task, so that they do not hold up the sender.
 const DIRECT_MAX: usize = 64 << 10;
@@ -61,7 +61,7 @@ impl StreamOwner {
     /// Writes `messages` directly to the connection, if it is currently lent to the sending
     /// threads. If the messages cannot all be written at once, gives the connection back to the
     /// queue task.
-    pub(super) fn write(&mut self, messages: &[Arc<[u8]>]) -> Written {
+    pub(super) fn write(&mut self, messages: &[Encoded]) -> Written {
         let (mut stream, seal) = match std::mem::take(self) {
             StreamOwner::Senders(stream, seal) => (stream, seal),
             other => {
@@ -103,7 +103,7 @@ mod tests {
         let (_from_peer, to_peer) = stream.into_split();
         to_peer.writable().await.unwrap();
         let writer = DirectWriter::default();
-        let message: Arc<[u8]> = vec![7; 10_000].into();
+        let message: Encoded = vec![7; 10_000].into();
         assert!(matches!(writer.lock().write(from_ref(&message)), Written::Nothing), "there is no connection");
         *writer.lock() = StreamOwner::Senders(to_peer.into(), Seal::NONE);
         let mut count = 1;

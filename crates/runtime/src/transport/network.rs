@@ -1,6 +1,6 @@
 //! Sends the messages of the node loop by TCP or UDP.
 
-use super::codec::{self, MESSAGE_MAX};
+use super::codec::{self, Encoded, MESSAGE_MAX};
 use super::peer_queue::PeerQueues;
 use super::pins::Pins;
 use super::udp;
@@ -65,7 +65,7 @@ impl<M: Hosted> Peers<M> for Network<M> {
 
 impl<M: Hosted> Network<M> {
     fn queue(&self, messages: Vec<(Vec<Id>, MessageOf<M>)>, report: Option<Report>) {
-        let mut by_tcp: BTreeMap<Id, Vec<Arc<[u8]>>> = BTreeMap::new();
+        let mut by_tcp: BTreeMap<Id, Vec<Encoded>> = BTreeMap::new();
         for (to, message) in messages {
             let Some(encoded) = codec::encode_for::<M>(&message) else {
                 dropped("too_large", format_args!("a message to a peer has more than {MESSAGE_MAX} bytes"));
@@ -75,9 +75,9 @@ impl<M: Hosted> Network<M> {
             // that has replaced the candidate, and let it lead in the same ballot.
             let is_promise = matches!(message, Message::Promise { .. });
             let reported = report.filter(|_| Report::goes_with::<M>(&message));
-            let reported: Option<Arc<[u8]>> = reported.map(|report| codec::with_report(&encoded, &report).into());
+            let reported: Option<Encoded> = reported.map(|report| codec::with_report(&encoded, &report).into());
             let reported = reported.filter(|reported| reported.len() <= MESSAGE_MAX);
-            let bare: Arc<[u8]> = encoded.into();
+            let bare: Encoded = encoded.into();
             for dst in to.into_iter().filter(|dst| self.versions.can_read(*dst, &message)) {
                 let encoded = reported.as_ref().filter(|_| self.versions.reads_reports(dst)).unwrap_or(&bare);
                 let by_udp = self.kind == Kind::Udp && !is_promise && encoded.len() <= udp::BODY_MAX;

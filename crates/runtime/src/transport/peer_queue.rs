@@ -6,7 +6,7 @@
 //! (`direct_writer.rs`).
 
 use super::address_book::AddressBook;
-use super::codec::Seal;
+use super::codec::{Encoded, Seal};
 use super::direct_writer::{DirectWriter, StreamOwner, Written};
 use super::queued_messages::{Added, QUEUED_BYTES, QueuedMessages};
 use crate::telemetry::log_throttle::{count_dropped, dropped};
@@ -19,7 +19,7 @@ use tokio::sync::mpsc::{self, error::TrySendError};
 
 /// The sending end of the queue to one peer.
 struct PeerQueue {
-    sender: mpsc::Sender<Arc<[u8]>>,
+    sender: mpsc::Sender<Encoded>,
     queued: QueuedMessages,
     writer: Arc<DirectWriter>,
     reached: ReachedAddress,
@@ -84,7 +84,7 @@ impl PeerQueues {
         }
     }
 
-    pub(super) fn push(&self, dst: Id, encoded: &[Arc<[u8]>]) {
+    pub(super) fn push(&self, dst: Id, encoded: &[Encoded]) {
         match self.queues().get(&dst) {
             Some((_, queue)) => queue.push(dst, encoded),
             None => {
@@ -109,7 +109,7 @@ impl PeerQueues {
 
 /// The receiving end of a queue, which belongs to the queue task.
 pub(crate) struct PeerQueueEnd {
-    pub(crate) receiver: mpsc::Receiver<Arc<[u8]>>,
+    pub(crate) receiver: mpsc::Receiver<Encoded>,
     writer: Arc<DirectWriter>,
     queued: QueuedMessages,
     pub(super) reached: ReachedAddress,
@@ -132,7 +132,7 @@ impl PeerQueue {
 
     /// Writes encoded messages directly to the connection if possible, and queues them otherwise.
     /// Drops those that do not fit in the queue.
-    fn push(&self, dst: Id, encoded: &[Arc<[u8]>]) {
+    fn push(&self, dst: Id, encoded: &[Encoded]) {
         // Locked until all messages are written or queued, so that messages of several threads keep
         // their order.
         let mut owner = self.writer.lock();
@@ -144,7 +144,7 @@ impl PeerQueue {
         }
     }
 
-    fn queue(&self, dst: Id, encoded: Arc<[u8]>) {
+    fn queue(&self, dst: Id, encoded: Encoded) {
         match self.queued.add(&encoded) {
             Added::Queued => {
                 if let Err(refused) = self.sender.try_send(encoded) {
@@ -189,7 +189,7 @@ impl PeerQueueEnd {
     }
 
     /// Records that `message` has left the queue.
-    pub(crate) fn taken(&self, message: &[u8]) {
+    pub(crate) fn taken(&self, message: &Encoded) {
         self.queued.take(message);
     }
 

@@ -6,7 +6,7 @@
 //! A large message is also not added soon after it has left: its copies would fill the socket, and
 //! a peer that decodes them more slowly than they come would never answer.
 
-use super::codec::MESSAGE_MAX;
+use super::codec::{Encoded, MESSAGE_MAX};
 use crate::memory;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -38,7 +38,7 @@ struct Account {
     bytes: usize,
     /// The full bytes of each queued message, to detect duplicates. Comparing them is cheap: two
     /// different messages mostly differ within their first bytes, in the ballot or the slot.
-    messages: BTreeSet<Arc<[u8]>>,
+    messages: BTreeSet<Encoded>,
     /// The marks of the large messages that have left lately, and when. The oldest is first.
     left: VecDeque<((u32, usize), Instant)>,
 }
@@ -78,7 +78,7 @@ impl QueuedMessages {
     }
 
     /// Counts `message`, if it may be queued. An empty message always may.
-    pub(super) fn add(&self, message: &Arc<[u8]>) -> Added {
+    pub(super) fn add(&self, message: &Encoded) -> Added {
         if message.is_empty() {
             return Added::Queued;
         }
@@ -98,7 +98,7 @@ impl QueuedMessages {
     }
 
     /// Records that `message` has left the queue.
-    pub(super) fn take(&self, message: &[u8]) {
+    pub(super) fn take(&self, message: &Encoded) {
         if !message.is_empty() {
             let mut account = self.account();
             account.messages.remove(message);
@@ -135,7 +135,7 @@ mod tests {
         let gauge = Arc::new(AtomicU64::new(0));
         let bytes = || f64::from_bits(gauge.load(Ordering::Relaxed));
         let queued = QueuedMessages::new(metrics::Gauge::from_arc(gauge.clone()));
-        queued.add(&b"abc"[..].into());
+        queued.add(&b"abc".to_vec().into());
         assert_eq!(bytes(), 3.0);
         drop(queued);
         assert_eq!(bytes(), 0.0);
@@ -144,17 +144,18 @@ mod tests {
     #[test]
     fn a_waiting_message_is_not_queued_twice_and_bytes_are_bounded() {
         let queued = QueuedMessages::new(metrics::Gauge::noop());
-        let add = |message: &[u8]| queued.add(&message.into());
+        let add = |message: &[u8]| queued.add(&message.to_vec().into());
+        let take = |message: &[u8]| queued.take(&message.to_vec().into());
         let large = vec![1; QUEUED_BYTES - 3];
         assert_eq!(add(&large), Added::Queued);
         assert_eq!(add(b"abc"), Added::Queued);
         assert_eq!((add(b"d"), add(b"abc"), add(b"")), (Added::TooMuch, Added::Duplicate, Added::Queued));
-        queued.take(&large);
+        take(&large);
         assert_eq!((add(b"abc"), add(b"abd")), (Added::Duplicate, Added::Queued));
-        queued.take(b"abc");
+        take(b"abc");
         assert_eq!((add(b"abc"), add(b"abd")), (Added::Queued, Added::Duplicate));
-        queued.take(b"abc");
-        queued.take(b"abd");
+        take(b"abc");
+        take(b"abd");
         let left = queued.account.lock().unwrap();
         assert_eq!((left.bytes, left.messages.len()), (0, 0));
     }

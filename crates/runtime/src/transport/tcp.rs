@@ -7,7 +7,7 @@
 //! reason why it rejects the node. After that come frames, each with one message.
 
 use super::address_book::AddressBook;
-use super::codec::{self, Hello, MESSAGE_MAX, Seal};
+use super::codec::{self, Encoded, Hello, MESSAGE_MAX, Seal};
 use super::handshake::Handshake;
 use super::introduction::Refused;
 use super::joining;
@@ -171,23 +171,32 @@ async fn pump(stream: Secured<TcpStream>, seal: Seal, queue: &mut PeerQueueEnd) 
             mine = Some(lent);
             buffer.append(&mut rest);
         }
+        // A large message is written from where it is, since the buffer keeps its size.
+        let mut large = Encoded::default();
         match received {
             Ok(None) => return Ok(()),
             Ok(Some(message)) => {
                 let mut next = Some(message);
                 while let Some(message) = next {
                     queue.taken(&message);
+                    if message.len() > WRITE_BYTES {
+                        codec::header_of(&mut buffer, seal, &message);
+                        large = message;
+                        break;
+                    }
                     codec::frame(&mut buffer, seal, &message);
                     next = if buffer.len() < WRITE_BYTES { queue.receiver.try_recv().ok() } else { None };
                 }
             }
             Err(_) => codec::frame(&mut buffer, seal, &[]),
         }
-        metrics::counter!("paxos_peer_sent_bytes_total").increment(buffer.len() as u64);
+        metrics::counter!("paxos_peer_sent_bytes_total").increment((buffer.len() + large.len()) as u64);
         let to_peer = mine.as_mut().expect("the queue task has the connection back");
-        timeout(WRITE_TIME, to_peer.write_all(&buffer))
-            .await
-            .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+        for bytes in [&buffer, &*large].into_iter().filter(|bytes| !bytes.is_empty()) {
+            timeout(WRITE_TIME, to_peer.write_all(bytes))
+                .await
+                .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+        }
     }
 }
 

@@ -11,6 +11,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 pub(super) const HELLO_MAX: usize = 4096;
 /// A header alone reserves at most this many bytes. That is room for a full batch.
 const TRUSTED_BYTES: usize = 2 << 20;
+/// Beyond them, so many times the bytes that have arrived. Each growth may copy them.
+const GROWTH: usize = 7;
 
 /// Writes a frame of an introduction.
 pub(super) async fn write<W: AsyncWrite + Unpin>(stream: &mut W, body: &[u8]) -> io::Result<()> {
@@ -33,9 +35,13 @@ pub(super) async fn read<R: AsyncRead + Unpin>(stream: &mut R, seal: Seal, lengt
         ));
     }
     let mut body = Vec::with_capacity(length.min(TRUSTED_BYTES));
-    stream.take(length as u64).read_to_end(&mut body).await?;
-    if body.len() < length {
-        return Err(io::ErrorKind::UnexpectedEof.into());
+    while let left @ 1.. = length - body.len() {
+        if body.len() == body.capacity() {
+            body.reserve_exact(left.min(GROWTH * body.len()));
+        }
+        if stream.take(left as u64).read_buf(&mut body).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
     }
     if seal.checksum(&body) != checksum {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "a frame with a wrong checksum"));
