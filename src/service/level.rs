@@ -17,8 +17,8 @@ use super::request::{Context, Error, IdempotencyKey, Identity, Rejection, UsersC
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, OptionFuture};
 use paxos_model::mvcc::{
-    self, Answer, Call, Command, FirstToken, Maintenance, Mvcc, Query, Read, Reply, Request, RequestLimits, Required,
-    Returned, Revision, UserChange,
+    self, Call, Command, FirstToken, Maintenance, Mvcc, Read, Reply, Request, RequestLimits, Required, Returned,
+    Revision, UserChange,
 };
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::message::{Act, Done};
@@ -190,7 +190,7 @@ impl Gate {
         }
     }
 
-    /// Lets the replica answer a read of few keys for an admitted caller. The result of the answer
+    /// Answers a read of few keys for an admitted caller. The result of the answer
     /// is no error. Also returns the first slot that was not applied then.
     pub(crate) async fn query(
         &self,
@@ -201,11 +201,9 @@ impl Gate {
         if let Some(answer) = self.enter(|legacy| legacy.query(context, &read, consistency).boxed()).await? {
             return Ok(answer);
         }
-        let query = Query::Read(Arc::new((context.caller.for_store(), read)));
-        match self.node.query(context.deadline, query, consistency).await? {
-            (Answer::Returned(returned), applied) => Ok((result_of_read(returned)?, applied)),
-            (other, _) => Err(Error::unexpected(&other)),
-        }
+        let state = self.node.confirmed_state(context.deadline, consistency).await?;
+        let returned = state.machine.read(&self.auth.caller_in(context, &state), &read);
+        Ok((result_of_read(Arc::new(returned))?, state.applied))
     }
 
     /// Refuses an operation unless the cluster has revisions.

@@ -111,7 +111,7 @@ pub(super) struct Keyspace {
     pub(super) present: [u64; 3],
 }
 
-fn weight(record: &Record) -> u64 {
+pub(super) fn weight(record: &Record) -> u64 {
     record.size() as u64 + OVERHEAD_BYTES
 }
 

@@ -19,6 +19,7 @@
 
 mod alarms;
 mod auto_compaction;
+mod barriers;
 mod bytes;
 mod command;
 #[doc(hidden)]
@@ -47,6 +48,7 @@ mod restore;
 mod retention;
 mod role_change;
 mod roles;
+mod seed;
 mod txn;
 mod users;
 mod waiting;
@@ -57,6 +59,8 @@ mod write;
 pub use alarms::{Alarm, AlarmKind};
 #[doc(hidden)]
 pub use auto_compaction::{AutoCompaction, Kept};
+#[doc(hidden)]
+pub use barriers::Barriers;
 pub use bytes::Bytes;
 pub use command::{Answer, Command, Maintenance, Query, Reply};
 pub use error::Error;
@@ -89,6 +93,8 @@ pub use retention::{BY_AGE, Retention};
 pub use role_change::{RoleChange, RoleError};
 #[doc(hidden)]
 pub use roles::{Access, Grant, Holder, ROOT, Role, Roles};
+#[doc(hidden)]
+pub use seed::EtcdWal;
 pub use txn::{Compare, Delete, Operation, OperationResponse, Put, Relation, Target, Txn, TxnResponse};
 pub use users::{Account, FirstToken, TokenChange, User, UserChange, Users};
 pub use waiting::Waiting;

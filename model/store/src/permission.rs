@@ -140,6 +140,14 @@ impl Users {
         }
     }
 
+    /// Refuses to show `caller` the hashes of passwords, unless it may set them. With `is_open`
+    /// anybody may do that until the users are enforced.
+    #[doc(hidden)]
+    pub fn may_show_hashes(&self, caller: &Caller, is_open: bool) -> Result<(), Error> {
+        let is_public = self.all().is_empty() || is_open && !self.are_enforced();
+        if is_public { Ok(()) } else { self.demand(caller, &Required::Admin) }
+    }
+
     /// Whether `caller` has only roles, and no permission of its own.
     fn lacks_permissions(&self, caller: &Caller) -> bool {
         self.holder_of(caller).and(self.user_of(caller)).is_some_and(|user| user.permissions.is_empty())

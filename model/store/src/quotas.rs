@@ -6,8 +6,9 @@
 //! Each node declares its memory quota in the log. So that of the smallest voter holds also while
 //! that node is down, and it can start again with all the data.
 
+use super::keyspace::weight;
 use super::limits::{OPERATIONS_IN_ALL_MAX, OPERATIONS_MAX, REQUEST_BYTES_MAX};
-use super::{Mvcc, NEWEST_LEVEL};
+use super::{Mvcc, NEWEST_LEVEL, Record};
 use paxos_consensus::replica::executor::Executor;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -21,7 +22,7 @@ const DECLARATIONS_MAX: usize = 1024;
 const ENTRY_BYTES: u64 = 448;
 /// That covers a key of this length.
 const SHORT_KEY_BYTES: usize = 32;
-/// A deletion has its key in two items. Their pages, half empty, are in memory until they are saved.
+/// A deletion has its key in two items. Their half-empty pages are in memory until they are saved.
 const KEY_COPIES: u64 = 6;
 
 /// The memory that the deletion of `key` takes beyond that of a short one, in bytes.
@@ -126,6 +127,12 @@ impl Mvcc {
     pub fn data_bytes(&self) -> u64 {
         let [keys, bytes, of_long_keys] = self.keyspace.present;
         bytes + bytes / 4 + of_long_keys + ENTRY_BYTES * (keys + self.leases.len() as u64)
+    }
+
+    /// What `record` would add to them.
+    #[doc(hidden)]
+    pub fn data_bytes_of(record: &Record) -> u64 {
+        weight(record) * 5 / 4 + long_key_bytes(&record.key) + ENTRY_BYTES
     }
 
     /// The least memory quota that a voter has declared.

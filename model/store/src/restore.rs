@@ -10,7 +10,7 @@
 use super::draft::{deletion, written};
 use super::error::Error;
 use super::limits::{JUMP_MAX, LEASE_BATCH_MAX, LEASES_MAX, RESTORE_BATCH_MAX, TTL_MAX, USERS_MAX};
-use super::permission::{Caller, Permission, Required};
+use super::permission::{Permission, Required};
 use super::record::{KeyRange, LeaseId, Record, Revision};
 use super::request::{Request, Response};
 use super::roles::Roles;
@@ -212,19 +212,6 @@ impl Mvcc {
             Request::Restore(_) | Request::Users { .. } | Request::SetHistory(_) | Request::LimitRequests(_) => Ok(()),
             _ => self.check_restored(),
         }
-    }
-
-    /// Whether the store has had data, and is amid no restore. Founders that have found a snapshot
-    /// in their directories restore it only until then. Any of them may do so, and several at once:
-    /// one that lags cannot bring back what a client has deleted since.
-    #[doc(hidden)]
-    pub fn is_seeded(&self) -> bool {
-        !self.head.is_restoring && (self.revision() > 1 || self.keyspace.keys() > 0)
-    }
-
-    pub(super) fn check_founder(&self, caller: &Caller, request: &Request) -> Result<(), Error> {
-        let begins = matches!(request, Request::Restore(Restore::Begin { .. })) && !self.is_seeded();
-        if *caller != Caller::Founder || begins || self.head.is_restoring { Ok(()) } else { Err(Error::Seeded) }
     }
 
     pub(super) fn restore(&mut self, part: &Restore) -> Result<Response, Error> {

@@ -15,6 +15,9 @@ use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, i
 pub(super) const PUT: i32 = 0;
 pub(super) const DELETE: i32 = 1;
 
+/// Records of up to so many bytes are written at once. Pages would cost more than they do.
+const AT_ONCE_BYTES: usize = 6 << 10;
+
 /// The tag of a field, which is below 16, and its name in JSON.
 type Name = (u32, &'static str);
 
@@ -117,6 +120,21 @@ impl<'a> Fields<'a> {
                 to.list((items, length), form.between(), move |item, to| item.write_field(form, name.0, to))
             });
         }
+    }
+
+    /// The same for the records that a response has `kept`, or else for the next of `lists`.
+    fn records(&mut self, name: Name, kept: &[Record], lists: &mut impl Iterator<Item = (Records, usize)>) {
+        if kept.is_empty() {
+            return self.list(name, lists.next().unwrap_or_default());
+        }
+        let form = self.form;
+        self.repeated(name, |to| {
+            to.end.reserve(kept.iter().map(Record::size).sum());
+            for (index, record) in kept.iter().enumerate() {
+                to.text(if index == 0 { "" } else { form.between() });
+                record.write_field(form, name.0, to);
+            }
+        });
     }
 
     fn end(self) {
@@ -223,6 +241,16 @@ pub(super) struct Done {
     pub(super) stored: Stored,
 }
 
+/// The size of the records that the ranges and deletions in `response` have.
+fn listed_bytes(response: &OperationResponse) -> usize {
+    match response {
+        OperationResponse::Range(mvcc::RangeResponse { records, .. })
+        | OperationResponse::Delete { previous: records, .. } => records.iter().map(Record::size).sum(),
+        OperationResponse::Txn(txn) => txn.responses.iter().map(listed_bytes).sum(),
+        _ => 0,
+    }
+}
+
 /// Takes the records of each range and deletion out of `response`.
 fn take_lists(response: &mut OperationResponse, stored: &mut Stored, lists: &mut Vec<(Records, usize)>) {
     match response {
@@ -252,14 +280,14 @@ fn of_operation(
     fields.message((1, "header"), form.encode(&header.unwrap_or(Header { revision, ..Header::default() })));
     match response {
         OperationResponse::Range(range) => {
-            fields.list((2, "kvs"), lists.next().unwrap_or_default());
+            fields.records((2, "kvs"), &range.records, lists);
             fields.flag((3, "more"), range.more);
             fields.number((4, "count"), range.count);
         }
         OperationResponse::Put { previous, .. } => previous.iter().for_each(|it| fields.record((2, "prev_kv"), it)),
-        OperationResponse::Delete { deleted, .. } => {
+        OperationResponse::Delete { deleted, previous, .. } => {
             fields.number((2, "deleted"), *deleted);
-            fields.list((3, "prev_kvs"), lists.next().unwrap_or_default());
+            fields.records((3, "prev_kvs"), previous, lists);
         }
         OperationResponse::Txn(txn) => {
             fields.flag((2, "succeeded"), txn.succeeded);
@@ -294,7 +322,9 @@ fn write_responses(
 impl Answer for Done {
     async fn encode(mut self, form: Form) -> Body {
         let mut lists = Vec::new();
-        take_lists(&mut self.response, &mut self.stored, &mut lists);
+        if !self.stored.is_empty() || listed_bytes(&self.response) > AT_ONCE_BYTES {
+            take_lists(&mut self.response, &mut self.stored, &mut lists);
+        }
         for (records, length) in lists.iter_mut().filter(|(records, _)| !records.is_empty()) {
             *length = if form == Form::Json { 1 } else { Box::pin(measured(records.clone())).await.1 };
         }

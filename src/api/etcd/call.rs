@@ -167,8 +167,8 @@ impl Call {
         calls.started.increment(1);
         let result = tokio::select! {
             biased;
-            () = outbox.closed() => Err(CLIENT_GONE),
             result = self.answer(method, inbox, &outbox) => result.map_err(|error| self.for_this_caller(error)),
+            () = outbox.closed() => Err(CLIENT_GONE),
         };
         if let Err(error) = &result {
             self.note_if_denied(method.path, error);

@@ -137,7 +137,11 @@ impl Inbox {
                 return if self.is_empty() { Ok(None) } else { Err(unreadable("it broke off".into())) };
             };
             RECEIVED_BYTES.increment(data.len() as u64);
-            self.buffer.extend_from_slice(&data);
+            if self.buffer.capacity() == 0 {
+                self.buffer = data.into();
+            } else {
+                self.buffer.extend_from_slice(&data);
+            }
         }
     }
 

@@ -15,6 +15,7 @@ use crate::api::listener::IDLE_TIMEOUT;
 use crate::api::shares::Held;
 use crate::service::{self, Error, Paged, Polled, WatchGroup};
 use paxos_model::mvcc::{self, Event, Revision};
+use paxos_runtime::memory::{self, Pressure};
 use std::collections::BTreeMap;
 use std::pin::pin;
 use tokio::task::yield_now;
@@ -235,7 +236,7 @@ impl Stream<'_> {
     /// Sends the events of a batch, or says why its watch has ended.
     ///
     /// etcd gives a watch that catches up all it has missed in one answer. That may be more than a
-    /// client takes, so `node` does it only in fragments.
+    /// client takes, so `node` does it only for one that takes fragments.
     async fn deliver(&mut self, (number, events): Polled) -> Result<(), Status> {
         let Some(&Watch { takes_fragments, .. }) = self.watches.get(&number) else { return Ok(()) };
         let mut events = match events {
@@ -243,7 +244,9 @@ impl Stream<'_> {
             Err(error) => return self.end(number, error).await,
         };
         let is_like_etcd = self.call.service().is_like_etcd();
-        let most = if takes_fragments || is_like_etcd { JOINED_BYTES } else { JOINED_BYTES_FOR_ANY };
+        // They are encoded at once, and stay in memory until the client has read them.
+        let joins_many = (takes_fragments || is_like_etcd) && memory::pressure() == Pressure::Low;
+        let most = if joins_many { JOINED_BYTES } else { JOINED_BYTES_FOR_ANY };
         for _ in 0..CATCH_UP_MAX {
             let batch = &mut events.batch;
             let has_room = batch.events.iter().map(event_len).sum::<usize>() < most;

@@ -78,7 +78,7 @@ pub(crate) const ROWS: &[Row] = &[
     security(
         Honoured,
         "auth-token=simple auth-token-ttl=300 bcrypt-cost=10",
-        "of `jwt` only the `ttl` counts: tokens are signed with a secret of the cluster, and are no JWT",
+        "the keys of `jwt` are not read, and only its `ttl` counts: tokens are no JWT",
     ),
     security(
         Refused,

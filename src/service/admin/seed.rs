@@ -34,8 +34,7 @@ async fn applied(node: &Node) -> Option<State> {
     node.applied_state(Instant::now() + RETRY_TIME, 0).await.ok()
 }
 
-/// Resolves when the node may take clients. Until the restore has begun, they could write to the
-/// empty store.
+/// Resolves when the node takes clients. Earlier ones would be refused: see [`Mvcc::check_begun`].
 pub(crate) async fn until_begun(node: &Node) {
     let (mut status, mut begun) = (node.status().clone(), None);
     while node.deployment.serving.seed.is_some() && node.fenced().is_none() && !*node.stop.borrow() {
@@ -55,9 +54,12 @@ pub(crate) async fn until_begun(node: &Node) {
 pub(crate) async fn run(cluster: Arc<Cluster>, backups: Arc<Backups>) {
     let node = &cluster.node;
     let Some(Seed { file, leftovers }) = &node.deployment.serving.seed else { return };
+    let mut status = node.status().clone();
     while !applied(node).await.is_some_and(|state| state.machine.is_seeded()) {
-        if node.status().borrow().role != "leader" || node.request_limits().is_none() {
-            sleep(LOOK_TIME).await;
+        if status.borrow().role != "leader" || node.request_limits().is_none() {
+            if status.changed().await.is_err() {
+                return;
+            }
         } else if let Err(why) = restore(&cluster, &backups, File::open(file)).await {
             log_throttle::warn(
                 "the snapshot is not restored yet",

@@ -11,11 +11,11 @@
 //! reads and the status of a node must work without a quorum, so they do not depend on that
 //! barrier.
 
-use super::logins::Logins;
+use super::logins::{Logins, is_of_login};
 use super::users_cache::UsersCache;
 use crate::service::node::{Node, State};
 use crate::service::request::{Context, Error, Identity};
-use paxos_model::mvcc::{Required, Returned, Users};
+use paxos_model::mvcc::{Caller, Required, Returned, Users};
 use paxos_runtime::machine::PermissionsRecord;
 use paxos_runtime::node::Consistency;
 use std::sync::Arc;
@@ -44,6 +44,12 @@ impl Authorizer {
     fn identify(&self, context: &Context<'_>, users: &Arc<Users>) -> Result<Option<Arc<Identity>>, Error> {
         self.logins.recognise(context.caller, users);
         context.caller.identify(users)
+    }
+
+    /// The caller as `state` knows it, which may have a login that was unknown at admission.
+    pub(crate) fn caller_in(&self, context: &Context<'_>, state: &State) -> Caller {
+        self.logins.recognise(context.caller, state.machine.users());
+        context.caller.for_store()
     }
 
     /// Whether callers are authorized at all.
@@ -77,6 +83,8 @@ impl Authorizer {
         let is_local = consistency == Consistency::Local;
         match self.check_caller(context, record, &check) {
             Err(_) if !is_local || context.caller.has_credentials() => {}
+            // This node may not know yet that there are users. The store would refuse the token.
+            Ok(()) if context.caller.unrecognised_token().is_some_and(is_of_login) => {}
             checked => return checked,
         }
         self.refuse_stranger_if_removed(context, record)?;

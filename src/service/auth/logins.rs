@@ -45,6 +45,11 @@ pub(crate) fn token_for(users: &Users, holder: &Holder) -> Option<String> {
     signed(users, holder, now_ms(), rand::random())
 }
 
+/// Whether `token` has the form that a login gives.
+pub(super) fn is_of_login(token: &str) -> bool {
+    token.starts_with(PREFIX)
+}
+
 /// The holder of `token`, its time and its number, if it was signed for a present password.
 fn read<'a>(token: &str, users: &'a Users) -> Option<(&'a Holder, u64, u64)> {
     let mut parts = token.strip_prefix(PREFIX)?.split('.');

@@ -112,10 +112,8 @@ impl Backups {
         let state = self.auth.authorized_state(context, &Required::Admin, Consistency::Linearizable).await?;
         require_revisions_in(&state.machine)?;
         state.machine.check_restored()?;
-        let users = state.machine.users();
-        if !users.all().is_empty() && !self.node.deployment.serving.is_auth_open {
-            users.demand(&context.caller.for_store(), &Required::Admin)?;
-        }
+        let is_open = self.node.deployment.serving.is_auth_open;
+        state.machine.users().may_show_hashes(&context.caller.for_store(), is_open)?;
         let audited = self.audit.begin(context.caller, "take backup", format!("the state at slot {}", state.applied));
         let ((tell, length), (sender, parts)) = (oneshot::channel(), mpsc::channel(2));
         let (store, settings) = (state.machine.clone(), settings(&state));

@@ -179,7 +179,7 @@ impl Monitor {
         move || {
             // A statement of its own ends the borrow. A second one would wait behind the node loop,
             // which waits for the first.
-            let replica = self.node.status().borrow().clone();
+            let replica = Status { requests: self.node.waiting_requests(), ..self.node.status().borrow().clone() };
             let settings = self.node.common().borrow().settings.clone();
             let settings = self.gate.membership(settings);
             let members = self.node.members.of(Some(&settings));

@@ -1,5 +1,6 @@
 //! The local node: who it is, how it is deployed, and what its loop says about it.
 
+use super::barriers::SharedBarriers;
 use super::link::Link;
 use super::turns::Turns;
 use paxos_model::mvcc::RequestLimits;
@@ -20,6 +21,7 @@ use stateright::actor::Id;
 use std::fmt::Debug;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
 
@@ -128,6 +130,9 @@ pub(crate) struct Node {
     /// Notified of each request that is queued for the node loop.
     pub(super) queued: Notify,
     pub(crate) turns: Turns,
+    pub(super) barriers: SharedBarriers,
+    /// Whether this node has a snapshot that the cluster may not have restored yet.
+    pub(super) awaits_seed: AtomicBool,
     pub(crate) about: Arc<About>,
     pub(crate) deployment: Deployment,
     /// The members with their addresses.
@@ -139,7 +144,9 @@ pub(crate) struct Node {
 impl Node {
     pub(crate) fn new(link: Link, about: About, deployment: Deployment, stop: watch::Receiver<bool>) -> Node {
         let members = link.handle.members(&about.members);
-        Node { link, queued: Notify::new(), turns: Turns::default(), about: Arc::new(about), deployment, members, stop }
+        let (queued, turns, barriers) = Default::default();
+        let awaits_seed = deployment.serving.seed.is_some().into();
+        Node { link, queued, turns, barriers, awaits_seed, about: Arc::new(about), deployment, members, stop }
     }
 
     /// What the node reports about itself.

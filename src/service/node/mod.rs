@@ -2,6 +2,7 @@
 //!
 //! Nothing here authorizes a caller. The operations that use it do.
 
+mod barriers;
 mod link;
 mod local;
 mod submit;

@@ -5,8 +5,8 @@
 use super::link::State;
 use super::local::Node;
 use crate::service::request::{Context, Error, Unavailable};
-use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
+use futures_util::{FutureExt, StreamExt};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{self, Answer, Command, Mvcc, Query, Reply};
 use paxos_model::replica::ballot::Slot;
@@ -15,13 +15,14 @@ use paxos_runtime::memory::{self, Pressure};
 use paxos_runtime::node::{BarrierError, ClientAnswer, Consistency};
 use paxos_runtime::{OutcomeOf, RequestOf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::task::yield_now;
 use tokio::time::{Instant, timeout_at};
 
 /// How long an operation keeps waiting for the node after its deadline. The replica normally
 /// answers by the deadline, but is late if the node waits for its disk or is short of CPU time.
-const GRACE: Duration = Duration::from_millis(250);
+pub(super) const GRACE: Duration = Duration::from_millis(250);
 /// The time for one attempt of an operation that the node does for itself.
 pub(crate) const OWN_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -29,7 +30,7 @@ pub(crate) const OWN_TIMEOUT: Duration = Duration::from_secs(5);
 const MEMORY_WAIT: Duration = Duration::from_secs(2);
 
 const INTERRUPTED: &str = "the node was interrupted";
-const LATE: &str = "the node does not answer in time";
+pub(super) const LATE: &str = "the node does not answer in time";
 
 /// Milliseconds until `deadline`; at least 1.
 fn remaining_ms(deadline: Instant) -> u32 {
@@ -48,6 +49,13 @@ fn no_memory() -> Error {
     )
 }
 
+/// The next of `states`. Fails unless every slot below `slot` is applied in it.
+async fn state_from(mut states: BoxStream<'static, State>, deadline: Instant, slot: Slot) -> Result<State, Error> {
+    let state = timeout_at(deadline + GRACE, states.next()).await.map_err(|_| Error::read_failed(LATE))?;
+    let state = state.ok_or_else(Error::overloaded)?;
+    if state.applied < slot { Err(Error::restarted()) } else { Ok(state) }
+}
+
 impl Node {
     /// The message of a removed node, with the addresses of the other members.
     fn why_removed(&self) -> String {
@@ -58,7 +66,7 @@ impl Node {
     }
 
     /// Refuses every operation at a node that was removed or is fenced.
-    fn check_serving(&self) -> Result<(), Error> {
+    pub(super) fn check_serving(&self) -> Result<(), Error> {
         if self.is_removed() {
             return Err(Unavailable::Removed.because(self.why_removed()));
         }
@@ -95,6 +103,11 @@ impl Node {
     /// Applies a command through the log, in the caller's session if it has one. Returns once the
     /// command is decided and this node has applied it.
     pub(crate) async fn apply(&self, context: &Context<'_>, command: Command) -> Result<Reply, Error> {
+        if self.awaits_seed.load(Relaxed) {
+            let state = Box::pin(self.applied_state(context.deadline, 0)).await?;
+            state.machine.check_begun(&context.caller.for_store())?;
+            self.awaits_seed.fetch_and(!state.machine.is_seeded(), Relaxed);
+        }
         let goes_first = matches!(&command, Command::Call(call) if matches!(call.request, mvcc::Request::Renew(_)));
         let _turn =
             if goes_first { None } else { Some(self.turns.wait(Mvcc::size(&command), context.deadline).await?) };
@@ -165,16 +178,25 @@ impl Node {
     /// must see. Returns the first slot that was not yet applied then.
     pub(crate) async fn barrier(&self, deadline: Instant, consistency: Consistency) -> Result<Slot, Error> {
         self.check_serving()?;
+        let passed = self.queue_barrier(deadline, consistency)?;
+        self.queued.notify_one();
+        passed.await
+    }
+
+    fn queue_barrier(
+        &self,
+        deadline: Instant,
+        consistency: Consistency,
+    ) -> Result<impl Future<Output = Result<Slot, Error>> + use<>, Error> {
         let barrier = self.link.handle.queue_barrier(consistency, remaining_ms(deadline));
         let barrier = barrier.map_err(|_| Error::overloaded())?;
-        self.queued.notify_one();
-        match timeout_at(deadline + GRACE, barrier).await {
+        Ok(timeout_at(deadline + GRACE, barrier).map(|passed| match passed {
             Ok(Ok(applied)) => Ok(applied),
             Ok(Err(BarrierError::Refused(refusal))) => Err(refusal.into()),
             Ok(Err(BarrierError::Full)) => Err(store_full()),
             Ok(Err(BarrierError::Interrupted)) => Err(Error::read_failed(INTERRUPTED)),
             Err(_) => Err(Error::read_failed(LATE)),
-        }
+        }))
     }
 
     /// Starts a linearizable barrier for which nobody waits. A leader sends heartbeats for it.
@@ -192,17 +214,21 @@ impl Node {
 
     /// The applied state. Fails unless every slot below `slot` is applied in it.
     pub(crate) async fn applied_state(&self, deadline: Instant, slot: Slot) -> Result<State, Error> {
-        let state = timeout_at(deadline + GRACE, self.states().next()).await.map_err(|_| Error::read_failed(LATE))?;
-        let state = state.ok_or_else(Error::overloaded)?;
-        if state.applied < slot { Err(Error::restarted()) } else { Ok(state) }
+        state_from(self.states(), deadline, slot).await
     }
 
-    /// An applied state that is as new as `consistency` demands. Whoever shows anything of it must
-    /// authorize the caller against it.
-    pub(crate) async fn confirmed_state(&self, deadline: Instant, consistency: Consistency) -> Result<State, Error> {
-        let _turn = self.turns.wait(0, deadline).await?;
-        let confirmed = self.barrier(deadline, consistency).await?;
-        self.applied_state(deadline, confirmed).await
+    /// The applied state after a barrier of its own.
+    pub(super) async fn state_after_barrier(
+        &self,
+        deadline: Instant,
+        consistency: Consistency,
+    ) -> Result<State, Error> {
+        // While this exists, the loop publishes its state before it answers.
+        let states = self.states();
+        let at_a_stop = |error| if *self.stop.borrow() { Error::read_failed(INTERRUPTED) } else { error };
+        let passed = self.queue_barrier(deadline, consistency).map_err(at_a_stop)?;
+        self.link.handle.ring();
+        state_from(states, deadline, passed.await?).await
     }
 
     /// Wakes the node loop for queued requests. Never returns.

@@ -80,6 +80,11 @@ impl<T: Clone + Send + Sync + 'static> Paged for Listed<T> {
 pub(crate) struct Stored(std::vec::IntoIter<Records>);
 
 impl Stored {
+    /// Whether the response has all its records itself.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.len() == 0
+    }
+
     /// The records of the next range or deletion, whose response has those that are `listed`. Call
     /// this for each, in the order of the operations.
     pub(crate) fn next_or(&mut self, listed: Vec<Record>) -> Records {
@@ -116,7 +121,7 @@ impl Store {
         Box::pin(self.ask_state(context, read, consistency)).await
     }
 
-    /// The same outside of the node loop, where it would delay heartbeats.
+    /// The same for a read that may visit many keys.
     async fn ask_state(
         &self,
         context: &Context<'_>,
@@ -126,9 +131,9 @@ impl Store {
         self.gate.require_revisions(context).await?;
         self.gate.check_limits(context, |limits| read.validate_within(limits)).await?;
         let state = self.node.confirmed_state(context.deadline, consistency).await?;
-        let slot = state.applied;
+        let (slot, caller) = (state.applied, self.auth.caller_in(context, &state));
         if matches!(read, Read::Range(_) | Read::Txn(_))
-            && let Some(returned) = state.machine.read_few(&context.caller.for_store(), &read, FEW_VISITS)
+            && let Some(returned) = state.machine.read_few(&caller, &read, FEW_VISITS)
         {
             return Ok((result_of_read(Arc::new(returned))?, Stored::default()));
         }

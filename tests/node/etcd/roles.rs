@@ -102,6 +102,28 @@ fn a_login_holds_at_every_node_until_its_password_changes_and_no_trace_has_a_has
 }
 
 #[test]
+fn a_login_holds_at_a_node_that_has_yet_to_learn_of_any_user() {
+    let (mut cluster, client) = started(3, &FLAGS);
+    cluster.kill(2);
+    until_ready(&cluster, 0);
+    add_users(&client);
+    let token = auth(&client, "Authenticate", two("ann", "of ann")).unwrap().text(2);
+    (0..2).for_each(|node| cluster.hang(node));
+    cluster.start_with(2, &FLAGS);
+    until("the node to listen", || cluster.status(2));
+    let calls = [(PUT, two("w", "v")), (RANGE, two("a", "")), (RANGE, two("a", "c").with_number(7, 1))];
+    std::thread::scope(|scope| {
+        let calls = calls.map(|(path, request)| {
+            let ann = Client::at(&cluster.stores[2]).with("token", &token);
+            scope.spawn(move || ann.call(path, request).map(drop))
+        });
+        until("the calls to wait", || (cluster.status(2)?["sizes"]["requests"].as_u64()? >= 3).then_some(()));
+        (0..2).for_each(|node| cluster.signal(node, "CONT"));
+        assert_eq!(calls.map(|call| call.join().unwrap()), [Ok(()), Ok(()), Ok(())]);
+    });
+}
+
+#[test]
 fn guesses_are_slowed_and_the_logins_of_other_users_are_not() {
     let (_cluster, anybody) = started(1, &FLAGS);
     add_users(&anybody);

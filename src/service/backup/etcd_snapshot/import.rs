@@ -11,7 +11,7 @@ use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::{KEY_BYTES_MAX, LEASES_MAX, USERS_BYTES_MAX};
 use paxos_model::mvcc::{
     Account, Call, Caller, Holder, KeyRange, LeaseId, Mvcc, PasswordHash, ROOT, Record, Reply, Request, RequestLimits,
-    Restore, Revision, Roles, long_key_bytes,
+    Restore, Revision, Roles,
 };
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
@@ -23,9 +23,6 @@ use std::io::{self, BufWriter, Write};
 const SORTED_BYTES_MAX: usize = 96 << 20;
 /// What a key takes beside its bytes while it is sorted.
 const SORTED_KEY_BYTES: usize = 96;
-
-/// What [`Mvcc::data_bytes`] counts for a short key beside its record.
-const ENTRY_BYTES: u64 = 608;
 
 /// A snapshot of etcd, or the `db` that `etcdutl snapshot restore` has made of one.
 pub struct Snapshot {
@@ -182,8 +179,7 @@ impl Snapshot {
         let (mut sum, mut measure) = (Summed(Sha256::new()), Measure::default());
         self.write_within(BufWriter::new(&mut sum), limits, |record| {
             measure.stored_bytes += record.size() as u64;
-            measure.data_bytes +=
-                (record.size() as u64 * 5 / 4 + ENTRY_BYTES + long_key_bytes(&record.key)) * u64::from(record.exists());
+            measure.data_bytes += if record.exists() { Mvcc::data_bytes_of(record) } else { 0 };
         })?;
         Ok(Measure { digest: number(&sum.0.finalize())?, ..measure })
     }

@@ -1,9 +1,7 @@
 //! Recognises the WAL that `etcdutl snapshot restore` writes, and reads its members.
-//!
-//! It has one committed entry of term 1 for each member, and a snapshot after them. With anything
-//! more, etcd has run on the directory, and its `db` may lack writes.
 
 use super::messages::{Numbers, WalEntry, WalRecord, decode};
+use paxos_model::mvcc::EtcdWal;
 use serde::Deserialize;
 use std::io::{BufRead, Read};
 
@@ -41,7 +39,7 @@ pub struct RestoredCluster {
 impl RestoredCluster {
     /// `None` unless `wal` is exactly that of a restore.
     pub fn of_wal(mut wal: impl BufRead) -> Option<RestoredCluster> {
-        let (mut cluster, mut committed, mut snapshot) = (RestoredCluster::default(), 0, 0);
+        let (mut cluster, mut found) = (RestoredCluster::default(), EtcdWal::default());
         let mut records = (&mut wal).take(RECORDS_BYTES_MAX);
         loop {
             let mut length = [0; 8];
@@ -59,12 +57,11 @@ impl RestoredCluster {
                 ENTRY => {
                     let entry: WalEntry = decode(&data, "").ok()?;
                     let change: WalEntry = decode(&entry.data, "").ok()?;
-                    let index = cluster.members.len() as u64 + 1;
-                    ((entry.first, entry.second, entry.third, change.second) == (1, 1, index, 0)).then_some(())?;
+                    found.entries.push((entry.second, entry.third, (entry.first, change.second) == (1, 0)));
                     cluster.members.push(serde_json::from_slice(&change.data).ok()?);
                 }
-                HARD_STATE => committed = decode::<WalEntry>(&data, "").ok().filter(|it| it.first == 1)?.third,
-                SNAPSHOT => snapshot = decode::<Numbers>(&data, "").ok()?.first,
+                HARD_STATE => found.committed = decode::<WalEntry>(&data, "").map(|it| (it.first, it.third)).ok()?,
+                SNAPSHOT => found.snapshot = decode::<Numbers>(&data, "").ok()?.first,
                 CHECKSUM => {}
                 _ => return None,
             }
@@ -75,7 +72,6 @@ impl RestoredCluster {
             rest.iter().all(|byte| *byte == 0).then_some(())?;
             wal.consume(length);
         }
-        let is_whole = [committed, snapshot] == [cluster.members.len() as u64; 2];
-        (is_whole && cluster.members.iter().any(|member| member.id == cluster.own)).then_some(cluster)
+        (found.is_of_restore() && cluster.members.iter().any(|member| member.id == cluster.own)).then_some(cluster)
     }
 }

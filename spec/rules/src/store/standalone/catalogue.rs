@@ -192,6 +192,12 @@ pub(crate) const SCOPES: &[Alone] = &[
         "no replicas; 2 watches of 4 ranges, 5 revisions in any order",
         waiting::explore,
     ),
+    scope(
+        "store-barriers",
+        "Reads share read barriers, and each sees the writes that were answered before it arrived.",
+        "no replicas; 4 reads and 3 writes in every order, with barriers that pass or fail",
+        super::barriers::explore,
+    ),
     Alone {
         property: "lease-stays-with-owner",
         ..scope(

@@ -26,6 +26,7 @@ macro_rules! same {
 }
 
 mod ages;
+mod barriers;
 mod bulk;
 mod capacity;
 mod cases;

@@ -9,12 +9,14 @@ use paxos_model::kv::{Entry, Kv, StoreKey, Versioned};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::USERS_BYTES_MAX;
 use paxos_model::mvcc::{
-    Access, Account, Call, Caller, Command, Error, LoginLifetime, Mvcc, PasswordHash, Permission, Record, Request,
-    Restore, RoleChange, RoleError, Roles, TokenChange, Txn, TxnResponse, UserChange,
+    Access, Account, Call, Caller, Command, Error, EtcdWal, LoginLifetime, Mvcc, PasswordHash, Permission, Record,
+    Request, Restore, RoleChange, RoleError, Roles, TokenChange, Txn, TxnResponse, UserChange,
 };
 use std::sync::Arc;
 
-pub(in super::super) const CASES: [Case; 6] = [
+pub(in super::super) const CASES: [Case; 8] = [
+    ("a snapshot with the hashes of passwords is asked for", hashes),
+    ("a directory has a snapshot and a WAL of etcd", wals),
     ("a user has a token, permissions and roles", beside_tokens),
     ("a lease belongs to a user with permissions, and not to one with roles", owners),
     ("users come back with their roles and passwords", restored),
@@ -182,7 +184,32 @@ fn lifetimes() -> Check {
     Ok(())
 }
 
-/// Two founders restore the key `a` at once, and a client deletes it as soon as it can.
+fn hashes() -> Check {
+    let (mut open, root) = (raised(), Caller::Token("r".into()));
+    all_done(&mut open, [first_token("1", false)])?;
+    let mut closed = open.clone();
+    all_done(&mut closed, [call_by("r", change(UserChange::Enforce(true)))])?;
+    let shown = |machine: Mvcc| {
+        [(&Caller::Anonymous, false), (&Caller::Anonymous, true), (&root, false)]
+            .map(|(caller, is_open)| machine.users().may_show_hashes(caller, is_open).is_ok())
+    };
+    let wanted = [[true; 3], [false, true, true], [false, false, true]];
+    same!([raised(), open, closed].map(shown), wanted, "who gets it without users, with some, and with enforced ones");
+    Ok(())
+}
+
+fn wals() -> Check {
+    let is_taken =
+        |last, committed, snapshot| EtcdWal { entries: vec![(1, 1, true), last], committed, snapshot }.is_of_restore();
+    ensure!(is_taken((1, 2, true), (1, 2), 2), "that of a restore is refused");
+    let by_entry = [(2, 2, true), (1, 3, true), (1, 2, false)].map(|last| is_taken(last, (1, 2), 2));
+    let by_state = [((2, 2), 2), ((1, 1), 2), ((1, 2), 0)].map(|(state, at)| is_taken((1, 2, true), state, at));
+    same!([by_entry, by_state], [[false; 3]; 2], "which of those are taken that etcd has written itself");
+    Ok(())
+}
+
+/// Two founders restore the key `a` at once. One client writes whenever a founder would let it,
+/// and another deletes `a` as soon as it can.
 fn founders() -> Check {
     let record = Record {
         key: "a".into(),
@@ -203,6 +230,12 @@ fn founders() -> Check {
         let (mut machine, mut next) = (raised(), [0, 0]);
         for turn in (0..8).map(|bit| (turns >> bit & 1) as usize) {
             let has_ended = next.contains(&4);
+            let is_open = machine.check_begun(&Caller::Anonymous).is_ok();
+            ensure!(is_open || !has_ended, "clients are kept from the restored store");
+            ensure!(machine.check_begun(&Caller::Founder).is_ok(), "a founder is kept from the store");
+            if is_open {
+                machine.apply(&txn([put("k", "v")]));
+            }
             same!(machine.is_seeded(), has_ended, "whether the store is seeded after the parts {next:?}");
             let refusal = result_of(&mut machine, &parts[next[turn]])?.err();
             same!(refusal, has_ended.then_some(Error::Seeded), "the refusal of a part after the parts {next:?}");
