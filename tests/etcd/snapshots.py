@@ -14,8 +14,12 @@ import re
 import shutil
 import signal
 import subprocess
+import time
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
+from threading import Thread
 from typing import Any
 
 import common
@@ -25,6 +29,8 @@ from launcher import PROGRAMS, Cluster, request
 MIB = int(os.environ.get("SNAPSHOT_MIB", "32"))
 # What a program that converts a snapshot may take of memory, whatever its size.
 CONVERTER_BYTES = 256 << 20
+# The data may have half of the quota of a node, and count with half more than their size.
+QUOTA_MIB = 128 + 3 * MIB
 ROOT, ANN = "--user=root:of root", "--user=ann:of ann"
 OURS = PROGRAMS / "paxos-etcd"
 USERS = (
@@ -49,6 +55,7 @@ class Members:
         self.names = [f"{name}{n}" for n in range(count)]
         self.clients, self.peers = ([f"http://127.0.0.1:{j.port()}" for _ in range(count)] for _ in range(2))
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
+        self.peaks: Counter[int] = Counter()
 
     def identity(self, n: int) -> list[str]:
         members = ",".join(f"{name}={peer}" for name, peer in zip(self.names, self.peers, strict=True))
@@ -68,6 +75,7 @@ class Members:
             *urls,
             f"--advertise-client-urls={self.clients[n]}",
             "--quota-backend-bytes=8589934592",
+            *([f"--memory-max-mib={QUOTA_MIB}"] if program == OURS else []),
         ]
 
     def restore(self, n: int, file: str, *flags: str) -> None:
@@ -81,6 +89,20 @@ class Members:
         for n in self.processes:
             at = self.clients[n].removeprefix("http://")
             self.j.until("ready", lambda at=at: request(at, "GET", "/readyz")[0] == 200, 600, self.processes.values())
+
+    def check_memory(self) -> None:
+        for process in self.processes.values():
+            self.j.step(f"a member has had {self.peaks[process.pid]} of its {QUOTA_MIB} MiB")
+            expect(0 < self.peaks[process.pid] <= QUOTA_MIB, "a member is beyond its quota")
+
+    def measure_memory(self) -> None:
+        """Samples the anonymous memory of the members. The kernel's own peak counts mapped files."""
+        while True:
+            for process in list(self.processes.values()):
+                with suppress(OSError):
+                    found = re.search(r"RssAnon:\s*(\d+)", Path(f"/proc/{process.pid}/status").read_text())
+                    self.peaks[process.pid] = max(self.peaks[process.pid], int(found[1]) >> 10 if found else 0)
+            time.sleep(0.02)
 
     def stop(self) -> None:
         while self.processes:
@@ -190,6 +212,7 @@ def travel(j: Any) -> str:
 
     j.step("three founders restore it, although their first leader is killed")
     bump = 1 << 51
+    Thread(target=ours.measure_memory, daemon=True).start()
     for n in range(3):
         ours.restore(n, "etcd.db", f"--bump-revision={bump}", "--mark-compacted")
     ours.start(OURS, 0, 1, 2)
@@ -199,6 +222,7 @@ def travel(j: Any) -> str:
     ours.ready()
     same(ours.contents(), wanted, "the contents")
     expect(ours.revision() > revision + bump, "the revision has gone back")
+    ours.check_memory()
 
     j.step("a restart restores nothing again, and etcd cannot start there")
     ours("del", "back", ROOT)
@@ -213,6 +237,7 @@ def travel(j: Any) -> str:
     j.step("etcdutl makes a working etcd of our snapshot")
     ours("snapshot", "save", "denied.db", ANN, fails="permission denied")
     ours("snapshot", "save", "ours.db", ROOT)
+    ours.check_memory()
     ours.remove()
     status = json.loads(j.run(old.tools / "etcdutl", "snapshot", "status", "ours.db", "-wjson", seconds=300))
     same(status["revision"], revision, "the revision of the snapshot")
