@@ -431,7 +431,7 @@ fn the_headline_figures_are_those_of_the_page_about_performance() {
         numbers(rest.lines().find(|line| line.starts_with(row)).unwrap_or_else(|| panic!("no {row}")))
     };
     let rates = |load: &str| {
-        let row = measured("\n### Rates and latencies", load);
+        let row = numbers(performance.lines().find(|line| line.contains(load)).expect("there is such a row"));
         [row[0], row[1]]
     };
     let seconds = |row: &str| measured("\nFailover, ", row)[0] / 1000.0;

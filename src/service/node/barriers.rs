@@ -1,32 +1,19 @@
-//! Passes one read barrier for all reads that wait, as [`Barriers`] allows.
+//! Passes one read barrier for all reads that wait, as [`paxos_model::mvcc::Barriers`] allows.
 
 use super::link::State;
 use super::local::Node;
+use super::reads::Reads;
 use super::submit::{GRACE, LATE};
 use crate::service::request::Error;
-use paxos_model::mvcc::Barriers;
 use paxos_model::replica::message::Refusal;
 use paxos_runtime::node::Consistency;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
 use tokio::time::{Instant, timeout_at};
 
 /// After so many reads, those that were given up are forgotten.
 const SWEEP_READS: usize = 1024;
-
-/// The reads of one consistency, each with its deadline and the place where it waits.
-#[derive(Default)]
-struct Reads {
-    barriers: Barriers<(Instant, oneshot::Sender<Result<State, Error>>)>,
-    has_task: bool,
-    /// The deadline of the barrier that is under way, and the number of its reads.
-    under_way: Option<(Instant, usize)>,
-    next: usize,
-}
-
-#[derive(Default)]
-pub(super) struct SharedBarriers([Mutex<Reads>; 2]);
 
 /// The task that passes the barriers while reads wait. If it is cancelled, they fail.
 struct Task(Option<Arc<Node>>, Consistency);
@@ -65,7 +52,7 @@ impl Drop for Task {
 
 impl Node {
     fn reads(&self, consistency: Consistency) -> MutexGuard<'_, Reads> {
-        self.barriers.0[consistency as usize].lock().unwrap_or_else(PoisonError::into_inner)
+        self.reads[consistency as usize].lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The number of requests that are not answered yet. The loop knows only the barriers of reads.

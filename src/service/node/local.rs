@@ -1,7 +1,7 @@
 //! The local node: who it is, how it is deployed, and what its loop says about it.
 
-use super::barriers::SharedBarriers;
 use super::link::Link;
+use super::reads::Reads;
 use super::turns::Turns;
 use paxos_model::mvcc::RequestLimits;
 use paxos_model::replica::Options;
@@ -20,8 +20,8 @@ use paxos_runtime::transport::{AddressBook, PeerVersions, RefusedStores};
 use stateright::actor::Id;
 use std::fmt::Debug;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
 
@@ -130,7 +130,8 @@ pub(crate) struct Node {
     /// Notified of each request that is queued for the node loop.
     pub(super) queued: Notify,
     pub(crate) turns: Turns,
-    pub(super) barriers: SharedBarriers,
+    /// By their consistency.
+    pub(super) reads: [Mutex<Reads>; 2],
     /// Whether this node has a snapshot that the cluster may not have restored yet.
     pub(super) awaits_seed: AtomicBool,
     pub(crate) about: Arc<About>,
@@ -144,9 +145,9 @@ pub(crate) struct Node {
 impl Node {
     pub(crate) fn new(link: Link, about: About, deployment: Deployment, stop: watch::Receiver<bool>) -> Node {
         let members = link.handle.members(&about.members);
-        let (queued, turns, barriers) = Default::default();
+        let (queued, turns, reads) = Default::default();
         let awaits_seed = deployment.serving.seed.is_some().into();
-        Node { link, queued, turns, barriers, awaits_seed, about: Arc::new(about), deployment, members, stop }
+        Node { link, queued, turns, reads, awaits_seed, about: Arc::new(about), deployment, members, stop }
     }
 
     /// What the node reports about itself.

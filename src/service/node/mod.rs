@@ -5,6 +5,7 @@
 mod barriers;
 mod link;
 mod local;
+mod reads;
 mod submit;
 mod turns;
 
