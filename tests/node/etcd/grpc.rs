@@ -90,8 +90,9 @@ pub(super) struct Client {
 }
 
 impl Client {
+    /// As in gRPC's own clients, a stream that nobody reads takes no window from the others.
     pub(super) fn at(address: &str) -> Client {
-        Client::built(address, &Builder::new())
+        Client::built(address, Builder::new().initial_connection_window_size(1 << 30))
     }
 
     pub(super) fn built(address: &str, builder: &Builder) -> Client {

@@ -108,16 +108,11 @@ fn only_a_watch_that_takes_fragments_gets_a_revision_in_parts() {
         stream
     });
     client.call(TXN, message().with(2, message().with(3, keys()))).unwrap();
-    // Both share the window of their connection.
-    let parts = std::thread::scope(|scope| {
-        let read = |stream: &mut Stream, count| {
-            (0..count).map(|_| stream.next().map(|it| (it.all(11).len(), it.number(7))).unwrap()).collect::<Vec<_>>()
-        };
-        let [whole, parted] = &mut streams;
-        let whole = scope.spawn(move || read(whole, 1));
-        (read(parted, 3), whole.join().unwrap())
-    });
-    assert_eq!(parts, (vec![(1, 1), (1, 1), (1, 0)], vec![(3, 0)]));
+    let read = |stream: &mut Stream, count| {
+        (0..count).map(|_| stream.next().map(|it| (it.all(11).len(), it.number(7))).unwrap()).collect::<Vec<_>>()
+    };
+    assert_eq!(read(&mut streams[1], 3), [(1, 1), (1, 1), (1, 0)]);
+    assert_eq!(read(&mut streams[0], 1), [(3, 0)]);
 }
 
 #[test]
