@@ -66,7 +66,11 @@ impl<M: Hosted> DiskSpace<M> {
 
     /// Whether the store is full, and `value` needs as much room as a save that did not fit.
     pub(super) fn lacks_room_for(&self, value: &StoredOf<M>) -> bool {
-        self.full.as_ref().is_some_and(|full| space_class(&full.stored, value, self.granted.grant.owed) >= full.lacks)
+        let Some(Full { stored, lacks }) = &self.full else { return false };
+        // A snapshot of slots that the store never had may bring any number of values, whatever is
+        // left in the log. Only a probe can tell whether it fits.
+        let has_missed = value.first() > stored.decided && !stored.accepted.contains_key(&(value.first() - 1));
+        has_missed || space_class(stored, value, self.granted.grant.owed) >= *lacks
     }
 
     /// `value`, if the replica has learned more than the full store could take. A probe must then
@@ -122,6 +126,19 @@ mod tests {
     use paxos_model::replica::durable::Durable;
     use paxos_model::replica::message::Entry;
     use std::sync::Arc;
+
+    #[test]
+    fn a_store_that_is_full_of_values_tries_no_snapshot_of_slots_that_it_has_missed() {
+        let now = Instant::now();
+        let mut space = DiskSpace::<Kv>::new(Granted::default(), now);
+        space.full = Some(Full { stored: Arc::default(), lacks: SpaceClass::Values });
+        let mut installed = Durable::<Kv> { decided: 16, ..Durable::default() };
+        installed.snapshot.applied = 16;
+        let installed = Arc::new(installed);
+        assert!(space.lacks_room_for(&installed) && space.unsaved(&installed).is_some());
+        space.probed(true, now);
+        assert!(!space.lacks_room_for(&installed));
+    }
 
     #[test]
     fn a_full_store_still_tries_saves_that_need_less_room() {
