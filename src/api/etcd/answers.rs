@@ -355,6 +355,8 @@ pub(super) enum Events<P = Listed<Event>> {
 }
 
 const EVENTS: Name = (11, "events");
+/// The other fields of a [`WatchResponse`] with events fit in so many bytes of protobuf.
+const WATCH_HEAD_BYTES: usize = 64;
 
 impl Events {
     pub(super) fn of(form: Form, events: Vec<Event>) -> Events {
@@ -376,7 +378,9 @@ impl<P: Paged<Item = Event>> Events<P> {
 
     /// The message with these events and the other fields of `head`.
     pub(super) fn message(&self, form: Form, head: &WatchResponse) -> Body {
-        let mut body = Body::default();
+        // This runs for each watcher, so it allocates once.
+        let shared = if let Events::Shared(bytes) = self { bytes.len() } else { 0 };
+        let mut body = Body::from(Vec::with_capacity(WATCH_HEAD_BYTES + shared));
         let mut fields = Fields::after(head, form, &mut body);
         match self {
             Events::Shared(bytes) => fields.repeated(EVENTS, |to| to.end.extend_from_slice(bytes)),

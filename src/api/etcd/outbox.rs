@@ -78,7 +78,9 @@ impl Outbox {
                 let why = format!("grpc: trying to send message larger than max ({length} vs. {MESSAGE_MAX})");
                 return Err(Code::ResourceExhausted.because(why));
             }
-            all.end.reserve(PREFIX + message.end.len());
+            // Those that follow are about as long.
+            let (each, count) = (PREFIX + message.end.len(), 1 + messages.size_hint().0);
+            all.end.reserve(if all.is_empty() { each.saturating_mul(count).min(CHUNK_BYTES + each) } else { each });
             all.end.push(0);
             all.end.extend((length as u32).to_be_bytes());
             all.append(message);
