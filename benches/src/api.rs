@@ -8,6 +8,8 @@ use anyhow::{Context, Result, ensure};
 use etcd_client::{Certificate, Client, ConnectOptions, GetOptions, KvClient, ResponseHeader, TlsOptions, Txn, TxnOp};
 use serde_json::{Value, json};
 use std::ops::Range;
+use tonic::client::Grpc;
+use tonic::transport::{Channel, Endpoint};
 
 /// The prefix of all keys that are written.
 pub(crate) const PREFIX: &str = "key/";
@@ -35,7 +37,7 @@ impl Protocol {
 }
 
 /// The URL of the node at `address` for gRPC, and the options for TLS.
-pub(crate) fn endpoint(tls: bool, address: &str) -> Result<(String, Option<TlsOptions>)> {
+fn endpoint(tls: bool, address: &str) -> Result<(String, Option<TlsOptions>)> {
     if !tls {
         return Ok((format!("http://{address}"), None));
     }
@@ -53,6 +55,18 @@ pub(crate) fn options(tls: bool, address: &str) -> Result<(String, ConnectOption
 pub(crate) async fn connect(tls: bool, address: &str) -> Result<Client> {
     let (url, options) = options(tls, address)?;
     Ok(Client::connect([url], Some(options)).await?)
+}
+
+/// A connection for calls that `etcd-client` lacks, or makes too slowly. It is ready for one.
+pub(crate) async fn grpc(tls: bool, address: &str) -> Result<Grpc<Channel>> {
+    let (url, tls) = endpoint(tls, address)?;
+    let mut endpoint = Endpoint::from_shared(url)?;
+    if let Some(tls) = tls {
+        endpoint = endpoint.tls_config(tls)?;
+    }
+    let mut client = Grpc::new(endpoint.connect().await?);
+    client.ready().await?;
+    Ok(client)
 }
 
 /// The revision of the store that an answer names.

@@ -1,7 +1,7 @@
 //! Keeps many leases alive as etcd's Go client does: all leases of a client share one stream, and
 //! twice a second it renews those that were last renewed a third of their TTL ago or earlier.
 
-use crate::api::{connect, endpoint};
+use crate::api::{connect, grpc};
 use crate::cluster::Cluster;
 use crate::load::REQUEST_TIME;
 use crate::meter::{Measured, Meter};
@@ -14,7 +14,6 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep_until, timeout};
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::Endpoint;
 use tonic::{Request, Streaming};
 use tonic_prost::ProstCodec;
 
@@ -55,16 +54,10 @@ struct Keeper {
 
 impl Keeper {
     async fn open(cluster: &Cluster, leases: Vec<i64>) -> Result<Keeper> {
-        let (url, tls) = endpoint(cluster.has_tls(), cluster.address())?;
-        let mut endpoint = Endpoint::from_shared(url)?;
-        if let Some(tls) = tls {
-            endpoint = endpoint.tls_config(tls)?;
-        }
-        let mut client = tonic::client::Grpc::new(endpoint.connect().await?);
+        let mut client = grpc(cluster.has_tls(), cluster.address()).await?;
         let (requests, queue) = mpsc::channel(leases.len());
         // etcd sends the headers of the stream only with its first answer.
         requests.send(Renewal { id: leases[0] }).await?;
-        client.ready().await?;
         let path = PathAndQuery::from_static("/etcdserverpb.Lease/LeaseKeepAlive");
         let call = client.streaming(Request::new(ReceiverStream::new(queue)), path, ProstCodec::default());
         let mut answers = call.await?.into_inner();

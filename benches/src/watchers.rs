@@ -1,12 +1,13 @@
 //! Watchers that verify what they get: each revision of the store exactly once and in order, or no
 //! event at all if they watch keys that nobody writes.
 
-use crate::api::{MESSAGE_MAX, PREFIX, connect, name, revision};
+use crate::api::{PREFIX, PREFIX_END, connect, name, revision};
 use crate::cluster::Cluster;
+use crate::light::watch::{Create, WatchStream};
 use crate::load::{REQUEST_TIME, put_each};
 use crate::meter::{Measured, Meter};
 use anyhow::{Context, Result, bail, ensure};
-use etcd_client::{KvClient, WatchOptions, WatchResponse, WatchResponseStream};
+use etcd_client::KvClient;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant};
@@ -33,13 +34,14 @@ pub(crate) enum Interest {
 }
 
 impl Interest {
-    /// The request of watcher `number`, but for its ID.
-    fn request(self, number: usize) -> (String, WatchOptions) {
-        let (key, prefix) = (WatchOptions::new(), WatchOptions::new().with_prefix());
-        match self {
-            Interest::Prefix { prev_kv, .. } => (PREFIX.into(), if prev_kv { prefix.with_prev_key() } else { prefix }),
-            Interest::OtherKeys => (name(number as u64) + "/", if number.is_multiple_of(2) { key } else { prefix }),
-        }
+    /// The request of watcher `number`.
+    fn request(self, number: usize, watch_id: i64) -> Create {
+        let (key, range_end, prev_kv) = match self {
+            Interest::Prefix { prev_kv, .. } => (PREFIX.into(), PREFIX_END.into(), prev_kv),
+            Interest::OtherKeys if number.is_multiple_of(2) => (name(number as u64) + "/", String::new(), false),
+            Interest::OtherKeys => (name(number as u64) + "/", name(number as u64) + "0", false),
+        };
+        Create { key, range_end, prev_kv, watch_id }
     }
 }
 
@@ -72,38 +74,11 @@ impl Watchers {
         let each = count.div_ceil(STREAMS);
         for first in (0..count).step_by(each) {
             let watches = each.min(count - first);
-            let client = connect(cluster.has_tls(), cluster.address()).await?;
-            let mut requests = (0..watches).map(|index| {
-                let (key, options) = interest.request(first + index);
-                // The ID 0 would let the server choose.
-                (key, Some(options.with_watch_id(index as i64 + 1)))
-            });
-            let create = async {
-                let (key, options) = requests.next().context("a stream without watches")?;
-                let mut watch = client.watch_client().max_decoding_message_size(MESSAGE_MAX);
-                let (mut sender, mut answers) = watch.watch(key, options).await?.split();
-                let send = async {
-                    for (key, options) in requests {
-                        sender.watch(key, options).await?;
-                    }
-                    anyhow::Ok(())
-                };
-                let confirm = async {
-                    for _ in 0..watches {
-                        ensure!(next(&mut answers).await?.created(), "a watch answers before it is created");
-                    }
-                    Ok(())
-                };
-                tokio::try_join!(send, confirm)?;
-                anyhow::Ok((sender, answers))
-            };
-            let (sender, answers) =
-                timeout(CATCH_UP_TIME, create).await.context("creating watches takes too long")??;
-            let verified = verify(answers, interest, vec![began; watches], tally.clone());
-            streams.spawn(async move {
-                let _open = (client, sender);
-                verified.await
-            });
+            // The ID 0 would let the server choose.
+            let requests = (first..first + watches).zip(1..).map(|(number, id)| interest.request(number, id));
+            let opened = timeout(CATCH_UP_TIME, WatchStream::open(cluster, requests.collect()));
+            let answers = opened.await.context("creating watches takes too long")??;
+            streams.spawn(verify(answers, interest, vec![began; watches], tally.clone()));
         }
         let events_each = if matches!(interest, Interest::OtherKeys) { 0 } else { count as u64 };
         Ok(Watchers { events_each, began, client, tally, streams })
@@ -135,34 +110,22 @@ async fn current_revision(client: &mut KvClient) -> Result<i64> {
     revision(timeout(REQUEST_TIME, client.get(PREFIX, None)).await.context("a request takes too long")??.header())
 }
 
-async fn next(answers: &mut WatchResponseStream) -> Result<WatchResponse> {
-    let answer = answers.message().await?.context("a stream of watches has ended")?;
-    let (reason, compacted) = (answer.cancel_reason(), answer.compact_revision());
-    ensure!(!answer.canceled(), "a watch was canceled: {reason:?}, compacted revision {compacted}");
-    Ok(answer)
-}
-
 /// Reads a stream until something is wrong. `seen` has the last revision of each of its watches.
-async fn verify(
-    mut answers: WatchResponseStream,
-    interest: Interest,
-    mut seen: Vec<i64>,
-    tally: Arc<Tally>,
-) -> Result<()> {
+async fn verify(mut answers: WatchStream, interest: Interest, mut seen: Vec<i64>, tally: Arc<Tally>) -> Result<()> {
     loop {
-        let answer = next(&mut answers).await?;
-        for event in answer.events() {
+        let answer = answers.next().await?;
+        for event in &answer.events {
             let Interest::Prefix { bytes, prev_kv } = interest else { bail!("an event of a key that nobody wrote") };
-            let index = usize::try_from(answer.watch_id() - 1).ok();
+            let index = usize::try_from(answer.watch_id - 1).ok();
             let last = index.and_then(|index| seen.get_mut(index)).context("an event of an unknown watch")?;
-            let entry = event.kv().context("an event without a key")?;
-            ensure!(entry.mod_revision() == *last + 1, "revision {} follows {last} in a watch", entry.mod_revision());
-            ensure!(entry.value().len() == bytes, "an event with a wrong value");
-            let previous = event.prev_kv().map(|previous| previous.value().len());
+            let entry = event.kv.as_ref().context("an event without a key")?;
+            ensure!(entry.mod_revision == *last + 1, "revision {} follows {last} in a watch", entry.mod_revision);
+            ensure!(entry.value.len() == bytes, "an event with a wrong value");
+            let previous = event.prev_kv.as_ref().map(|previous| previous.value.len());
             ensure!(previous == prev_kv.then_some(bytes), "an event with a wrong prev_kv");
             *last += 1;
         }
-        let events = answer.events().len() as u64;
+        let events = answer.events.len() as u64;
         let before = tally.events.fetch_add(events, SeqCst);
         if (before + 1..=before + events).contains(&tally.awaited.load(SeqCst)) {
             tally.reached.notify_one();

@@ -8,6 +8,7 @@ mod channel;
 mod hpack;
 mod requests;
 mod schedule;
+pub(crate) mod watch;
 
 use crate::cluster::Cluster;
 use crate::http::{Stream, dial};

@@ -1,0 +1,89 @@
+//! A stream of watches that costs little for each event: it reads only the fields that are verified,
+//! and copies no key and no value.
+
+use crate::api::{MESSAGE_MAX, grpc};
+use crate::cluster::Cluster;
+use anyhow::{Context, Result, ensure};
+use prost::Message;
+use prost::bytes::Bytes;
+use tonic::codegen::http::uri::PathAndQuery;
+use tonic::codegen::tokio_stream::{StreamExt, iter, pending};
+use tonic::{Request, Streaming};
+use tonic_prost::ProstCodec;
+
+/// etcd's `WatchCreateRequest`.
+#[derive(Message)]
+pub(crate) struct Create {
+    #[prost(string, tag = "1")]
+    pub(crate) key: String,
+    #[prost(string, tag = "2")]
+    pub(crate) range_end: String,
+    #[prost(bool, tag = "6")]
+    pub(crate) prev_kv: bool,
+    #[prost(int64, tag = "7")]
+    pub(crate) watch_id: i64,
+}
+
+#[derive(Message)]
+struct WatchRequest {
+    #[prost(message, required, tag = "1")]
+    create: Create,
+}
+
+#[derive(Message)]
+pub(crate) struct KeyValue {
+    #[prost(int64, tag = "3")]
+    pub(crate) mod_revision: i64,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub(crate) value: Bytes,
+}
+
+#[derive(Message)]
+pub(crate) struct Event {
+    #[prost(message, optional, tag = "2")]
+    pub(crate) kv: Option<KeyValue>,
+    #[prost(message, optional, tag = "3")]
+    pub(crate) prev_kv: Option<KeyValue>,
+}
+
+#[derive(Message)]
+pub(crate) struct WatchResponse {
+    #[prost(int64, tag = "2")]
+    pub(crate) watch_id: i64,
+    #[prost(bool, tag = "3")]
+    created: bool,
+    #[prost(bool, tag = "4")]
+    canceled: bool,
+    #[prost(int64, tag = "5")]
+    compact_revision: i64,
+    #[prost(string, tag = "6")]
+    cancel_reason: String,
+    #[prost(message, repeated, tag = "11")]
+    pub(crate) events: Vec<Event>,
+}
+
+/// It has a connection of its own.
+pub(crate) struct WatchStream(Streaming<WatchResponse>);
+
+impl WatchStream {
+    /// Creates `watches` at the leader, and waits until all are confirmed.
+    pub(crate) async fn open(cluster: &Cluster, watches: Vec<Create>) -> Result<WatchStream> {
+        let mut client = grpc(cluster.has_tls(), cluster.address()).await?.max_decoding_message_size(MESSAGE_MAX);
+        let count = watches.len();
+        let requests = iter(watches).map(|create| WatchRequest { create }).chain(pending());
+        let path = PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
+        let answers = client.streaming(Request::new(requests), path, ProstCodec::default()).await?;
+        let mut stream = WatchStream(answers.into_inner());
+        for _ in 0..count {
+            ensure!(stream.next().await?.created, "a watch answers before it is created");
+        }
+        Ok(stream)
+    }
+
+    pub(crate) async fn next(&mut self) -> Result<WatchResponse> {
+        let answer = self.0.message().await?.context("a stream of watches has ended")?;
+        let WatchResponse { cancel_reason, compact_revision, .. } = &answer;
+        ensure!(!answer.canceled, "a watch was canceled: {cancel_reason:?}, compacted revision {compact_revision}");
+        Ok(answer)
+    }
+}
