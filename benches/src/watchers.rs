@@ -3,7 +3,7 @@
 
 use crate::api::{PREFIX, PREFIX_END, connect, name, revision};
 use crate::cluster::Cluster;
-use crate::light::watch::{Create, WatchStream};
+use crate::light::watch::{Create, WatchStream, records};
 use crate::load::{REQUEST_TIME, put_each};
 use crate::meter::{Measured, Meter};
 use anyhow::{Context, Result, bail, ensure};
@@ -118,10 +118,11 @@ async fn verify(mut answers: WatchStream, interest: Interest, mut seen: Vec<i64>
             let Interest::Prefix { bytes, prev_kv } = interest else { bail!("an event of a key that nobody wrote") };
             let index = usize::try_from(answer.watch_id - 1).ok();
             let last = index.and_then(|index| seen.get_mut(index)).context("an event of an unknown watch")?;
-            let entry = event.kv.as_ref().context("an event without a key")?;
+            let [entry, previous] = records(event)?;
+            let entry = entry.context("an event without a key")?;
             ensure!(entry.mod_revision == *last + 1, "revision {} follows {last} in a watch", entry.mod_revision);
-            ensure!(entry.value.len() == bytes, "an event with a wrong value");
-            let previous = event.prev_kv.as_ref().map(|previous| previous.value.len());
+            ensure!(entry.value_bytes == bytes, "an event with a wrong value");
+            let previous = previous.map(|previous| previous.value_bytes);
             ensure!(previous == prev_kv.then_some(bytes), "an event with a wrong prev_kv");
             *last += 1;
         }

@@ -6,6 +6,7 @@ use crate::cluster::Cluster;
 use anyhow::{Context, Result, ensure};
 use prost::Message;
 use prost::bytes::Bytes;
+use prost::encoding::{WireType, decode_key, decode_varint};
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::codegen::tokio_stream::{StreamExt, iter, pending};
 use tonic::{Request, Streaming};
@@ -30,20 +31,39 @@ struct WatchRequest {
     create: Create,
 }
 
-#[derive(Message)]
-pub(crate) struct KeyValue {
-    #[prost(int64, tag = "3")]
+/// What is verified of a `KeyValue`.
+pub(crate) struct Record {
     pub(crate) mod_revision: i64,
-    #[prost(bytes = "bytes", tag = "5")]
-    pub(crate) value: Bytes,
+    pub(crate) value_bytes: usize,
 }
 
-#[derive(Message)]
-pub(crate) struct Event {
-    #[prost(message, optional, tag = "2")]
-    pub(crate) kv: Option<KeyValue>,
-    #[prost(message, optional, tag = "3")]
-    pub(crate) prev_kv: Option<KeyValue>,
+/// Calls `visit` with the tag of each field of `message`, its number or length, and its bytes.
+fn each_field(mut message: &[u8], mut visit: impl FnMut(u32, u64, &[u8]) -> Result<()>) -> Result<()> {
+    while !message.is_empty() {
+        let ((tag, kind), number) = (decode_key(&mut message)?, decode_varint(&mut message)?);
+        ensure!(matches!(kind, WireType::Varint | WireType::LengthDelimited), "an event has a field of fixed size");
+        let length = if kind == WireType::Varint { 0 } else { usize::try_from(number)? };
+        visit(tag, number, message.split_off(..length).context("an event is cut off")?)?;
+    }
+    Ok(())
+}
+
+/// The record of an `event`, and the previous one. A derived decoder takes as long as the nodes do.
+pub(crate) fn records(event: &[u8]) -> Result<[Option<Record>; 2]> {
+    let mut records = [None, None];
+    each_field(event, |tag, _, fields| {
+        let (2 | 3) = tag else { return Ok(()) };
+        let record = records[tag as usize - 2].insert(Record { mod_revision: 0, value_bytes: 0 });
+        each_field(fields, |tag, number, bytes| {
+            match tag {
+                3 => record.mod_revision = number as i64,
+                5 => record.value_bytes = bytes.len(),
+                _ => {}
+            }
+            Ok(())
+        })
+    })?;
+    Ok(records)
 }
 
 #[derive(Message)]
@@ -58,8 +78,9 @@ pub(crate) struct WatchResponse {
     compact_revision: i64,
     #[prost(string, tag = "6")]
     cancel_reason: String,
-    #[prost(message, repeated, tag = "11")]
-    pub(crate) events: Vec<Event>,
+    /// See [`records`].
+    #[prost(bytes = "bytes", repeated, tag = "11")]
+    pub(crate) events: Vec<Bytes>,
 }
 
 /// It has a connection of its own.
