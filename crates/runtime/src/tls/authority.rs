@@ -209,9 +209,13 @@ impl Authority {
         // One that was revoked or has ended is of no use to anybody.
         let all = if file.exists() && !may_replace { self.present()? } else { Vec::new() };
         let present = all.iter().find(|it| it.file == file && !it.has_ended).map(|it| &it.wanted);
-        if present.is_some_and(|present| present.covers(wanted)) {
-            let kept = self.verify(&pem::read_pem(&file)?);
-            return kept.map(|()| None).map_err(|why| format!("{}: {why}. --renew replaces it", file.display()));
+        if let Some(present) = present {
+            // Otherwise this CA would sign the hosts of a certificate that it has never issued.
+            let foreign = |why| format!("{}: {why}. --renew replaces it", file.display());
+            self.verify(&pem::read_pem(&file)?).map_err(foreign)?;
+            if present.covers(wanted) {
+                return Ok(None);
+            }
         }
         let of_ca = |why: String| format!("{}: {why}", self.directory.join(AUTHORITIES).display());
         self.issuer.check_time(moment(0)).map_err(of_ca)?;

@@ -202,6 +202,9 @@ fn a_ca_of_another_tool_signs_and_revokes_or_is_refused() {
     let files = with(&["company"], "company");
     files.write("node0.pem", chain(&["below-p521"]));
     assert!(files.certify().is_err_and(|why| why.contains("--renew replaces it")));
+    let (authority, moved) = (Authority::open(files.0.path(), "orders").unwrap(), vec!["10.0.0.99".into()]);
+    assert!(authority.certify(&Wanted::Node(0, moved), 90, false).is_err_and(|why| why.contains("--renew")));
+    assert_eq!(files.read("node0.pem"), chain(&["below-p521"]));
     fs::remove_file(files.path("ca.pem")).unwrap();
     assert!(files.certify().is_err_and(|why| why.contains("it has no certificate")));
     assert_eq!(files.read("ca.key"), sample("company.pem"));
