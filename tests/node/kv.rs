@@ -211,6 +211,22 @@ fn a_write_whose_answer_is_lost_is_sent_again_and_done_once() {
 }
 
 #[test]
+fn kv_revokes_no_lease_whose_digits_may_name_one_that_it_cannot_read() {
+    let cluster = Cluster::started(1, &[]);
+    crate::levels::until_ready(&cluster, 0);
+    let digits = "1000000000000010";
+    assert_eq!(kv(&cluster.stores, &["lease", "grant", "10m", "--id", digits]).0, 0);
+    let body = r#"{"error": "not now", "code": "busy"}"#;
+    let busy = format!("HTTP/1.1 503 Service Unavailable\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+    let unreadable = way(&cluster.stores[0], move |request| {
+        if request.starts_with(b"GET /leases/") { Way::Answers(busy.clone()) } else { Way::Through }
+    });
+    let (status, _, err) = kv(&[unreadable], &["lease", "revoke", digits]);
+    assert!(status == 1 && err.contains("may name two leases"), "{status}: {err}");
+    assert_eq!(kv(&cluster.stores, &["lease", "revoke", digits]).0, 0);
+}
+
+#[test]
 fn kv_leaves_no_session_behind() {
     let cluster = Cluster::started(1, &[]);
     until_idle(&cluster.stores[0]);

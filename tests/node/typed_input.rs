@@ -48,16 +48,23 @@ fn a_lease_is_named_as_etcdctl_prints_it() {
     assert_eq!(put.unwrap().body["lease"], 32);
     assert_eq!(cluster.ask(0, "DELETE", "/leases/0000000000000020", None).unwrap().body["lease"], 32);
     says(&cluster, "kv lease revoke 0000000000000010", 0, r#"{"lease":16}"#);
-    let gateway = cluster.ask(0, "POST", "/v3/lease/revoke", Some(json!({"ID": "0000000000000010"})));
-    assert_eq!(gateway.unwrap().status, 400);
+    for (path, body, status) in [
+        ("/v3/lease/revoke", json!({"ID": "0000000000000010"}), 400),
+        ("/v3/kv/put", json!({"key": "aw==", "lease": "0000000000000010"}), 400),
+        ("/v3/kv/range", json!({"key": "aw==", "limit": "0000000000000010"}), 200),
+    ] {
+        assert_eq!(cluster.ask(0, "POST", path, Some(body)).unwrap().status, status, "{path}");
+    }
     assert_eq!(run(&cluster, "kv keys").1, "of-10\n");
 
-    for id in ["1000000000000010", "0x1000000000000010", "-00000000000001a"] {
+    for id in ["1000000000000010", "0x1000000000000010", "-1000000000000010", "-0x1000000000000010", "-00000000000001a"]
+    {
         says(&cluster, &format!("kv lease grant 10m --id {id}"), 0, "");
     }
     says(&cluster, "kv lease show -00000000000001a", 0, r#""lease":-26,"#);
     says(&cluster, "kv lease revoke 1000000000000010", 2, "write 0x38d7ea4c6800a if it is decimal");
     says(&cluster, "kv lease revoke 0x38d7ea4c6800a", 0, r#"{"lease":1000000000000010}"#);
+    says(&cluster, "kv lease revoke -1000000000000010", 2, "write -0x38d7ea4c6800a if it is decimal");
     says(&cluster, "kv lease show --help", 0, "Usage");
 }
 

@@ -101,9 +101,11 @@ pub fn lease_id(text: &str) -> Result<i64, String> {
     id.ok_or_else(|| "it must be a whole number of 64 bits with a sign: decimal, or hexadecimal as in 0x1f".into())
 }
 
-/// The lease that etcdctl prints as `text`. For 16 digits it may be another than [`lease_id`] reads.
+/// The lease that etcdctl prints as `text`. For 16 digits [`lease_id`] may read another.
 pub fn lease_id_of_etcdctl(text: &str) -> Option<i64> {
-    i64::from_str_radix(text.trim(), 16).ok().filter(|_| text.trim().len() == 16)
+    // A sign takes the place of a leading zero, or comes before all 16 digits.
+    let text = text.trim();
+    i64::from_str_radix(text, 16).ok().filter(|_| text.len() == 16 || text.trim_start_matches('-').len() == 16)
 }
 
 /// `path` with the home directory in place of a leading `~`, which no shell replaces in a file or

@@ -166,13 +166,19 @@ fn expected(what: &str) -> String {
 /// A number, which may be in a string, and may have a fraction or an exponent if it is whole.
 fn integer<T: TryFrom<i128>>(value: &Value) -> Result<T, String> {
     let text = value.as_str().map_or_else(|| value.as_number().map(ToString::to_string), |text| Some(text.into()));
-    // That is how etcdctl prints a lease in hexadecimal. As a decimal number it is another lease.
-    if text.as_ref().is_some_and(|text| text.len() == 16 && text.trim_start_matches('-').starts_with('0')) {
-        return Err(expected("a decimal number without leading zeros"));
-    }
     let exact = |number: &f64| number.fract() == 0.0 && number.abs() < 2_f64.powi(53);
     let parse = |text: String| text.parse().ok().or_else(|| text.parse().ok().filter(exact).map(|it| it as i128));
     text.and_then(parse).and_then(|number| T::try_from(number).ok()).ok_or_else(|| expected("a whole number in range"))
+}
+
+/// Reads the field `name` of an object. etcdctl pads the ID of a lease with zeros, in hexadecimal.
+/// Such an ID is refused, since as a decimal number it names another lease.
+pub(super) fn read_field<T: Field>(name: &str, value: Value, names: Names) -> Result<T, String> {
+    let is_padded = |text: &str| text.len() == 16 && text.trim_start_matches('-').starts_with('0');
+    if matches!(name, "ID" | "lease") && value.as_str().is_some_and(is_padded) {
+        return Err(expected("a decimal number without leading zeros"));
+    }
+    T::from_json(value, names)
 }
 
 /// Numbers of 64 bits are strings, since not every reader of JSON has such numbers.
@@ -365,7 +371,7 @@ macro_rules! messages {
                 let mut message = Self::default();
                 for (key, value) in fields.into_iter().filter(|(_, value)| !value.is_null()) {
                     $(if encoding::is_name(&key, $json) {
-                        let field = encoding::Field::from_json(value, &[$(stringify!($names)),*]);
+                        let field = encoding::read_field($json, value, &[$(stringify!($names)),*]);
                         message.$field = field.map_err(|why| format!("{key}: {why}"))?;
                         continue;
                     })*

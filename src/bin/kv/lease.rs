@@ -3,8 +3,9 @@
 use super::cli::LeaseTask;
 use super::output::{self, Exit};
 use paxos_client::Store;
+use paxos_client::answer::Failure;
 use paxos_client::nodes::{Client, to_base64};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::io::{self, IsTerminal};
 use std::thread;
 use std::time::Duration;
@@ -20,8 +21,26 @@ pub(crate) fn run(store: &Store, task: LeaseTask) -> Result<(), Exit> {
     perform(store, task).map_err(|exit| with_other_reading(store.client(), id, exit))
 }
 
-fn exists(client: &Client, id: i64) -> bool {
-    client.read(client.request("GET", &format!("/leases/{id}"), |it| it["ttl"].is_i64())).is_ok()
+fn exists(client: &Client, id: i64) -> Result<bool, Failure> {
+    let is_lease = |body: &Value| body["ttl"].is_i64();
+    let request = client.request("GET", &format!("/leases/{id}"), is_lease);
+    client.read_or_error(request, &["lease_not_found"]).map(|body| is_lease(&body))
+}
+
+/// Fails unless it is certain that the same digits do not name two live leases.
+fn refuse_ambiguous(client: &Client, decimal: i64, hexadecimal: i64) -> Result<(), Exit> {
+    let exact = |id: i64| format!("{}{:#x}", if id < 0 { "-" } else { "" }, id.unsigned_abs());
+    let remedy = format!("write {} if it is decimal, or else {}", exact(decimal), exact(hexadecimal));
+    let is_live = |id| {
+        exists(client, id).map_err(|failure| {
+            let Exit { status, why } = failure.into();
+            Exit::new(status, format!("{}. {decimal} may name two leases: {remedy}", why.unwrap_or_default()))
+        })
+    };
+    if decimal != hexadecimal && is_live(hexadecimal)? && is_live(decimal)? {
+        return Err(Exit::new(2, format!("{decimal} names two leases: {remedy}")));
+    }
+    Ok(())
 }
 
 /// Adds to a refusal that the digits of `id` name a live lease if they are hexadecimal. The key of
@@ -29,8 +48,8 @@ fn exists(client: &Client, id: i64) -> bool {
 pub(crate) fn with_other_reading(client: &Client, id: Option<i64>, mut exit: Exit) -> Exit {
     if let (2, Some(id), Some(why)) = (exit.status, id, &mut exit.why)
         && let Ok(other @ 10..) = i64::from_str_radix(&id.to_string(), 16)
-        && exists(client, other)
-        && !exists(client, id)
+        && exists(client, other) == Ok(true)
+        && exists(client, id) == Ok(false)
     {
         *why += &format!(". Digits alone are decimal: for the lease with this ID in hexadecimal, write 0x{id}");
     }
@@ -58,11 +77,7 @@ fn perform(store: &Store, task: LeaseTask) -> Result<(), Exit> {
             return Err(Exit::new(1, format!("lease {id} has ended, or this user may not renew it any more")));
         }
         LeaseTask::Revoke { id: (id, of_etcdctl) } => {
-            let is_live = |id: i64| exists(store.client(), id);
-            if let Some(other) = of_etcdctl.filter(|other| *other != id && is_live(*other) && is_live(id)) {
-                let why = format!("{id} names two leases: write {id:#x} if it is decimal, or else {other:#x}");
-                return Err(Exit::new(2, why));
-            }
+            refuse_ambiguous(store.client(), id, of_etcdctl.unwrap_or(id))?;
             store.revoke(id)?;
             output::print_written(&json!({"lease": id}));
         }
