@@ -63,6 +63,7 @@ pub fn judge(status: u16, body: Value, expected: fn(&Value) -> bool) -> Result<V
     }
     let Some(why) = own_error(&body) else { return Err(Failure::Unknown(foreign(status, &body))) };
     let why = why.to_owned();
+    // The released code for an unknown user is that for an unknown path, so only the text tells.
     if status == 404 && why.starts_with("there is no user") {
         return Err(Failure::Declined(why));
     }

@@ -63,11 +63,11 @@ fn check(permission: &str) -> Result<(), Failure> {
 
 /// It sends no permissions, since they may change meanwhile. Only nodes before 0.3.0 need them.
 fn replace_token(client: &Client, name: &str) -> Result<Value, Failure> {
+    let users = client.read(client.request("GET", "/users", is_users))?;
+    let user = users["users"].as_array().into_iter().flatten().find(|user| user["user"] == name);
+    let user = user.ok_or_else(|| Failure::Usage(format!("there is no user {name:?}")))?;
     match set(client, name, &json!({"token": "new"})) {
-        Err(Failure::Usage(_) | Failure::Declined(_)) => {
-            let users = client.read(client.request("GET", "/users", is_users))?;
-            let user = users["users"].as_array().into_iter().flatten().find(|user| user["user"] == name);
-            let user = user.ok_or_else(|| Failure::Usage(format!("there is no user {name:?}")))?;
+        Err(Failure::Usage(why)) if why.contains("missing field `rights`") => {
             set(client, name, &json!({"rights": user["rights"], "token": "new"}))
         }
         done => done,
