@@ -5,6 +5,7 @@
 
 use crate::machine::Hosted;
 use crate::{Stored, StoredOf};
+use paxos_model::mvcc::{DRAFT, NEWEST_LEVEL};
 use paxos_model::replica::durable::Durable;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -23,7 +24,7 @@ pub(super) const FORMAT_UNRELEASED: u32 = 5;
 pub const FORMAT_AT_LEVEL_0: u32 = 4;
 
 /// The format of a store that holds something of this feature level.
-pub(super) fn format_at(level: u32) -> u32 {
+pub(super) const fn format_at(level: u32) -> u32 {
     match level {
         0 => FORMAT_AT_LEVEL_0,
         1 => 6,
@@ -31,6 +32,13 @@ pub(super) fn format_at(level: u32) -> u32 {
         3.. => 8,
     }
 }
+
+const _: () = {
+    let format = format_at(NEWEST_LEVEL);
+    let draft = if format > DRAFT_FACTOR { format % DRAFT_FACTOR } else { 0 };
+    assert!(format > format_at(NEWEST_LEVEL - 1), "a new feature level needs a format of its own");
+    assert!(draft == DRAFT, "the format of the newest feature level must name its draft");
+};
 
 /// Whether this program knows the layout of a store with this format.
 pub(super) fn is_known(format: u32) -> bool {
