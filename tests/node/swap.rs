@@ -164,33 +164,56 @@ fn members_join_and_move_and_a_wiped_one_founds_no_second_cluster() {
 
 #[test]
 fn a_survivor_goes_on_with_its_flags_and_fences_a_member_that_is_wiped_later() {
+    // The two tokens differ only beyond what fits into the name of a restored cluster.
+    let token = "--initial-cluster-token=etcd-cluster-of-the-shop-in-production-1";
+    let another = "--initial-cluster-token=etcd-cluster-of-the-shop-in-production-2";
     let mut members = Members::new(3);
     let list = members.list(0..3);
-    (0..3).for_each(|n| members.start(n, &list, &[]));
+    (0..3).for_each(|n| members.start(n, &list, &[token]));
     (0..3).for_each(|n| members.until_ready(n));
     members.put(1, "old");
     members.put(1, "saves the decision of the first");
     (0..3).for_each(|n| members.cluster.kill(n));
     let said = node(&members.cluster, &["recover", "m1.etcd", "--into", "new", "--accept-lost-writes"]);
     assert!(said.contains("\npaxos-etcd ITS-OTHER-FLAGS --data-dir") && !said.contains("node join"), "{said}");
-    members.start(1, &list, &["--data-dir=new", "--election-timeout=1s"]);
+    members.start(1, &list, &["--data-dir=new", "--election-timeout=1s", token]);
     members.until_ready(1);
     assert!(members.has(1, "old"));
 
     members.post(1, "cluster/member/add", json!({"peerURLs": [members.peers[2]], "isLearner": true}));
-    members.start(2, &members.list(1..3), &["--initial-cluster-state=existing", "--data-dir=added"]);
+    members.start(2, &members.list(1..3), &["--initial-cluster-state=existing", "--data-dir=added", token]);
     members.until_listed(1, &[1, 2]);
     members.cluster.kill(2);
-    members.start(2, &members.list([2]), &["--data-dir=another", "--initial-cluster-token=another"]);
+    members.start(2, &members.list([2]), &["--data-dir=another", another]);
     members.until_ready(2);
     until("a call of the old peer", || members.log(2).contains("belongs to cluster").then_some(()));
     assert!(members.put(2, "own")["header"].is_object());
     members.cluster.kill(2);
-    members.start(2, &members.list([2]), &["--data-dir=wiped"]);
+    members.start(2, &members.list([2]), &["--data-dir=wiped", token]);
     until("the fence", || members.log(2).contains("fenced").then_some(()));
 
     node(&members.cluster, &["token", "new"]);
     until("the token to count", || members.put(1, "open")["error"].as_str().map(drop));
+}
+
+#[test]
+fn lost_members_that_return_empty_found_no_cluster_beside_the_recovered_one() {
+    let mut members = Members::new(3);
+    let list = members.list(0..3);
+    (0..3).for_each(|n| members.start(n, &list, &[]));
+    (0..3).for_each(|n| members.until_ready(n));
+    members.put(0, "old");
+    members.put(0, "saves the decision of the first");
+    (0..3).for_each(|n| members.cluster.kill(n));
+    node(&members.cluster, &["recover", "m0.etcd", "--into", "new", "--accept-lost-writes"]);
+    members.start(0, &list, &["--data-dir=new"]);
+    members.until_ready(0);
+    (1..3).for_each(|n| members.start(n, &list, &[&format!("--data-dir=empty{n}")]));
+    for n in 1..3 {
+        until("the fence", || members.get(n, "/status").1["fenced"].as_str().map(drop));
+        assert!(!members.put(n, "second")["header"].is_object());
+    }
+    assert!(members.has(0, "old") && members.put(0, "new")["header"].is_object());
 }
 
 #[test]

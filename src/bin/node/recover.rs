@@ -40,6 +40,17 @@ pub(crate) struct Recovery {
     pub(crate) add: Vec<String>,
 }
 
+/// Where the new cluster's first node goes.
+struct Target {
+    /// Whether it is a member of `paxos-etcd`. Only its flags know its certificates, so `node join`
+    /// would start it without them.
+    is_of_etcd: bool,
+    /// The directory that its command names.
+    into: PathBuf,
+    /// Its data directory, which for `paxos-etcd` is below `into`.
+    new_data: PathBuf,
+}
+
 impl Recovery {
     /// The configuration, the data directory of the node, and where its options are.
     fn find(&self) -> Result<(Config, PathBuf, StartedWith), String> {
@@ -67,17 +78,23 @@ impl Recovery {
         }
     }
 
+    /// The target for the node whose data directory is `data`.
+    fn target(&self, data: &Path) -> Result<Target, String> {
+        if !absolute(data).ends_with(BELOW_ETCD) && !data.join(BOOTSTRAP_FILE).exists() {
+            return Ok(Target { is_of_etcd: false, into: self.into.clone(), new_data: self.into.clone() });
+        }
+        if !self.add.is_empty() {
+            return Err("this is a member of paxos-etcd: leave out --add, and use `etcdctl member add` later".into());
+        }
+        let above = self.into.ancestors().nth(2).filter(|_| self.into.ends_with(BELOW_ETCD));
+        let into = above.map_or_else(|| self.into.clone(), |above| Path::new(".").join(above));
+        Ok(Target { is_of_etcd: true, new_data: into.join(BELOW_ETCD), into })
+    }
+
     /// Shows what the node has, and makes the new cluster from it if that is accepted.
     pub(crate) fn run(&self) -> Result<(), String> {
         let (config, data, started) = self.find()?;
-        // Only its flags know its certificates, so `node join` would start it without them.
-        let is_of_etcd = absolute(&data).ends_with(BELOW_ETCD) || data.join(BOOTSTRAP_FILE).exists();
-        if is_of_etcd && !self.add.is_empty() {
-            return Err("this is a member of paxos-etcd: leave out --add, and use `etcdctl member add` later".into());
-        }
-        let above = self.into.ancestors().nth(2).filter(|_| is_of_etcd && self.into.ends_with(BELOW_ETCD));
-        let into = above.map_or_else(|| self.into.clone(), |above| Path::new(".").join(above));
-        let new_data = if is_of_etcd { into.join(BELOW_ETCD) } else { into.clone() };
+        let Target { is_of_etcd, into, new_data } = self.target(&data)?;
         let in_data = |why: String| format!("{}: {why}", data.display());
         let identity = identity_in(&data).map_err(|error| in_data(error.to_string()))?;
         let (cluster, node) = (&identity.cluster, identity.node);
@@ -129,8 +146,9 @@ impl Recovery {
             return Err("nothing was done; --accept-lost-writes makes a new cluster at this price".into());
         }
         // An interrupted command may have begun there.
-        let begun =
-            identity_in(&new_data).ok().filter(|begun| begun.node == node && is_named_after(&begun.cluster, cluster));
+        let begun = identity_in(&new_data)
+            .ok()
+            .filter(|begun| begun.node == node && cluster_name::is_named_after(&begun.cluster, cluster));
         let name = begun.map_or_else(|| cluster_name::recovered(cluster), |begun| begun.cluster);
         let mut new = open(&new_data, &name)?;
         let made = new.load().map_err(|error| error.to_string())?;
@@ -258,10 +276,4 @@ fn options_to_keep(config: &Config, started: &StartedWith, addresses: &Addresses
 /// The file with the options, for a command. A pipe cannot be read again.
 fn options_file(started: &StartedWith) -> Option<String> {
     started.config.as_ref().map(|file| if file.is_file() { file.display().to_string() } else { "FILE".into() })
-}
-
-/// Whether [`cluster_name::recovered`] gives such a name to what is made from `cluster`.
-fn is_named_after(name: &str, cluster: &str) -> bool {
-    let before = name.rsplit_once('-').map(|(before, _)| before);
-    before.is_some_and(|before| !before.is_empty() && cluster.starts_with(before))
 }

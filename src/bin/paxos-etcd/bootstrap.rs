@@ -11,7 +11,7 @@
 use super::flags::Flags;
 use super::restored::{Restored, wal_files};
 use super::urls::{self, Url};
-use paxos::config::{CLUSTER_NAME_MAX, Config, Seed};
+use paxos::config::{Config, Seed, cluster_name};
 use paxos::private_files::{NewFile, create_directory};
 use paxos::storage::identity_in;
 use paxos_runtime::storage::{BELOW_ETCD, BOOTSTRAP_FILE as FILE};
@@ -181,7 +181,7 @@ fn own_urls(flags: &Flags) -> Result<Vec<Url>, String> {
 /// The name of the cluster that the flags found.
 pub(crate) fn name_of_token(flags: &Flags) -> String {
     let token = flags.text("initial-cluster-token");
-    if token.len() <= CLUSTER_NAME_MAX { token.into() } else { format!("{:x}", digest(token)) }
+    if token.len() <= cluster_name::STEM_MAX { token.into() } else { format!("{:x}", digest(token)) }
 }
 
 impl Bootstrap {

@@ -7,8 +7,9 @@
 use super::CLUSTER_NAME_MAX;
 
 const RESTORED: &str = "+restored-";
-/// So much of the old name fits into every new one, in bytes.
-const STEM_MAX: usize = CLUSTER_NAME_MAX - RESTORED.len() - 16;
+/// So much of the old name fits into every new one, in bytes. Longer names that begin alike would
+/// count as one, so a token must not give one.
+pub const STEM_MAX: usize = CLUSTER_NAME_MAX - RESTORED.len() - 16;
 /// A recovery appends a dash and so many hexadecimal digits.
 const RECOVERED_DIGITS: usize = 8;
 
@@ -21,28 +22,56 @@ pub fn restored(token: &str, id: u64) -> String {
     format!("{}{RESTORED}{id:016x}", cut(token, STEM_MAX))
 }
 
+/// `name`, and then the names from which recoveries may have made it.
+fn lineage(name: &str) -> impl Iterator<Item = &str> {
+    let is_suffix = |text: &str| text.len() == RECOVERED_DIGITS && text.bytes().all(|it| it.is_ascii_hexdigit());
+    std::iter::successors(Some(name), move |name| {
+        name.rsplit_once('-').filter(|(_, suffix)| is_suffix(suffix)).map(|(before, _)| before)
+    })
+}
+
+/// What a recovery keeps of the name `old`. A cut within an earlier suffix would end the lineage.
+fn kept(old: &str) -> &str {
+    let bytes_max = CLUSTER_NAME_MAX - 1 - RECOVERED_DIGITS;
+    lineage(old).find(|name| name.len() <= bytes_max).unwrap_or_else(|| cut(old, bytes_max))
+}
+
 /// A new name for a cluster that is recovered from `old`.
 pub fn recovered(old: &str) -> String {
-    let stem = cut(old, CLUSTER_NAME_MAX - 1 - RECOVERED_DIGITS);
-    format!("{stem}-{:0RECOVERED_DIGITS$x}", rand::random::<u32>())
+    format!("{}-{:0RECOVERED_DIGITS$x}", kept(old), rand::random::<u32>())
+}
+
+/// Whether [`recovered`] gives such a name to what is made from `cluster`.
+pub fn is_named_after(name: &str, cluster: &str) -> bool {
+    let before = name.rsplit_once('-').map(|(before, _)| before);
+    before.is_some_and(|before| !before.is_empty() && cluster.starts_with(before))
 }
 
 /// Whether the cluster `name` came from one called `first`, by a restore or by recoveries.
 pub(crate) fn descends_from(name: &str, is_recovered: bool, first: &str) -> bool {
-    let is_first = |name: &str| cut(name, STEM_MAX) == cut(first, STEM_MAX);
     if let Some((token, _)) = name.split_once(RESTORED) {
-        return is_first(token);
+        return token == cut(first, STEM_MAX);
     }
-    let is_suffix = |text: &str| text.len() == RECOVERED_DIGITS && text.bytes().all(|it| it.is_ascii_hexdigit());
-    let earlier = std::iter::successors(Some(name), |name| {
-        name.rsplit_once('-').filter(|(_, suffix)| is_suffix(suffix)).map(|(before, _)| before)
-    });
-    is_recovered && earlier.skip(1).any(is_first)
+    is_recovered && lineage(name).skip(1).any(|earlier| earlier == kept(first))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_number_of_recoveries_hides_the_token() {
+        for token in (1..=CLUSTER_NAME_MAX).map(|bytes| "t".repeat(bytes)) {
+            for mut old in [token.clone(), restored(&token, 1)] {
+                for _ in 0..20 {
+                    let name = recovered(&old);
+                    assert!(name.len() <= CLUSTER_NAME_MAX && is_named_after(&name, &old), "{name}");
+                    assert!(descends_from(&name, true, &token), "{name}");
+                    old = name;
+                }
+            }
+        }
+    }
 
     #[test]
     fn a_cluster_descends_from_its_token_and_from_no_other() {
@@ -55,5 +84,7 @@ mod tests {
             assert!(!descends_from(&twice, false, token));
         }
         assert!(!descends_from(&restored("prod", 1), false, &restored("prod", 2)));
+        let [long, alike] = [1, 2].map(|last| format!("{last:x>55}"));
+        assert!(!descends_from(&recovered(&long), true, &alike));
     }
 }

@@ -8,6 +8,7 @@ use super::pins::{Pins, id};
 use super::rejection::Rejection;
 use super::tcp_frames::{HELLO_MAX, read, write};
 use crate::addresses::Name;
+use crate::config::cluster_name::descends_from;
 use crate::config::{TlsMode, split};
 use crate::telemetry::log_throttle;
 use crate::tls::{Secured, of_io};
@@ -142,6 +143,11 @@ async fn introduce(
     }
     if let Some(peer) = peer.as_ref().filter(|_| verdict.is_err() && !is_probe) {
         pins.apply(|identity, view| identity.heed_successor((id(node), address), &peer.predecessors, view));
+        // A recovered cluster never calls the members that it gave up, so one that returns empty
+        // has only this answer. It must not count against a disk with data: a drill gives it, too.
+        if descends_from(&peer.hello.cluster, !peer.predecessors.is_empty(), &book.me.cluster) {
+            pins.apply_in(book.me.nodes, |identity, view| identity.overhear(&peer.greeting(), view));
+        }
     }
     // After a refusal for its names, a handshake is only that evidence.
     let peer = peer.filter(|peer| verdict.is_ok() || peer.addendum.as_ref().is_some_and(|it| it.refusal.is_some()));
