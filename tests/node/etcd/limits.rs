@@ -10,6 +10,7 @@ use std::io::Write;
 use std::net::TcpStream;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 const DELETE: &str = "/etcdserverpb.KV/DeleteRange";
 const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
@@ -77,8 +78,15 @@ fn limit(client: &Client, path: &str, most: usize, refusal: &str, request: impl 
     assert!(why.contains(refusal), "{why}");
 }
 
+/// Each test here keeps a CPU busy. Several at once starve a node beyond its timeouts on two cores.
+fn alone() -> MutexGuard<'static, ()> {
+    static RUNNING: Mutex<()> = Mutex::new(());
+    RUNNING.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 #[test]
 fn requests_reach_the_default_limits() {
+    let _alone = alone();
     let (cluster, client) = capped(&[QUOTA_MIB], &[], &[]);
     limit(&client, PUT, 128 << 10, "a key may have", |bytes| put(&"k".repeat(bytes), 0));
     limit(&client, PUT, (3 << 19) + 7, "request is too large", |bytes| put("k", bytes));
@@ -98,6 +106,7 @@ fn requests_reach_the_default_limits() {
 
 #[test]
 fn a_write_visits_and_an_answer_sorts_so_many_keys() {
+    let _alone = alone();
     let (_cluster, client) = capped(&[64], &[], &["--max-txn-ops", "1000"]);
     client.call(TXN, puts(0..1000)).unwrap();
     let sorted = |most: usize| prefix("k").with_number(3, most as i64).with_number(5, 2);
@@ -118,6 +127,7 @@ fn a_write_visits_and_an_answer_sorts_so_many_keys() {
 
 #[test]
 fn messages_reach_the_limits_on_the_wire() {
+    let _alone = alone();
     let (cluster, client) = capped(&[64], &[], &[]);
     let padded = |bytes: usize| message().with(1, "k").with(15, vec![0; bytes - 7]);
     limit(&client, RANGE, 2 << 20, "larger than max", padded);
@@ -144,6 +154,7 @@ fn messages_reach_the_limits_on_the_wire() {
 
 #[test]
 fn the_largest_requests_reach_a_peer_a_restart_and_a_backup() {
+    let _alone = alone();
     let (mut cluster, client) = capped(&[QUOTA_MIB; 3], &[], &[]);
     let beyond =
         [json!({"max_txn_ops": 65_537}), json!({"max_request_bytes": (10 << 20) + 1}), json!({"max_txn_ops": 0})];
@@ -181,6 +192,7 @@ fn the_largest_requests_reach_a_peer_a_restart_and_a_backup() {
 #[test]
 fn a_stream_of_the_largest_requests_stays_within_the_quota() {
     const MIB: u64 = 300;
+    let _alone = alone();
     let (cluster, _) = capped(&[MIB; 3], &[], &["--max-request-bytes", "10485760"]);
     let write = |client: Client, key: String| {
         (0..5).for_each(|_| drop(until("a put", || client.call(PUT, put(&key, 10 << 20)).ok())));
@@ -201,6 +213,7 @@ fn a_stream_of_the_largest_requests_stays_within_the_quota() {
 #[test]
 fn a_large_deletion_returns_its_previous_values_and_its_watchers_outlast_a_small_history() {
     const KEYS: usize = 130_000;
+    let _alone = alone();
     let (cluster, client) = capped(&[QUOTA_MIB], &[], &["--max-txn-ops", "10000"]);
     assert_eq!(set(&cluster, json!({"history_mib": 1})), 200);
     client.grant(7);
@@ -235,6 +248,7 @@ fn a_large_deletion_returns_its_previous_values_and_its_watchers_outlast_a_small
 
 #[test]
 fn an_answer_has_up_to_2_gib_and_those_who_do_not_read_theirs_cost_little() {
+    let _alone = alone();
     let (cluster, client) = capped(&[QUOTA_MIB], &[], &[]);
     for number in 0..16 {
         client.put(&format!("k{number:02}"), vec![0; (1 << 20) - 32]);
@@ -252,6 +266,7 @@ fn an_answer_has_up_to_2_gib_and_those_who_do_not_read_theirs_cost_little() {
 
 #[test]
 fn the_smallest_voter_limits_the_data_also_while_it_is_down_and_starts_again() {
+    let _alone = alone();
     let (mut cluster, client) = capped(&[QUOTA_MIB, QUOTA_MIB, 64], &[], &[]);
     let memory = |cluster: &Cluster| cluster.status(0).map(|status| status["memory"].clone());
     until("the quotas to be declared", || (memory(&cluster)?["data_limit_bytes"] == 32 << 20).then_some(()));
@@ -275,6 +290,7 @@ fn the_smallest_voter_limits_the_data_also_while_it_is_down_and_starts_again() {
 
 #[test]
 fn a_key_can_be_rewritten_with_many_times_the_quota() {
+    let _alone = alone();
     let (cluster, client) = capped(&[64], &[], &[]);
     let first = client.put("k", "v");
     for _ in 0..10 {
@@ -292,6 +308,7 @@ fn a_key_can_be_rewritten_with_many_times_the_quota() {
 
 #[test]
 fn only_the_connection_that_opens_too_many_streams_is_refused() {
+    let _alone = alone();
     let (cluster, greedy) = capped(&[64], &[], &[]);
     let watch = |client: &Client| {
         let mut stream = client.begin(WATCH, message().with(1, message().with(1, "k")));
@@ -312,6 +329,7 @@ fn only_the_connection_that_opens_too_many_streams_is_refused() {
 
 #[test]
 fn a_burst_of_more_requests_than_the_loop_takes_waits_and_is_served() {
+    let _alone = alone();
     let (cluster, _) = capped(&[QUOTA_MIB], &[], &[]);
     let clients = [0; 12].map(|_| connect(&cluster, 0));
     cluster.hang(0);
@@ -324,6 +342,7 @@ fn a_burst_of_more_requests_than_the_loop_takes_waits_and_is_served() {
 
 #[test]
 fn the_operator_gets_in_beyond_the_last_connection() {
+    let _alone = alone();
     let (cluster, mut holder) = capped(&[QUOTA_MIB], &[("connections_max", json!(1))], &[]);
     let _watch = until("the only connection", || {
         holder = connect(&cluster, 0);
@@ -339,6 +358,7 @@ fn the_operator_gets_in_beyond_the_last_connection() {
 
 #[test]
 fn watches_at_the_gateway_that_nobody_reads_cost_little_and_refuse_no_neighbour() {
+    let _alone = alone();
     let (cluster, client) = capped(&[128], &[], &[]);
     let body = r#"{"create_request": {"key": "aw=="}}"#;
     let watch = |_| {
@@ -364,6 +384,7 @@ fn watches_at_the_gateway_that_nobody_reads_cost_little_and_refuse_no_neighbour(
 
 #[test]
 fn watches_over_grpc_that_nobody_reads_cost_little_and_refuse_no_neighbour() {
+    let _alone = alone();
     let (cluster, client) = capped(&[128], &[], &[]);
     let watch = |_| {
         let (watcher, stall) = Client::stalling(&cluster.stores[0]);
@@ -380,6 +401,7 @@ fn watches_over_grpc_that_nobody_reads_cost_little_and_refuse_no_neighbour() {
 
 #[test]
 fn a_write_whose_answer_cannot_be_sorted_is_refused_and_not_done() {
+    let _alone = alone();
     let (_cluster, client) = capped(&[64], &[], &[]);
     (0..20).for_each(|part| drop(client.call(TXN, puts(part * 100..(part + 1) * 100)).unwrap()));
     let descending = || prefix("k").with_number(5, 2);
@@ -390,6 +412,7 @@ fn a_write_whose_answer_cannot_be_sorted_is_refused_and_not_done() {
 
 #[test]
 fn an_upgraded_store_refuses_a_delete_that_would_end_its_node() {
+    let _alone = alone();
     let (mut cluster, client) = capped(&[QUOTA_MIB], &[("initial_feature_level", json!(2))], &[]);
     (0..1200).for_each(|part| drop(client.call(TXN, puts(part * 100..(part + 1) * 100)).unwrap()));
     (0..30).for_each(|number| _ = client.put(&format!("v{number}"), vec![0; 1 << 20]));
