@@ -41,7 +41,8 @@ class Job:
     subject: tuple[str, ...] = ()
     # Whether a result that the job must leave in the tree is missing. Then it is stale.
     missing: bool = False
-    # A command that does the work of the whole group, sooner than its jobs would one by one.
+    # A command that does the work of the whole group, sooner than its jobs would one by one. Each
+    # job's own command is this one with arguments, and those of several jobs may be joined.
     for_group: str = ""
 
     @property
@@ -129,12 +130,14 @@ class Deep:
             print(f"== {job.name} stays stale: its inputs changed while it ran")
 
     def run_group(self, jobs: list[Job], shell: Shell) -> None:
-        """Runs all `jobs` of a group by one command. If that fails, none of them has passed."""
-        tree = Tree()
+        """Runs `jobs`, which are of one group, by one command. If that fails, none has passed."""
+        tree, command = Tree(), jobs[0].for_group
+        if len(jobs) < sum(job.group == jobs[0].group for job in self.catalogue()):
+            command += "".join(job.commands[0].removeprefix(jobs[0].for_group) for job in jobs)
         before = [(job.digest(tree), tree.digest(job.subject) if job.subject else NONE) for job in jobs]
         self.prepare(jobs[0], shell)
         try:
-            shell.run(jobs[0].for_group)
+            shell.run(command)
         except Failed:
             lines = read()
             self._write({**lines, **{job.name: replace(_line(job, lines), inputs=NONE, date=NONE) for job in jobs}})

@@ -12,6 +12,7 @@ import signal
 import subprocess
 import sys
 import time
+from fnmatch import fnmatchcase
 
 import jobs
 from deep import Deep, Job
@@ -57,14 +58,14 @@ def plain(deep: Deep, shell: Shell, began: float) -> None:
 
 
 def is_named(job: Job, names: list[str]) -> bool:
-    return job.name in names or job.group in names
+    return job.group in names or any(fnmatchcase(job.name, name) for name in names)
 
 
 def by_name(names: list[str], deep: Deep, shell: Shell) -> None:
     for name in names:
         run_all(jobs.PARTS.get(name, ()), shell)
         named = [job for job in deep.catalogue() if is_named(job, [name])]
-        if len(named) > 1 and named[0].for_group:
+        if len(named) > 1 and named[0].for_group and all(job.group == named[0].group for job in named):
             deep.run_group(named, shell)
         else:
             for job in named:
@@ -91,7 +92,7 @@ def parse(deep: Deep) -> argparse.Namespace:
         help="run the stalest deep jobs for so long, or until none is stale; with names, only among those",
     )
     mode.add_argument("--stale", action="store_true", help="list the stale deep jobs; the status is 1 if there is one")
-    names = f"run only these: {', '.join(jobs.PARTS)}, a deep job such as tlc:three-ballots, or a group: {groups}"
+    names = f"run only these: {', '.join(jobs.PARTS)}, a deep job, a glob such as 'tlc:three-*', or a group: {groups}"
     parser.add_argument("names", nargs="*", metavar="NAME", help=names)
     arguments = parser.parse_args()
     if arguments.gate and arguments.names:

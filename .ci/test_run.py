@@ -139,6 +139,12 @@ class DeepJobs(InRepository):
             main.by_name(["g"], Deep(lambda: both), Shell())
         self.assertEqual(stale(both), ["g:a", "g:b"])
 
+    def test_a_part_of_a_group_shares_one_command_and_leaves_the_rest_stale(self):
+        shared = "echo >>target/ran group"
+        three = [Job(f"g:{name}", (f"{shared} {name}",), ("src",), for_group=shared) for name in ("a/1", "a/2", "b")]
+        main.by_name(["g:a/*"], Deep(lambda: three), Shell())
+        self.assertEqual((ran(), stale(three)), (["group", "a/1", "a/2"], ["g:b"]))
+
     def test_a_build_runs_once_and_its_failure_is_no_pass(self):
         run_deep([job(name, builds=("echo build >>target/ran",)) for name in "ab"])
         self.assertEqual(ran(), ["build", "a", "b"])
