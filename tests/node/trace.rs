@@ -284,11 +284,16 @@ fn a_trace_is_bounded_and_goes_on_after_a_start() {
     }
     let names = files(traces.path());
     assert!(names.iter().any(|path| path.to_string_lossy().contains("life000001")), "{names:?}");
-    // The bound on the traces' total size is generous because each trace file begins with the
-    // node's whole state, and may then grow by as much again. Also, a node always keeps at least
-    // two files.
-    let bytes: u64 = names.iter().map(|path| fs::metadata(path).unwrap().len()).sum();
-    assert!(names.len() <= 3 && bytes < 40 << 20, "{bytes} bytes in {names:?}");
+    assert!(names.len() <= 2, "only the file before the newest stays beyond the limit: {names:?}");
+    // A file begins with the node's whole state, whose size depends on the step at which the file
+    // before it was full. It then grows by as much again, by what was buffered, and by one step.
+    for path in &names {
+        let content = fs::read_to_string(path).unwrap();
+        let lengths: Vec<usize> = content.split_inclusive('\n').map(str::len).collect();
+        let Some((&state, steps)) = lengths.split_first() else { continue };
+        let before_last: usize = steps.iter().rev().skip(1).sum();
+        assert!(before_last < state.max(1 << 20) + (512 << 10), "{before_last} bytes after {state} in {path:?}");
+    }
 }
 
 #[test]
