@@ -36,6 +36,8 @@ WORD = re.compile(r"[a-z]{2,}[,.:;]*")
 # Only a line that is one whole comment, so that nesting cannot hide code.
 COMMENT_IN_TLA = re.compile(r"^ *\(\*(?:(?!\(\*|\*\)).)*\*\)\n", re.MULTILINE)
 COMMENT_IN_TOML = re.compile(r"^(#.*)?\n", re.MULTILINE)
+# As in the record, our packages count by their sources. A job that depends on their version says so.
+OWN_VERSION = re.compile(r"(?<=\[workspace\.package\]\n)version = .*\n")
 
 
 class Counts(Enum):
@@ -68,7 +70,7 @@ def code(file: str, text: str, counts: Counts = Counts.CODE) -> str:
     if file.endswith(".tla"):
         return COMMENT_IN_TLA.sub("", text)
     if file.endswith(".toml"):
-        return COMMENT_IN_TOML.sub("", text)
+        return OWN_VERSION.sub("", COMMENT_IN_TOML.sub("", text))
     return text
 
 

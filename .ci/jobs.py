@@ -270,11 +270,12 @@ def node_mutants() -> list[Job]:
 
 
 def upgrades() -> list[Job]:
-    """A rolling upgrade from each release, and back."""
+    """A rolling upgrade from each release, and back. It tells the binaries apart by their version."""
     line = re.findall(r"^RELEASES = (.*)", Path("tests/released/releases.py").read_text(), re.MULTILINE)[0]
     inputs = (*OF_NODE, "clients", "tests/released", "tests/launcher.py")
+    roll, version = "tests/released/roll.py", toml("Cargo.toml")["workspace"]["package"]["version"]
     return [
-        rust(f"upgrade:{commit}", inputs, f"tests/released/roll.py --release {commit}", builds=("cargo build --bins",))
+        rust(f"upgrade:{commit}", inputs, f"{roll} --release {commit}", version=version, builds=("cargo build --bins",))
         for commit in ast.literal_eval(line)
     ]
 

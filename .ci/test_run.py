@@ -321,6 +321,10 @@ class WhatAnEditCosts(InRepository):
             changed = self.stale_after(file, pattern, replacement)
             self.assertEqual((self.searches(changed), job_of_it in changed), (set(), True), file)
 
+    def test_a_new_version_is_tested_by_the_upgrades_and_the_packages(self):
+        changed = self.stale_after("Cargo.toml", r'(?m)^version = "', 'version = "1')
+        self.assertEqual({name.partition(":")[0] for name in changed}, {"upgrade", "packages", "rustdoc"})
+
     def test_a_job_depends_only_on_the_locked_packages_that_it_uses(self):
         def updated(package):
             return self.stale_after("Cargo.lock", rf'(name = "{package}"\n.*\n.*\nchecksum = ")', r"\g<1>0")
