@@ -3,12 +3,13 @@
 
 Three voters and a learner get users, a changed setting, sessions and writes with idempotency keys,
 and are killed. From feature level 2 on they also get transactions, binary keys, leases, a compaction
-and the history above it. The archive tests/data/released/COMMIT.tar.xz holds:
+and the history above it, and from level 3 on a role, a password and a lease with an owner. The archive
+tests/data/released/COMMIT.tar.xz holds:
 
 data/             their data directories
 config.json       the configuration of the voters
 backup.ndjson     a backup
-expected.json     the learner's command, the users' tokens, and requests with the release's answers
+expected.json     the learner's command, the users' secrets, and requests with the release's answers
 traces/           a short trace of each node of another cluster, from feature level 2 on
 """
 
@@ -46,6 +47,7 @@ class Recorder:
     def __init__(self, node: Node) -> None:
         self.node = node
         self.tokens: dict[str, str] = {}
+        self.passwords: dict[str, str] = {}
         self.kept: list[dict[str, Any]] = []
 
     def send(self, method: str, path: str, body: Any = None, user: str = "admin", **headers: str) -> dict[str, Any]:
@@ -145,6 +147,26 @@ def fill_revisions(recorder: Recorder) -> None:
     recorder.keep(403, recorder.send("GET", "/range?prefix=k", user="shop"))
 
 
+def fill_roles(recorder: Recorder) -> None:
+    """Writes what feature level 3 has brought, and records the answers that depend on it."""
+    node, recorder.passwords["ann"] = recorder.node, "of ann"
+    node.done("PUT", "/config", {"max_txn_ops": 3})
+    node.done("POST", "/v3/auth/role/add", {"name": "clerk"})
+    grant = {"permType": "READWRITE", "key": encoded(b"k01"), "range_end": encoded(b"k03")}
+    node.done("POST", "/v3/auth/role/grant", {"name": "clerk", "perm": grant})
+    node.done("POST", "/v3/auth/user/add", {"name": "ann", "password": recorder.passwords["ann"]})
+    node.done("POST", "/v3/auth/user/grant", {"user": "ann", "role": "clerk"})
+    recorder.tokens["ann"] = node.done("PUT", "/users/ann", {"token": "new"})["token"]
+    granted = recorder.send("POST", "/leases", {"ttl": 1_000_000, "id": 10}, "shop")
+    assert granted["status"] == 200, granted
+    # These writes put all of it into a snapshot.
+    write(recorder, random.Random(3), 100, deletes=False)
+    recorder.keep(403, recorder.send("DELETE", "/leases/10", user="ann"))
+    recorder.keep(200, recorder.send("GET", "/whoami", user="ann"))
+    recorder.keep(403, recorder.send("GET", "/kvstore/k03", user="ann"))
+    recorder.keep(400, recorder.send("POST", "/txn", {"success": [{"delete": {"key": key}} for key in KEYS[:4]]}))
+
+
 def trace(programs: Path, directory: Path) -> None:
     """A cluster of its own writes the traces, since a node that traces writes no checkpoints."""
     with Processes() as processes:
@@ -172,6 +194,8 @@ def main() -> None:
         recorder, learner = Recorder(cluster.members[0]), cluster.new_node(*addresses[3])
         administer(cluster, learner, recorder)
         fill(recorder)
+        if RELEASES[flags.commit] >= 3:
+            fill_roles(recorder)
         has_revisions = RELEASES[flags.commit] >= 2
         if has_revisions:
             fill_revisions(recorder)
@@ -185,7 +209,8 @@ def main() -> None:
         shutil.copytree(processes.folder / "data", samples / "data", ignore=shutil.ignore_patterns("reserve"))
         shutil.move(processes.folder / "nodes.json", samples / "config.json")
         join = " ".join(map(str, ["node", *learner.arguments]))
-        expected = {"join": join, "tokens": recorder.tokens, "config": settings, "exchanges": recorder.kept}
+        secrets = {"tokens": recorder.tokens, "passwords": recorder.passwords}
+        expected = {"join": join, **secrets, "config": settings, "exchanges": recorder.kept}
         (samples / "expected.json").write_text(json.dumps(expected, indent=1))
         pack(samples, flags.commit)
 
