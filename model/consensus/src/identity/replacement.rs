@@ -141,7 +141,10 @@ impl Identity {
                 true
             }
             (Some(Fence::OtherStore { holder: other, .. }), Holder::Registered(_, slot)) => {
-                slot > other.map_or(0, Holder::registered)
+                // A disk that has voted may have registered itself, in a second cluster that a
+                // witness at level 0 cannot tell from its own. That registration is no admission.
+                let evidence = other.map_or(0, Holder::registered);
+                slot > evidence.max(record.registered) && (is_blank || evidence > 0)
             }
             (Some(Fence::OtherStore { .. }), Holder::Admitted(_) | Holder::Forced(..)) => !record.is_replacement,
             (Some(_), _) => false,

@@ -19,6 +19,7 @@ pub fn scopes() -> Vec<IdentityScope> {
         wiped_and_alone(),
         two_disks_lost("two-disks-lost", "Two of three founders come back with empty disks.", true),
         two_disks_lost("two-disks-lost-at-level-0", "As two-disks-lost, where clusters have no ID.", false),
+        second_cluster_raised(),
         lost_without_witness(),
         late_node_at_level_0(),
         replaced_at_level_0(),
@@ -162,6 +163,20 @@ fn two_disks_lost(name: &'static str, description: &'static str, is_marked: bool
         ],
         witnesses: vec![NEW_STORE_FENCED, SECOND_CLUSTER_FENCED],
         ..scope(name, description, Seat::cluster(3, 3, is_marked), &[&founded("012", Implicit), &lost])
+    }
+}
+
+fn second_cluster_raised() -> IdentityScope {
+    let description = "A second cluster raises its level and registers its stores, and a disk of the first returns.";
+    let second = [Empty(0, Implicit), Empty(1, Implicit), Empty(2, Implicit), Listen, Raise(g("012"))];
+    IdentityScope {
+        moves: vec![
+            (2, vec![Chores(g("012")), ChoreAndBreak(g("02")), ChoreAndBreak(g("20"))]),
+            (1, vec![Restore(1, 1)]),
+            (3, vec![Call(1, 0), Call(2, 0), write("02"), write("20")]),
+        ],
+        witnesses: vec![SECOND_CLUSTER_FENCED],
+        ..scope("second-cluster-raised", description, Seat::cluster(3, 3, false), &[&founded("012", Init), &second])
     }
 }
 

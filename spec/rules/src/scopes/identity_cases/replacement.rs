@@ -87,6 +87,12 @@ fn admissions(tables: &Tables<'_>) {
     let fenced = t.given(|c| c.record.fence = fence);
     fenced.case("a fenced store is registered later", |c| c.says(Registered(OWN, 26)), admitted(26, 26));
     fenced.case("it is registered no later", |c| c.says(Registered(OWN, 25)), stays(fence, false));
+    let own = fenced.given(|c| c.says(Registered(OWN, 26))).given(|c| c.record.registered = 26);
+    own.is("it had that registration before", (fence, Origin::Implicit, false, 0, 26));
+    let by_pin = Some(Fence::OtherStore { witness: 2.into(), holder: Some(Met(OTHER)) });
+    let unlogged = t.given(|c| c.record.fence = by_pin).given(|c| c.says(Registered(OWN, 26)));
+    unlogged.is("the evidence is in no log, and the store may have registered itself", stays(by_pin, false));
+    unlogged.case("it is blank, so it has not", |c| _ = c.blank(), admitted(26, 26));
     fenced.case("it is admitted", |c| c.says(Admitted(OWN)), admitted(15, 0));
     let by_blank = fenced.given(|c| c.told.history = History::Blank);
     by_blank.case("by a peer that may have lost its disk, too", |c| c.says(Admitted(OWN)), stays(fence, false));
