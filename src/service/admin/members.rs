@@ -197,7 +197,7 @@ impl Cluster {
         self.gate.authorize(context, &Required::Admin, Consistency::Linearizable).await?;
         port_of("rpc", &new.rpc)?;
         let is_told = new.http.is_some();
-        let http = new.http.unwrap_or_else(|| self.usual_http(&new.rpc));
+        let http = new.http.clone().unwrap_or_else(|| self.usual_http(&new));
         port_of("http", &http)?;
         if http == new.rpc {
             return Err(Error::invalid("http: clients need another address than the other nodes"));
@@ -213,12 +213,18 @@ impl Cluster {
         self.change_members(context, Desired::Add { rpc: new.rpc, http, is_told, promotion }, how).await
     }
 
-    /// Derives the default client address of a node from its peer address `rpc`, whose port is
-    /// `port`. The client port is `port` plus the difference between this node's own client and
-    /// peer ports, or 4000 if that gives no usable port.
-    fn usual_http(&self, rpc: &str) -> String {
-        let own = self.node.members.all().remove(&self.node.about.node);
-        usual_http(rpc, own.as_ref().map(|own| [&*own.rpc, &*own.store]))
+    /// Guesses the client address of a new node: its peer port plus the difference between this
+    /// node's own client and peer ports, or 4000 if that gives no usable port. If another member has
+    /// that address, the next free port is taken, since etcd's API cannot name a different one.
+    fn usual_http(&self, new: &NewMember) -> String {
+        let members = self.node.members.all();
+        let usual = usual_http(&new.rpc, members.get(&self.node.about.node).map(|own| [&*own.rpc, &*own.store]));
+        let others = members.iter().filter(|(node, other)| Some(**node) != new.replaces && *other.rpc != *new.rpc);
+        let taken: Vec<&str> = others.flat_map(|(_, other)| [&*other.rpc, &*other.store]).chain([&*new.rpc]).collect();
+        let free = split(&usual).and_then(|(host, first)| {
+            (first..=u16::MAX).map(|port| format!("{host}:{port}")).find(|http| !taken.contains(&http.as_str()))
+        });
+        free.unwrap_or(usual)
     }
 
     /// Makes a member a learner, or a voter once it has caught up.
