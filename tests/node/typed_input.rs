@@ -183,5 +183,8 @@ fn a_new_node_is_led_to_its_certificate() {
     let join = added["command"].as_str().unwrap().replace(" FILE", " config.json");
     let said = says(&cluster, &join, 1, "node certs config.json --node 1=127.0.0.1");
     assert!(said.contains("home/tls/node1.pem"), "{said}");
+    for url in ["https://127.0.0.1", "https://127.0.0.1:3000", "127.0.0.1:3000/"] {
+        says(&cluster, &format!("node certs config.json --node 1={url}"), 2, "no URL");
+    }
     assert_eq!(node(&cluster, &["certs", "config.json", "--node", "1=127.0.0.1:3000"]), "tls/node1.pem");
 }

@@ -45,9 +45,8 @@ pub(crate) struct Certs {
 
 fn node(text: &str) -> Result<(u64, String), String> {
     let parts = text.split_once('=').and_then(|(number, address)| Some((number.trim().parse().ok()?, host(address))));
-    parts
-        .filter(|(_, host)| !host.is_empty() && !host.contains(char::is_whitespace))
-        .ok_or_else(|| "it must be NUMBER=HOST".into())
+    let is_host = |host: &str| !host.is_empty() && !host.contains(|it: char| it.is_whitespace() || "/@?#".contains(it));
+    parts.filter(|(_, host)| is_host(host)).ok_or_else(|| "it must be NUMBER=HOST, and no URL".into())
 }
 
 /// The host in `host:port`, or in `host` alone.

@@ -211,7 +211,8 @@ impl Authority {
         let present = all.iter().find(|it| it.file == file && !it.has_ended).map(|it| &it.wanted);
         if let Some(present) = present {
             // Otherwise this CA would sign the hosts of a certificate that it has never issued.
-            let foreign = |why| format!("{}: {why}. --renew replaces it", file.display());
+            let foreign =
+                |why| format!("{}: {why}. Move it away, or --renew replaces it and all others", file.display());
             self.verify(&pem::read_pem(&file)?).map_err(foreign)?;
             if present.covers(wanted) {
                 return Ok(None);
@@ -318,8 +319,8 @@ impl Authority {
             return Err(wrong("it is a CA. Make another one with --new-authority, and forget this one".into()));
         }
         if *certificate.issuer() != issuer {
-            let why = "it was signed by an earlier CA. Make new certificates with --renew, and then trust the \
-                       newest CA alone";
+            let why = "it was signed by an unrelated or an earlier CA. If nodes trust that CA, make new certificates \
+                       with --renew, and then trust the newest CA alone";
             return Err(wrong(why.into()));
         }
         let (mut serials, mut others) = (vec![certificate.serial_number().as_bytes().to_vec()], String::new());
