@@ -181,7 +181,7 @@ fn own_urls(flags: &Flags) -> Result<Vec<Url>, String> {
 /// The name of the cluster that the flags found.
 pub(crate) fn name_of_token(flags: &Flags) -> String {
     let token = flags.text("initial-cluster-token");
-    if token.len() <= cluster_name::STEM_MAX { token.into() } else { format!("{:x}", digest(token)) }
+    if cluster_name::is_unambiguous(token) { token.into() } else { format!("{:x}", digest(token)) }
 }
 
 impl Bootstrap {

@@ -7,14 +7,19 @@
 use super::CLUSTER_NAME_MAX;
 
 const RESTORED: &str = "+restored-";
-/// So much of the old name fits into every new one, in bytes. Longer names that begin alike would
-/// count as one, so a token must not give one.
-pub const STEM_MAX: usize = CLUSTER_NAME_MAX - RESTORED.len() - 16;
+/// So much of the old name fits into every new one, in bytes.
+const STEM_MAX: usize = CLUSTER_NAME_MAX - RESTORED.len() - 16;
 /// A recovery appends a dash and so many hexadecimal digits.
 const RECOVERED_DIGITS: usize = 8;
 
 fn cut(name: &str, bytes: usize) -> &str {
     &name[..name.floor_char_boundary(bytes)]
+}
+
+/// Whether `token` can be a cluster's name as it is. Longer names that begin alike would count as
+/// one, and a name such as `prod-20261230` would pass for a recovery of `prod`.
+pub fn is_unambiguous(token: &str) -> bool {
+    token.len() <= STEM_MAX && !token.contains(RESTORED) && lineage(token).nth(1).is_none()
 }
 
 /// The name of the cluster that members with this `token` restore. `id` is etcd's for that cluster.
@@ -58,6 +63,13 @@ pub(crate) fn descends_from(name: &str, is_recovered: bool, first: &str) -> bool
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_token_that_looks_like_a_derived_name_is_ambiguous() {
+        assert!(["prod", "prod-2026", "prod-202612301", "prod+restored"].into_iter().all(is_unambiguous));
+        let derived = ["prod-20261230".into(), recovered("prod"), restored("prod", 1), "t".repeat(STEM_MAX + 1)];
+        assert!(!derived.iter().any(|token| is_unambiguous(token)));
+    }
 
     #[test]
     fn no_number_of_recoveries_hides_the_token() {
