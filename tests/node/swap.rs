@@ -217,6 +217,63 @@ fn lost_members_that_return_empty_found_no_cluster_beside_the_recovered_one() {
 }
 
 #[test]
+fn members_that_a_recovery_has_fenced_go_on_after_the_command_that_they_name() {
+    let mut members = Members::new(3);
+    // The name of a recovered cluster ends like this token.
+    let (list, token) = (members.list(0..2), "--initial-cluster-token=prod-20261230");
+    (0..2).for_each(|n| members.start(n, &list, &[token]));
+    (0..2).for_each(|n| members.until_ready(n));
+    assert!(!members.get(0, "/status").1["cluster"].as_str().unwrap().starts_with("prod"));
+    let added = members.post(0, "cluster/member/add", json!({"peerURLs": [members.peers[2]], "isLearner": true}));
+    members.start(2, &members.list(0..3), &["--initial-cluster-state=existing", token]);
+    until("the promotion", || {
+        members.post(0, "cluster/member/promote", json!({"ID": added["member"]["ID"]})).get("header").cloned()
+    });
+    until("three voters", || {
+        let now = members.get(2, "/members").1;
+        (now["complete"] == true && now["members"][2]["role"] == "voter").then_some(())
+    });
+    members.put(2, "old");
+    (0..3).for_each(|n| assert!(members.cluster.terminate(n).success()));
+    node(&members.cluster, &["recover", "m0.etcd", "--into", "new", "--accept-lost-writes"]);
+    members.start(0, &list, &["--data-dir=new", token]);
+    members.until_ready(0);
+
+    // Member 1 is a founder, and member 2 has joined.
+    for n in 1..3 {
+        let data = format!("m{n}.etcd");
+        assert!(node(&members.cluster, &["init", &data, "--force"]).contains("is not fenced"));
+        members.start(n, &list, &[token]);
+        let why = until("the fence", || members.get(n, "/status").1["fenced"].as_str().map(str::to_owned));
+        assert!(why.contains("`node init DATA-DIR --force`"), "{why}");
+        assert_eq!(members.cluster.node(&["init", &data, "--force"]).status.code(), Some(1), "the member runs");
+        assert!(members.cluster.terminate(n).success());
+        assert_eq!(members.cluster.node(&["init", &data]).status.code(), Some(2));
+        assert!(node(&members.cluster, &["init", &data, "--force"]).contains("is ready to start"));
+    }
+    members.cluster.kill(0);
+    (1..3).for_each(|n| members.start(n, &list, &[token]));
+    (1..3).for_each(|n| members.until_ready(n));
+    assert!(members.has(1, "old") && members.put(2, "again")["header"].is_object());
+}
+
+#[test]
+fn a_member_is_added_although_its_likely_client_port_is_taken() {
+    let mut members = Members::new(3);
+    let list = members.list(0..2);
+    (0..2).for_each(|n| members.start(n, &list, &[]));
+    (0..2).for_each(|n| members.until_ready(n));
+    // Member 0 guesses by its own two ports, and arrives at the peer port of member 1.
+    let port = |address: &str| address.rsplit_once(':').unwrap().1.parse::<i32>().unwrap();
+    let distance = port(&members.peers[0]) - port(&members.cluster.stores[0]);
+    let rpc = format!("127.0.0.1:{}", port(&members.peers[1]) + distance);
+    // A dry run connects to nothing, so the port need not be this test's.
+    let body = json!({"rpc": rpc, "role": "learner"});
+    let answer = members.cluster.ask(0, "POST", "/members?dry_run=true", Some(body)).unwrap();
+    assert_eq!(answer.status, 200, "{}", answer.body);
+}
+
+#[test]
 fn founders_with_different_lists_form_no_cluster() {
     let mut members = Members::new(3);
     members.start(0, &members.list(0..2), &[]);

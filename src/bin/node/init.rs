@@ -7,11 +7,16 @@ use super::Allowed;
 use super::output::print_line;
 use super::serve::{Seat, open_store};
 use paxos::server::limit_store;
+use paxos_runtime::storage::{data_directory, identity_in};
+use paxos_runtime::transport::pins::unfence_in;
 use std::path::Path;
 
 /// Makes the store of node `index` of the configuration in `file`. `force` overrules the evidence
 /// of another cluster.
 pub(crate) fn init(file: &Path, index: usize, force: bool, allowed: Allowed) -> Result<(), String> {
+    if file.is_dir() {
+        return Err(format!("{} is a data directory: name no node", file.display()));
+    }
     let mut config = super::config_file::read(file).map_err(|error| error.to_string())?;
     config.node(index).map_err(|error| error.to_string())?;
     limit_store(&mut config, 1)?;
@@ -20,6 +25,24 @@ pub(crate) fn init(file: &Path, index: usize, force: bool, allowed: Allowed) -> 
         print_line(format_args!("node {index} of cluster {:?} is ready to start", config.cluster));
     } else {
         print_line(format_args!("node {index} has data already; nothing was changed"));
+    }
+    Ok(())
+}
+
+/// Overrules the evidence of another cluster at the node whose data directory is `from`. A node
+/// that has joined, or a member of `paxos-etcd`, is in no configuration file.
+pub(crate) fn unfence(from: &Path) -> Result<(), String> {
+    if !from.is_dir() {
+        return Err(format!("{} is no data directory. With a configuration file, name the node, too", from.display()));
+    }
+    let data = data_directory(from);
+    let in_data = |why: String| format!("{}: {why}", data.display());
+    let identity = identity_in(&data).map_err(|error| in_data(error.to_string()))?;
+    let (node, cluster) = (identity.node, identity.cluster);
+    if unfence_in(&data).map_err(in_data)? {
+        print_line(format_args!("node {node} of cluster {cluster:?} is ready to start"));
+    } else {
+        print_line(format_args!("node {node} is not fenced; nothing was changed"));
     }
     Ok(())
 }

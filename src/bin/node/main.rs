@@ -145,10 +145,11 @@ enum Task {
     /// Makes the store of a node for a new cluster. Run this once for every node of the file,
     /// before its first start. Never run it for a node that has lost its disk.
     Init {
-        /// The configuration file.
+        /// The configuration file; or, with --force, the data directory of a fenced node.
         config: PathBuf,
-        /// The node, counted from 0.
-        index: usize,
+        /// The node in the file, counted from 0.
+        #[arg(required_unless_present = "force")]
+        index: Option<usize>,
         /// Keeps the node's cluster even if another one of the same name has fenced it.
         #[arg(long)]
         force: bool,
@@ -319,7 +320,8 @@ fn run(cli: Cli) -> Result<(), String> {
     };
     let start = |requires_init| serve::Start { requires_init, may_repair: !cli.no_repair };
     match cli.command {
-        Some(Task::Init { config, index, force }) => init::init(&config, index, force, cli.allowed),
+        Some(Task::Init { config, index: Some(index), force }) => init::init(&config, index, force, cli.allowed),
+        Some(Task::Init { config, index: None, .. }) => init::unfence(&config),
         Some(Task::Replace { from, index, peer, accept_lost_writes, config }) => {
             replace::replace((&from, config.as_deref()), index, peer, accept_lost_writes)
         }

@@ -25,7 +25,7 @@ pub(super) fn of_fence(fence: Fence) -> String {
         Fence::SecondCluster { witness } => format!(
             "it has founded a second cluster on an empty directory, and node {} of the first one knows another store under its number. \
              Stop it, empty its data directory, and replace it as a node that lost its disk. To keep the second cluster instead, switch the \
-             first one off, stop this node, and run `node init CONFIG INDEX --force`",
+             first one off, stop this node, and run `node init DATA-DIR --force`",
             usize::from(witness)
         ),
         Fence::Copy { witness } => format!(
@@ -45,7 +45,7 @@ pub(super) fn of_fence(fence: Fence) -> String {
         Fence::Succeeded { witness } => format!(
             "`node recover` has replaced its cluster, and the new one answers at the address of node {}. Stop this node for good. To use \
              its host again, run `kv member add` at the new cluster, with an empty data directory. To keep the old cluster instead, switch \
-             the new one off, stop this node, and run `node init CONFIG INDEX --force`",
+             the new one off, stop this node, and run `node init DATA-DIR --force`",
             usize::from(witness)
         ),
         _ => format!("{fence:?}"),

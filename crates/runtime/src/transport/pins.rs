@@ -126,6 +126,14 @@ pub fn fence_in(directory: &Path) -> Result<Option<String>, String> {
     Ok(Files::new(directory).read_record()?.and_then(|content| content.record.fence).map(explanation::of_fence))
 }
 
+/// Does what `node init --force` does to the stopped node with the data in `directory`. Returns
+/// false, and changes nothing, unless the node is fenced.
+#[doc(hidden)]
+pub fn unfence_in(directory: &Path) -> Result<bool, String> {
+    let _lock = crate::storage::directory::lock(directory).map_err(|error| error.to_string())?;
+    Ok(fence_in(directory)?.is_some() && Pins::open_in_log(directory, true)?.init(true)?)
+}
+
 /// The address for peers with which `node` has last started on the data in `directory`.
 #[doc(hidden)]
 pub fn last_address_in(directory: &Path, node: u64) -> Option<String> {
