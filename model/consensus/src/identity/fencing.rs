@@ -134,9 +134,11 @@ impl Identity {
                 let is_in_its_place = told.is_at_its_address || contact.is_at_its_address;
                 // Addresses get reused, so only an older cluster can fence this one.
                 let was_first = told.created < self.record.created;
-                if is_in_its_place && was_first && self.yields_to((peer, told), contact) && self.is_foreign(peer, view)
-                {
-                    self.record.fence = self.record.fence.or(Some(Fence::SecondCluster { witness: peer.node }));
+                if is_in_its_place && was_first && self.yields_to((peer, told), contact) {
+                    // At level 0 this node cannot tell a first cluster from its own, which has
+                    // removed it while it lagged. It must stop in both cases.
+                    let second = self.is_foreign(peer, view).then_some(Fence::SecondCluster { witness: peer.node });
+                    self.record.fence = self.record.fence.or(second.or(Some(Fence::Removed)));
                 }
             }
             Known::Pinned { holder, .. } => {

@@ -55,6 +55,7 @@ pub fn scopes() -> Vec<IdentityScope> {
         removed_node_returns(),
         removed_from_a_pair(),
         removed_nodes_found(),
+        removed_nodes_found_at_level_0(),
         foreign_cluster(),
         beside_a_release(),
         replaced_before_an_upgrade(),
@@ -510,6 +511,18 @@ fn removed_nodes_found() -> IdentityScope {
         moves: vec![(4, vec![Listen, write("12"), Call(1, 0), read("012")])],
         witnesses: vec![REMOVED_FENCED, SECOND_CLUSTER_FENCED],
         ..scope("removed-nodes-found", description, Seat::cluster(3, 3, true), &[&founded("012", Implicit), &removed])
+    }
+}
+
+fn removed_nodes_found_at_level_0() -> IdentityScope {
+    let description = "As removed-nodes-found, where both clusters begin at level 0.";
+    let removed = [Remove(1, g("012")), Remove(2, g("02")), Empty(1, Implicit), Empty(2, Implicit)];
+    IdentityScope {
+        name: "removed-nodes-found-at-level-0",
+        description,
+        seats: Seat::cluster(3, 3, false),
+        script: [&raised("012")[..], &removed].concat(),
+        ..removed_nodes_found()
     }
 }
 

@@ -174,7 +174,8 @@ fn removals(tables: &Tables<'_>) {
     here.is("it had the node's address", second_cluster());
     here.case("it is not older", |c| c.told.created = 50, None);
     here.case("the operator made the node's store", |c| c.record.origin = Explicit, None);
-    here.case("it may be the node's own cluster", |c| c.at_level_0().told.begins_at_level_1 = false, None);
+    let unsure = here.given(|c| c.at_level_0().told.begins_at_level_1 = false);
+    unsure.is("it may be the node's own cluster", Some(Fence::Removed));
 }
 
 fn verdicts(tables: &Tables<'_>) {
