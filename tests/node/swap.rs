@@ -239,6 +239,10 @@ fn members_that_a_recovery_has_fenced_go_on_after_the_command_that_they_name() {
     members.start(0, &list, &["--data-dir=new", token]);
     members.until_ready(0);
 
+    assert_eq!(members.cluster.node(&["init", "m1.etcd/member/paxos/identity.json", "--force"]).status.code(), Some(2));
+    let empty = members.cluster.node(&["init", ".", "--force"]);
+    assert!(String::from_utf8_lossy(&empty.stderr).contains("holds no store"), "{empty:?}");
+
     // Member 1 is a founder, and member 2 has joined.
     for n in 1..3 {
         let data = format!("m{n}.etcd");

@@ -15,7 +15,7 @@ use std::path::Path;
 /// of another cluster.
 pub(crate) fn init(file: &Path, index: usize, force: bool, allowed: Allowed) -> Result<(), String> {
     if file.is_dir() {
-        return Err(format!("{} is a data directory: name no node", file.display()));
+        return Err(super::token::no_file(file));
     }
     let mut config = super::config_file::read(file).map_err(|error| error.to_string())?;
     config.node(index).map_err(|error| error.to_string())?;
@@ -32,11 +32,11 @@ pub(crate) fn init(file: &Path, index: usize, force: bool, allowed: Allowed) -> 
 /// Overrules the evidence of another cluster at the node whose data directory is `from`. A node
 /// that has joined, or a member of `paxos-etcd`, is in no configuration file.
 pub(crate) fn unfence(from: &Path) -> Result<(), String> {
-    if !from.is_dir() {
-        return Err(format!("{} is no data directory. With a configuration file, name the node, too", from.display()));
-    }
     let data = data_directory(from);
     let in_data = |why: String| format!("{}: {why}", data.display());
+    if !data.join("data.mdb").exists() {
+        return Err(in_data("this directory holds no store, so nothing in it is fenced".into()));
+    }
     let identity = identity_in(&data).map_err(|error| in_data(error.to_string()))?;
     let (node, cluster) = (identity.node, identity.cluster);
     if unfence_in(&data).map_err(in_data)? {

@@ -282,6 +282,11 @@ pub(crate) fn main() -> ExitCode {
         // would do that too, but it would also forbid the logging flags before a subcommand.
         Cli::command().error(ErrorKind::ArgumentConflict, "a configuration file goes after the command").exit();
     }
+    if let Some(Task::Init { config, index: None, .. }) = &cli.command
+        && !config.is_dir()
+    {
+        Cli::command().error(ErrorKind::MissingRequiredArgument, token::no_directory(config)).exit();
+    }
     if let Err(error) = output::start() {
         let _ = writeln!(io::stderr(), "node: cannot start a thread for the log: {error}");
         return ExitCode::FAILURE;

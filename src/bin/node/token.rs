@@ -6,11 +6,21 @@ use paxos::private_files::create_directory;
 use paxos_runtime::storage::{data_directory, identity_in};
 use std::path::{Path, PathBuf};
 
+/// What to say of a path that comes with the number of a node, and is a directory.
+pub(super) fn no_file(path: &Path) -> String {
+    format!("{} is a data directory: name no node", path.display())
+}
+
+/// What to say of a path that comes without the number of a node, and is no directory.
+pub(super) fn no_directory(path: &Path) -> String {
+    format!("{} is no data directory. With a configuration file, name the node, too", path.display())
+}
+
 /// Makes a token for `user` at one node. With an `index`, `from` is a configuration file and
 /// `index` selects the node. Without one, `from` is the node's data directory.
 pub(crate) fn token(from: &Path, index: Option<usize>, user: &str, prepare: bool) -> Result<(), String> {
     let data: PathBuf = match index {
-        Some(_) if from.is_dir() => return Err(format!("{} is a data directory: name no node", from.display())),
+        Some(_) if from.is_dir() => return Err(no_file(from)),
         Some(index) => {
             let config = super::config_file::read(from).map_err(|error| error.to_string())?;
             let data = config.node(index).map_err(|error| error.to_string())?.data.clone();
@@ -18,12 +28,7 @@ pub(crate) fn token(from: &Path, index: Option<usize>, user: &str, prepare: bool
             data
         }
         None if from.is_dir() => data_directory(from),
-        None => {
-            return Err(format!(
-                "{} is no data directory. With a configuration file, name the node, too",
-                from.display()
-            ));
-        }
+        None => return Err(no_directory(from)),
     };
     super::retired::refuse(&data)?;
     let token = if prepare { first_token::prepare(&data, user) } else { first_token::make(&data, user) }?;

@@ -214,8 +214,8 @@ impl Cluster {
     }
 
     /// Guesses the client address of a new node: its peer port plus the difference between this
-    /// node's own client and peer ports, or 4000 if that gives no usable port. If another member has
-    /// that address, the next free port is taken, since etcd's API cannot name a different one.
+    /// node's own client and peer ports, or 4000 if that gives no usable port. If another member
+    /// has that address, the next free port is taken, since etcd's API cannot name a different one.
     fn usual_http(&self, new: &NewMember) -> String {
         let members = self.node.members.all();
         let usual = usual_http(&new.rpc, members.get(&self.node.about.node).map(|own| [&*own.rpc, &*own.store]));
