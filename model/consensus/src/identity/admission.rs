@@ -181,18 +181,22 @@ impl Identity {
             && !self.is_of_same_cluster(peer)
     }
 
-    /// Refuses if either node is excluded, or if the peer is below this node's floor.
-    fn check_own_side(&self, peer: &Greeting) -> Result<(), Refusal> {
-        let told = peer.testimony.as_ref();
-        let refuses = |told: &Testimony| match told.of_receiver {
+    /// Whether the peer that has `told` this gives this node's number to another disk, or to none.
+    pub(super) fn is_refused_by(&self, told: &Testimony) -> bool {
+        match told.of_receiver {
             Known::Nothing => false,
             Known::Pinned { holder, .. } => holder.store() != Some(self.record.store),
             Known::Removed => true,
-        };
+        }
+    }
+
+    /// Refuses if either node is excluded, or if the peer is below this node's floor.
+    fn check_own_side(&self, peer: &Greeting) -> Result<(), Refusal> {
+        let told = peer.testimony.as_ref();
         // A forced peer is below the floor, too, but no other node is left from which it could
         // catch up.
         let is_forced = self.record.pins.get(&peer.node).is_some_and(|pin| matches!(pin.holder, Holder::Forced(..)));
-        if self.is_excluded() || told.is_some_and(refuses) {
+        if self.is_excluded() || told.is_some_and(|told| self.is_refused_by(told)) {
             Err(Refusal::Excluded)
         } else if told.is_some_and(|told| told.is_excluded) {
             Err(Refusal::PeerExcluded)
@@ -251,10 +255,20 @@ impl Identity {
 }
 
 impl Pin {
+    /// The testimony of `peer`, if it has the ID of the disk whose runs this pin knows.
+    fn told_by_its_disk<'a>(&self, peer: &'a Greeting) -> Option<&'a Testimony> {
+        let is_pinned = self.holder.store().or(self.lost.and_then(Holder::store)) == Some(peer.store);
+        peer.testimony.as_ref().filter(|_| is_pinned)
+    }
+
+    /// Whether `peer` has the pinned disk, but lacks its last known run.
+    pub(super) fn exposes_copy(&self, peer: &Greeting) -> bool {
+        self.told_by_its_disk(peer).is_some_and(|told| !told.runs.continue_from(&self.runs))
+    }
+
     /// Whether `peer` has the pinned disk, and not a copy of it.
     fn check(&self, peer: &Greeting, contact: Contact, view: &View) -> Result<(), Refusal> {
-        let is_pinned = self.holder.store().or(self.lost.and_then(Holder::store)) == Some(peer.store);
-        if is_pinned && let Some(told) = &peer.testimony {
+        if let Some(told) = self.told_by_its_disk(peer) {
             if !told.runs.continue_from(&self.runs) {
                 let is_ancestor = told.runs.latest().is_some() && self.runs.continue_from(&told.runs);
                 return Err(if is_ancestor { Refusal::Displaced } else { Refusal::Copy });

@@ -4,6 +4,7 @@
 //! only from a *witness*: a peer that has voted or decided, and is not fenced itself.
 //!
 //! - Any evidence fences an empty disk that the operator has not initialized.
+//! - A known copy fences no other disk.
 //! - Within a cluster, only a later registration of another disk counts. So a lagging node cannot
 //!   fence the successor of the disk that it knows.
 //! - Another cluster fences only a disk that bootstrapped implicitly, and only if the witness has
@@ -112,6 +113,7 @@ impl Identity {
     /// Acts on what `peer` knows about this node's number: fences this node, or admits it.
     pub(super) fn heed(&mut self, peer: &Greeting, contact: Contact, view: &View) {
         let Some(told) = peer.testimony.as_ref().filter(|told| !told.is_excluded) else { return };
+        let is_copy = self.record.pins.get(&peer.node).is_some_and(|pin| pin.exposes_copy(peer));
         match told.of_receiver {
             // An empty peer must not lift a fence: it may have lost its disk, too, and the two
             // would bootstrap a second cluster.
@@ -124,6 +126,8 @@ impl Identity {
                 }
             }
             _ if told.history == History::Blank => {}
+            // Copies of a quorum can decide what the cluster never did, such as a removal.
+            _ if is_copy && !self.may_be_lost_disk(view) => {}
             Known::Nothing => {}
             Known::Removed if self.is_of_same_cluster(peer) || self.may_be_lost_disk(view) => {
                 self.record.fence = Some(Fence::Removed);
@@ -180,11 +184,14 @@ impl Identity {
         if self.is_foreign(peer, view) {
             return Some(Fence::SecondCluster { witness });
         }
-        // The witness may belong to this cluster. Yield to a disk that its log registers, or to an
-        // older disk: at level 0 nothing else tells two clusters apart.
+        // The witness may belong to this cluster. Yield to a disk that its log registers, or that
+        // the operator has admitted, or to an older disk: at level 0 nothing else tells two
+        // clusters apart.
         let knows_a_store = holder.store().is_some() || told.pinned_created > 0;
         let is_younger = knows_a_store && told.pinned_created < record.created;
-        (holder.registered() > 0 || is_younger && !record.is_admitted_by_release).then_some(other_store)
+        let is_replaced = matches!(holder, Holder::Admitted(_) | Holder::Forced(..));
+        (holder.registered() > 0 || (is_younger || is_replaced) && !record.is_admitted_by_release)
+            .then_some(other_store)
     }
 
     /// Takes the verdict of a peer that this node has dialed. [`Identity::answered`] does so, too;

@@ -96,9 +96,10 @@ impl Identity {
         let told = peer.testimony.as_ref();
         let is_replacement = told.is_some_and(|told| told.is_replacement);
         // The peer may have applied its registration before this node has. It enforces its floor
-        // itself.
+        // itself. Without a cluster ID, a peer that refuses this disk may be of a second cluster,
+        // and the pin is this node's evidence against it.
         if let Some(told) = told.filter(|told| told.registered > 0 && !told.is_excluded)
-            && (is_replacement || self.record.cluster.is_some())
+            && (is_replacement && !self.is_refused_by(told) || self.record.cluster.is_some())
             && self.record.pins.get(&peer.node).is_some_and(|pin| pin.holder.store() != Some(peer.store))
         {
             self.follow_registration(peer.node, peer.store, told.registered);

@@ -9,6 +9,8 @@ use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 const ACTIONS: usize = 80;
+/// The draws that lose a disk, bring one back, or declare one lost.
+const ACCIDENTS: [usize; 11] = [32, 32, 33, 33, 34, 35, 35, 35, 36, 36, 39];
 
 /// `name` says which run this is.
 pub(super) fn walk(random: &mut Random, name: &str) -> Walked {
@@ -48,13 +50,16 @@ fn draw(random: &mut Random, hosts: usize, file: usize) -> Vec<Action> {
     }
     // The hosts that have started at some time.
     let mut known = file;
+    // Some bugs take several accidents in a row.
+    let is_unlucky = random.one_in(2);
     while actions.len() < ACTIONS {
         let (host, other) = (random.below(known), random.below(known));
         let leaves_out = random.pick(&[2, 4, 100]);
         let others = (0..known).filter(|other| *other != host && !random.one_in(leaves_out));
         let group: Vec<usize> = [host].into_iter().chain(others).collect();
         let wiped = Action::Empty(other, random.pick(&[Founding::Implicit, Founding::RequireInit]));
-        let action = match random.below(40) {
+        let drawn = if is_unlucky && random.one_in(3) { random.pick(&ACCIDENTS) } else { random.below(40) };
+        let action = match drawn {
             0..10 if known < hosts => {
                 let all: Vec<usize> = (0..=known).collect();
                 let added = Action::Add(known, all[..known].to_vec());

@@ -20,6 +20,8 @@ pub fn scopes() -> Vec<IdentityScope> {
         two_disks_lost("two-disks-lost", "Two of three founders come back with empty disks.", true),
         two_disks_lost("two-disks-lost-at-level-0", "As two-disks-lost, where clusters have no ID.", false),
         second_cluster_raised(),
+        replaced_in_a_second_cluster(),
+        second_cluster_replaced(),
         lost_without_witness(),
         late_node_at_level_0(),
         replaced_at_level_0(),
@@ -51,6 +53,7 @@ pub fn scopes() -> Vec<IdentityScope> {
         copies(),
         copied_beside_a_new_member(),
         copies_of_all(),
+        copies_remove_a_node(),
         cluster_cloned(),
         removed_node_returns(),
         removed_from_a_pair(),
@@ -178,6 +181,29 @@ fn second_cluster_raised() -> IdentityScope {
         ],
         witnesses: vec![SECOND_CLUSTER_FENCED],
         ..scope("second-cluster-raised", description, Seat::cluster(3, 3, false), &[&founded("012", Init), &second])
+    }
+}
+
+fn replaced_in_a_second_cluster() -> IdentityScope {
+    let description = "A second cluster replaces a node, and a disk of the first, which is at level 0, returns.";
+    let second = [Empty(0, Implicit), Empty(1, Implicit), Empty(2, Implicit), Listen, Raise(g("201"))];
+    let replaced = [Empty(2, RequireInit), Replace(0, 2), Chores(g("102"))];
+    let script = [&founded("012", Implicit)[..], &second, &replaced];
+    IdentityScope {
+        moves: vec![(1, vec![Restore(0, 0)]), (3, vec![Call(0, 2), Call(2, 0), Call(0, 1), write("21"), write("12")])],
+        witnesses: vec![SECOND_CLUSTER_FENCED, FOREIGN_MET],
+        ..scope("replaced-in-a-second-cluster", description, Seat::cluster(3, 3, false), &script)
+    }
+}
+
+fn second_cluster_replaced() -> IdentityScope {
+    let description = "A founder's disk has a second cluster, is replaced with an empty one, and returns.";
+    let second = [Empty(0, Implicit), Listen, write("0"), Empty(0, Implicit), Replace(1, 0)];
+    let script = [&raised("0")[..], &joined("01"), &second];
+    IdentityScope {
+        moves: vec![(1, vec![Restore(0, 0)]), (3, vec![Call(1, 0), Meet(g("01")), Chores(g("10")), write("0")])],
+        witnesses: vec![SECOND_CLUSTER_FENCED],
+        ..scope("second-cluster-replaced", description, Seat::cluster(2, 1, false), &script)
     }
 }
 
@@ -462,6 +488,20 @@ fn copies_of_all() -> IdentityScope {
         moves: vec![(3, vec![write("23"), write("21"), write("10"), read("0123"), Restore(0, 0), Meet(g("04"))])],
         witnesses: vec![COPY_FENCED, WRITE_ANSWERED],
         ..scope("all-disks-copied", description, seats, &script)
+    }
+}
+
+fn copies_remove_a_node() -> IdentityScope {
+    let description = "Two of three nodes go back to old copies, and remove the third, which may know that.";
+    let images = [Image(0), Image(1), Restart(0), Restart(1)];
+    IdentityScope {
+        moves: vec![
+            (1, vec![Meet(g("012")), Meet(g("02"))]),
+            (2, vec![Restore(0, 0), Restore(1, 1)]),
+            (2, vec![Remove(2, g("01")), Call(2, 0), Call(2, 1)]),
+        ],
+        witnesses: vec![COPY_FENCED],
+        ..scope("copies-remove-a-node", description, Seat::cluster(3, 3, false), &[&raised("012"), &images])
     }
 }
 

@@ -67,31 +67,26 @@ impl World {
     pub(super) fn judge_admission(&mut self, host: usize, peer: usize, peers: &[usize]) {
         let node = self.node(peer);
         let told = self.past_mut(host).told.remove(&node);
-        if told.is_some() {
-            let (own, other) = (self.past(host), self.past(peer));
-            let is_release = self.hosts[host].is_release || self.hosts[peer].is_release || other.is_beside_release;
-            let brings_log = matches!((own.lineage, other.lineage), (Some(Lineage::Site(_)), Some(Lineage::Second(_))));
-            let holds = !brings_log || is_release || other.founding == Some(Founding::Init) || self.is_blank(peer);
-            self.findings.require(ONE_CLUSTER_SERVES, holds, || {
-                format!("host {host} admits host {peer} in the place of a lost store, with a second cluster's log")
-            });
-            let past = &mut self.hosts[peer].disk_mut().past;
-            past.is_admitted = true;
-            if told == Some(true) && past.is_old_copy {
-                // The operator has made this copy the store.
-                past.is_old_copy = false;
-                self.judge.latest_runs[past.store as usize - 1] = past.runs.last().copied();
-            }
+        if let Some(at_once) = told {
+            self.judge_replacement(host, peer, at_once);
         }
+        // A blank copy gets the admission of its original again.
+        let is_readmitted = self.past(peer).is_old_copy && self.site(host).declared_lost.contains(&node);
+        let takes_place = self.is_blank(peer) && (self.past(peer).is_admitted && !self.is_blank(host) || is_readmitted);
+        self.past_mut(peer).is_replacement |= takes_place;
         let (own, other) = (self.past(host), self.past(peer));
         let met = own.met.get(&node).copied();
         let is_known_copy = met.is_some_and(|(store, run)| {
             let is_original = |other: &usize| *other != peer && self.past(*other).store == store;
             store == other.store && run.is_some_and(|run| !other.runs.contains(&run) || peers.iter().any(is_original))
         });
-        let is_newer = other.is_admitted && met.is_none_or(|(store, _)| store < other.store);
+        let in_log = self.site(host).settings.as_ref().and_then(|settings| registered_store(settings, node));
+        let is_newer =
+            other.is_admitted && (met.is_none_or(|(store, _)| store < other.store) || in_log == Some(other.store));
         let is_replaced = !other.is_admitted && self.registered(host, node).is_some_and(|store| store > other.store);
-        let is_unknown = told.is_none() && (is_replaced || !is_newer && self.knows_other_store(host, peer));
+        let is_taken_back = self.site(host).taken_back.contains(&other.store);
+        let is_unknown =
+            told.is_none() && !is_taken_back && (is_replaced || !is_newer && self.knows_other_store(host, peer));
         let (is_copy, is_judged) = (other.is_old_copy && !own.is_old_copy, self.is_judged(host));
         let has_runs = !self.hosts[host].is_release && !self.hosts[peer].is_release;
         let meeting = (other.store, other.runs.last().copied().filter(|_| has_runs));
@@ -115,6 +110,51 @@ impl World {
         }
     }
 
+    /// `host` has admitted `peer` in the place of a store that the operator has declared lost
+    /// there.
+    fn judge_replacement(&mut self, host: usize, peer: usize, at_once: bool) {
+        let (own, other, site) = (self.past(host), self.past(peer), self.site(host));
+        let is_release = self.hosts[host].is_release || self.hosts[peer].is_release || other.is_beside_release;
+        let brings_log = matches!((own.lineage, other.lineage), (Some(Lineage::Site(_)), Some(Lineage::Second(_))));
+        let (is_blank, is_astray) = (self.is_blank(peer), self.leads_astray(host, peer));
+        // At level 0 it looks like a store that another member has admitted.
+        let was_astray = brings_log && !is_blank && other.is_let_in_astray;
+        let holds = !brings_log || is_release || other.founding == Some(Founding::Init) || is_blank || was_astray;
+        let has_come_back = site.stores[&self.node(host)] != own.store && site.declared_lost.contains(&self.node(host));
+        let takes_copy = at_once && other.is_old_copy;
+        let still_leads = brings_log && is_blank && self.is_leading(peer);
+        // At level 0 no log says which of two successors is the later one.
+        let was_met = own.met.get(&self.node(peer)).is_some_and(|(store, _)| *store == other.store);
+        let runs_again = !at_once && site.settings.is_none() && other.is_admitted && other.is_old_copy && was_met;
+        self.findings.require(ONE_CLUSTER_SERVES, holds, || {
+            format!("host {host} admits host {peer} in the place of a lost store, with a second cluster's log")
+        });
+        if at_once && has_come_back
+            || takes_copy && self.is_quorum_alone(peer)
+            || still_leads
+            || runs_again
+            || was_astray
+        {
+            self.site_mut(host).is_given_up = true;
+            self.findings.seen.insert(UNDETECTABLE);
+        }
+        let past = &mut self.hosts[peer].disk_mut().past;
+        past.is_admitted = true;
+        past.is_let_in_astray |= is_astray;
+        if brings_log && is_blank {
+            past.lineage = None;
+        }
+        if takes_copy {
+            // The operator has made this copy the store.
+            (past.is_old_copy, past.is_forced_copy) = (false, true);
+            self.judge.latest_runs[past.store as usize - 1] = past.runs.last().copied();
+        }
+    }
+
+    fn is_leading(&self, host: usize) -> bool {
+        matches!(self.hosts[host].state().role, paxos_model::replica::Role::Leading(_))
+    }
+
     /// `host` has a connection with `peer`. If it was made before the log of `host` registered the
     /// peer's store, it counts as their meeting from now on.
     pub(super) fn note_connection(&mut self, host: usize, peer: usize) {
@@ -124,6 +164,14 @@ impl World {
         if !self.past(host).met.contains_key(&node) && self.registered(host, node) == Some(other.store) {
             self.past_mut(host).met.insert(node, meeting);
         }
+    }
+
+    /// Whether `host` is the only voter that it knows for a slot to come. A copy from such a time
+    /// is a cluster of its own.
+    fn is_quorum_alone(&self, host: usize) -> bool {
+        let state = self.hosts[host].state();
+        let configurations = state.executor.configurations(&self.seats[host].1.configurations);
+        configurations.over(state.durable.decided..Slot::MAX).any(|members| members.voters().eq([self.node(host)]))
     }
 
     /// Whether the operator has done what keeps `copy` from calling `host`: their files have no
@@ -162,8 +210,12 @@ impl World {
             self.findings.voters.insert(host);
             self.past_mut(host).has_voted = true;
         }
+        let (node, store) = (self.node(host), self.past(host).store);
+        let is_first_voter = *self.site_mut(host).first_voters.entry(node).or_insert(store) == store;
         let past = self.past(host);
-        if past.is_successor && !past.is_admitted && !past.is_old_copy {
+        // A learner that is lost before its first promise has forgotten nothing.
+        let is_new_member = past.founding.is_none() && is_first_voter;
+        if past.is_successor && !past.is_admitted && !past.is_old_copy && !is_new_member {
             let is_excused = match past.founding {
                 Some(Founding::Implicit) => past.has_gone_ahead,
                 Some(Founding::Init) => true,
@@ -240,7 +292,7 @@ impl World {
         }
     }
 
-    /// Whether `host` has a cluster ID, and `other` has one, too, or has applied a slot at level 0
+    /// Whether `host` has a cluster ID, and `other` has another, or has applied a slot at level 0
     /// although the cluster of `host` began at level 1.
     fn can_tell_apart(&self, host: usize, other: usize) -> bool {
         let (own, other) = (self.hosts[host].state(), &self.hosts[other].state().executor);
@@ -248,7 +300,11 @@ impl World {
             |operation: &Operation<_>| matches!(operation, Operation::InSession { act: Act::RaiseLevel(_), .. });
         let is_founded = own.durable.log.get(&0).is_some_and(|entry| entry.operations().iter().any(raises));
         let began_at_level_1 = is_founded && self.seat(host).is_marked && self.seat(host).file > 0;
-        own.executor.settings.is_some() && (other.settings.is_some() || began_at_level_1 && other.applied > 0)
+        match (&own.executor.settings, &other.settings) {
+            (Some(own), Some(other)) => own.cluster_id != other.cluster_id,
+            (Some(_), None) => began_at_level_1 && other.applied > 0,
+            (None, _) => false,
+        }
     }
 
     /// A message passes between `host` and the node with the number `node`.
@@ -284,6 +340,8 @@ impl World {
                 }
                 let has_voted = site.settings.as_ref().is_some_and(|old| old.latest().is_voter(node));
                 let store = registered_store(settings, node);
+                let before = site.settings.as_ref().and_then(|old| registered_store(old, node));
+                site.taken_back.extend(store.filter(|_| store < before));
                 let is_demoted = has_voted && settings.latest().members.get(&node) == Some(&Role::Learner);
                 if let Some(store) = store.filter(|_| is_demoted) {
                     site.demoted.insert(node, (store, settings.configurations.latest().0));
@@ -295,9 +353,9 @@ impl World {
 
     /// `host` has answered a client.
     fn judge_answer(&mut self, host: usize) {
-        let Past { lineage, has_heard, .. } = *self.past(host);
+        let Past { lineage, has_heard, is_replacement, is_let_in_astray, .. } = *self.past(host);
         if matches!(lineage, Some(Lineage::Second(_))) || self.seat(host).in_place_of.is_some() {
-            self.findings.require(ONE_CLUSTER_SERVES, !has_heard, || {
+            self.findings.require(ONE_CLUSTER_SERVES, !has_heard || is_replacement || is_let_in_astray, || {
                 format!("host {host} serves a second cluster, and has heard a witness of the first")
             });
         }
@@ -359,9 +417,11 @@ impl World {
         let (node, past, site) = (self.node(host), self.past(host), self.site(host));
         let is_latest = site.stores[&node] == past.store;
         let may_be_lost_disk = past.founding != Some(Founding::Init) && self.is_blank(host);
+        let in_log = site.settings.as_ref().and_then(|settings| registered_store(settings, node));
+        let is_overtaken = past.founding.is_none() && !past.has_voted && in_log.is_some_and(|it| it != past.store);
         if self.hosts[host].process().repairs.successor.is_some() {
             Some(DAMAGED_FENCED)
-        } else if past.is_old_copy {
+        } else if past.is_old_copy || past.is_exposed {
             Some(COPY_FENCED)
         } else if matches!(past.lineage, Some(Lineage::Second(_))) {
             Some(SECOND_CLUSTER_FENCED)
@@ -371,7 +431,7 @@ impl World {
             Some(REMOVED_FENCED)
         } else if may_be_lost_disk || past.is_successor && !(past.is_admitted && past.has_voted) {
             Some(NEW_STORE_FENCED)
-        } else if !is_latest && site.declared_lost.contains(&node) || self.is_repaired(host) {
+        } else if !is_latest && site.declared_lost.contains(&node) || is_overtaken || self.is_repaired(host) {
             Some(OLD_STORE_FENCED)
         } else if site.is_given_up || past.is_contested {
             Some(UNDETECTABLE)

@@ -1,6 +1,6 @@
 //! Which evidence fences a node, and what the operator may overrule.
 
-use super::{COMPLETE, OTHER, OWN, PEER, SINCE, Tables};
+use super::{COMPLETE, OTHER, OWN, PEER, SINCE, Tables, runs};
 use paxos_model::identity::Holder::{Expected, Met, Registered};
 use paxos_model::identity::Origin::{Awaiting, Existing, Explicit, Implicit};
 use paxos_model::identity::{Fence, History, Holder, Known, Refusal, Vacancy};
@@ -41,6 +41,9 @@ fn other_stores(tables: &Tables<'_>) {
     t.is("a member of the same cluster has only met that store", None);
     let (member, later) = (t.given(|c| c.says(Registered(OTHER, 9))), other_store(Some(Registered(OTHER, 9))));
     member.is("its log has that store", later);
+    let copied = member.given(|c| (c.pin().runs, c.told.runs) = (runs([1, 2]), runs([1, 3])));
+    copied.is("it is a copy, and the node has met the original", None);
+    copied.case("but the node's store is blank", |c| _ = c.blank(), later);
     member.case("after the node's", |c| (c.record.registered, c.record.is_replacement) = (8, true), later);
     member.case("not after the node's", |c| c.record.registered = 9, None);
     member.case("the node's store replaces it", |c| c.record.is_replacement = true, None);
@@ -66,7 +69,11 @@ fn other_stores(tables: &Tables<'_>) {
     let awaits = old.given(|c| c.says(Expected));
     awaits.is("the peer awaits a successor, and has met no store", None);
     awaits.case("it has met an older one", |c| c.told.pinned_created = 49, other_store(Some(Expected)));
-    old.given(|c| c.told.pinned_created = 60).case("its log has that store", |c| c.says(Registered(OTHER, 9)), later);
+    let younger = old.given(|c| c.told.pinned_created = 60);
+    younger.case("its log has that store", |c| c.says(Registered(OTHER, 9)), later);
+    for holder in [Holder::Admitted(OTHER), Holder::Forced(OTHER, None)] {
+        younger.case("the operator has admitted that store", move |c| c.says(holder), other_store(Some(holder)));
+    }
 }
 
 fn unproven_callers(tables: &Tables<'_>) {

@@ -47,6 +47,8 @@ fn successors(tables: &Tables<'_>) {
     let lagging = ahead.given(|c| c.at_level_0().told.begins_at_level_1 = false);
     lagging.is("the node knows no cluster ID", kept);
     lagging.case("and the store was admitted as a successor", |c| c.told.is_replacement = true, taken);
+    let refusing = lagging.given(|c| c.told.is_replacement = true);
+    refusing.case("by a cluster that refuses the node's store", |c| c.says(Met(OTHER)), kept);
 
     let forced = t.given(|c| (c.pin().holder, c.peer.store) = (Any, OTHER));
     forced.is("any successor will do", Some((Forced(OTHER, Some(1)), 30)));
