@@ -10,6 +10,7 @@ use paxos_harness::programs::copy_data;
 use paxos_harness::{Cluster, text, until};
 use serde_json::{Value, json};
 use std::fs;
+use std::path::PathBuf;
 
 const KEY: &str = "k";
 
@@ -426,6 +427,39 @@ fn an_old_copy_of_a_disk_does_not_make_a_majority_that_lacks_a_write() {
     assert_eq!(cluster.get(1, "k?timeout_ms=1000").expect("an answer").status, 503);
     cluster.start(0);
     are_healthy(&cluster, &[0, 1], "answered");
+}
+
+#[test]
+fn a_node_does_not_believe_known_copies_that_have_removed_it() {
+    let mut cluster = three(&[]);
+    let [copy, original] =
+        ["copy", "original"].map(|name| [0, 1].map(|n| cluster.directory.path().join(format!("{name}{n}"))));
+    (0..2).for_each(|node| cluster.kill(node));
+    for (node, copy) in copy.iter().enumerate() {
+        copy_data(&cluster.data(node), copy);
+        cluster.start(node);
+        until_met(&cluster, 2, node);
+    }
+    write(&cluster, 0, "answered");
+    cluster.kill(2);
+    let swap = |cluster: &mut Cluster, away: &[PathBuf; 2], back: &[PathBuf; 2]| {
+        (0..2).for_each(|node| cluster.kill(node));
+        for node in 0..2 {
+            fs::rename(cluster.data(node), &away[node]).expect("the disk can be moved");
+            fs::rename(&back[node], cluster.data(node)).expect("the disk can be moved");
+            cluster.start(node);
+        }
+        (0..2).for_each(|node| until_ready(cluster, node));
+    };
+    swap(&mut cluster, &original, &copy);
+    member(&cluster, &["remove", "2", "--wait"]);
+    cluster.start(2);
+    until("node 2 to refuse both copies", || {
+        cluster.status(2).filter(|status| status["refuses"].as_array().is_some_and(|all| all.len() == 2))
+    });
+    swap(&mut cluster, &copy, &original);
+    are_healthy(&cluster, &[0, 1, 2], "answered");
+    write(&cluster, 2, "later");
 }
 
 #[test]

@@ -4,6 +4,7 @@ use super::address_book::AddressBook;
 use super::codec::Seal;
 use super::explanation;
 use super::handshake::Handshake;
+use super::introduction::Refused;
 use super::pins::{Pins, id};
 use super::rejection::Rejection;
 use super::tcp_frames::{HELLO_MAX, read, write};
@@ -170,6 +171,11 @@ async fn introduce(
         pins.repair_requests.send_modify(|requests| drop(requests.insert(node, request)));
     }
     if !is_probe {
+        // A removal that copies have decided is none: see `Identity::meet`.
+        let is_copy = matches!(checked, Err(Refused::Store(Refusal::Copy | Refusal::Displaced)));
+        if matches!(verdict, Err(Rejection::Removed(_))) && !is_copy {
+            pins.refused.note_removed();
+        }
         note_verdict(node, &verdict, peer.is_some(), pins);
         pins.until_saved().await;
     }
@@ -186,9 +192,6 @@ async fn introduce(
 fn note_verdict(node: u64, verdict: &Result<(), Rejection>, has_handshake: bool, pins: &Pins) {
     let refuses_store = matches!(verdict, Err(Rejection::Store(_)));
     pins.refused.answered(node, refuses_store);
-    if matches!(verdict, Err(Rejection::Removed(_))) {
-        pins.refused.note_removed();
-    }
     if refuses_store && !has_handshake {
         let greeting = Greeting::new(id(node), 0, None, None);
         pins.apply(|identity, view| identity.heed_verdict(&greeting, Err(Refusal::OtherStore), view));
