@@ -18,14 +18,13 @@ use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::{Act, Operation};
 use paxos_model::replica::snapshot::Arriving;
 use paxos_model::replica::snapshot_items::{SnapshotKey, SnapshotKeyOf};
+use paxos_runtime::storage::STORE_FILE;
 use std::fmt::Debug;
 use std::fs;
 use std::io::{self, BufWriter, ErrorKind, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-/// The file that each data directory has.
-const STORE_FILE: &str = "data.mdb";
 /// The most characters of a key or a value that people are shown.
 const SHOWN_MAX: usize = 100;
 

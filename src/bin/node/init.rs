@@ -7,7 +7,7 @@ use super::Allowed;
 use super::output::print_line;
 use super::serve::{Seat, open_store};
 use paxos::server::limit_store;
-use paxos_runtime::storage::{data_directory, identity_in};
+use paxos_runtime::storage::{STORE_FILE, data_directory, identity_in};
 use paxos_runtime::transport::pins::unfence_in;
 use std::path::Path;
 
@@ -34,7 +34,7 @@ pub(crate) fn init(file: &Path, index: usize, force: bool, allowed: Allowed) -> 
 pub(crate) fn unfence(from: &Path) -> Result<(), String> {
     let data = data_directory(from);
     let in_data = |why: String| format!("{}: {why}", data.display());
-    if !data.join("data.mdb").exists() {
+    if !data.join(STORE_FILE).exists() {
         return Err(in_data("this directory holds no store, so nothing in it is fenced".into()));
     }
     let identity = identity_in(&data).map_err(|error| in_data(error.to_string()))?;

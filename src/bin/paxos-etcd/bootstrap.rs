@@ -14,7 +14,7 @@ use super::urls::{self, Url};
 use paxos::config::{Config, Seed, cluster_name};
 use paxos::private_files::{NewFile, create_directory};
 use paxos::storage::identity_in;
-use paxos_runtime::storage::{BELOW_ETCD, BOOTSTRAP_FILE as FILE};
+use paxos_runtime::storage::{BELOW_ETCD, BOOTSTRAP_FILE as FILE, STORE_FILE};
 use paxos_runtime::transport::joining::{Place, find_place};
 use paxos_runtime::transport::pins::has_joined_in;
 use serde::{Deserialize, Serialize};
@@ -25,7 +25,6 @@ use std::io::{self, ErrorKind, Write};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-const STORE_FILE: &str = "data.mdb";
 const NOTE: &str = "This directory belongs to paxos-etcd. This file keeps etcd from starting on it.\n";
 
 /// What the first start has decided.

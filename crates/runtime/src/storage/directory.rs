@@ -18,6 +18,10 @@ pub const NEW_TOKEN_FILE: &str = "new-token.json";
 #[doc(hidden)]
 pub const BOOTSTRAP_FILE: &str = "bootstrap.json";
 
+/// The name of the file that each data directory with a store has.
+#[doc(hidden)]
+pub const STORE_FILE: &str = lmdb_files::FILE;
+
 /// Where `paxos-etcd` has its data directory, below etcd's `--data-dir`.
 #[doc(hidden)]
 pub const BELOW_ETCD: &str = "member/paxos";
