@@ -280,12 +280,15 @@ pub(crate) fn main() -> ExitCode {
     if cli.command.is_some() && cli.config.is_some() {
         // Reject a configuration file before a subcommand. clap's `args_conflicts_with_subcommands`
         // would do that too, but it would also forbid the logging flags before a subcommand.
-        Cli::command().error(ErrorKind::ArgumentConflict, "a configuration file goes after the command").exit();
+        Cli::command()
+            .bin_name("node")
+            .error(ErrorKind::ArgumentConflict, "a configuration file goes after the command")
+            .exit();
     }
     if let Some(Task::Init { config, index: None, .. }) = &cli.command
         && !config.is_dir()
     {
-        Cli::command().error(ErrorKind::MissingRequiredArgument, token::no_directory(config)).exit();
+        Cli::command().bin_name("node").error(ErrorKind::MissingRequiredArgument, token::no_directory(config)).exit();
     }
     if let Err(error) = output::start() {
         let _ = writeln!(io::stderr(), "node: cannot start a thread for the log: {error}");
