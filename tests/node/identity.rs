@@ -430,7 +430,7 @@ fn an_old_copy_of_a_disk_does_not_make_a_majority_that_lacks_a_write() {
 }
 
 #[test]
-fn a_node_does_not_believe_known_copies_that_have_removed_it() {
+fn a_node_does_not_trust_known_copies_that_have_removed_it() {
     let mut cluster = three(&[]);
     let [copy, original] =
         ["copy", "original"].map(|name| [0, 1].map(|n| cluster.directory.path().join(format!("{name}{n}"))));

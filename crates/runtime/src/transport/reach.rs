@@ -4,7 +4,6 @@ use super::address_book::AddressBook;
 use super::codec::Seal;
 use super::explanation;
 use super::handshake::Handshake;
-use super::introduction::Refused;
 use super::pins::{Pins, id};
 use super::rejection::Rejection;
 use super::tcp_frames::{HELLO_MAX, read, write};
@@ -171,9 +170,8 @@ async fn introduce(
         pins.repair_requests.send_modify(|requests| drop(requests.insert(node, request)));
     }
     if !is_probe {
-        // A removal that copies have decided is none: see `Identity::meet`.
-        let is_copy = matches!(checked, Err(Refused::Store(Refusal::Copy | Refusal::Displaced)));
-        if matches!(verdict, Err(Rejection::Removed(_))) && !is_copy {
+        let distrusts = |peer: &Handshake| pins.apply(|identity, view| identity.distrusts(&peer.greeting(), view));
+        if matches!(verdict, Err(Rejection::Removed(_))) && !peer.as_ref().is_some_and(distrusts) {
             pins.refused.note_removed();
         }
         note_verdict(node, &verdict, peer.is_some(), pins);

@@ -150,8 +150,7 @@ impl Identity {
             self.record.pins.entry(peer.node).or_insert_with(|| Pin::new(Holder::Met(peer.store)));
         }
         if let (Some(pin), Some(told)) = (self.record.pins.get_mut(&peer.node), &peer.testimony) {
-            pin.runs.clone_from(&told.runs);
-            pin.created = told.created;
+            pin.note(told);
         }
         Ok(())
     }
@@ -165,7 +164,7 @@ impl Identity {
     pub fn admit_again(&mut self, peer: &Greeting, view: &View) -> Result<(), Refusal> {
         self.clone().admit(peer, Contact::default(), view)?;
         if let (Some(pin), Some(told)) = (self.record.pins.get_mut(&peer.node), &peer.testimony) {
-            pin.runs.clone_from(&told.runs);
+            pin.note(told);
         }
         Ok(())
     }
@@ -174,8 +173,11 @@ impl Identity {
     fn has_other_log(&self, peer: &Greeting) -> bool {
         let is_awaited =
             |pin: &Pin| pin.holder.store().is_none() && pin.lost.and_then(Holder::store) != Some(peer.store);
+        // A second cluster may have admitted it, too. A cluster with an ID gives that to the disks
+        // that it admits; at level 0 there is only the peer's word.
+        let is_admitted = |told: &Testimony| told.is_replacement && self.record.cluster.is_none();
         let has_log =
-            |told: &Testimony| told.history != History::Blank && !told.is_replacement && !told.is_admitted_by_release;
+            |told: &Testimony| told.history != History::Blank && !is_admitted(told) && !told.is_admitted_by_release;
         self.record.pins.get(&peer.node).is_some_and(is_awaited)
             && peer.testimony.as_ref().is_some_and(has_log)
             && !self.is_of_same_cluster(peer)
@@ -255,6 +257,12 @@ impl Identity {
 }
 
 impl Pin {
+    /// Keeps what an admitted peer has `told` of its disk.
+    fn note(&mut self, told: &Testimony) {
+        self.runs.clone_from(&told.runs);
+        self.created = told.created;
+    }
+
     /// The testimony of `peer`, if it has the ID of the disk whose runs this pin knows.
     fn told_by_its_disk<'a>(&self, peer: &'a Greeting) -> Option<&'a Testimony> {
         let is_pinned = self.holder.store().or(self.lost.and_then(Holder::store)) == Some(peer.store);
@@ -262,14 +270,14 @@ impl Pin {
     }
 
     /// Whether `peer` has the pinned disk, but lacks its last known run.
-    pub(super) fn exposes_copy(&self, peer: &Greeting) -> bool {
+    pub(super) fn detects_copy(&self, peer: &Greeting) -> bool {
         self.told_by_its_disk(peer).is_some_and(|told| !told.runs.continue_from(&self.runs))
     }
 
     /// Whether `peer` has the pinned disk, and not a copy of it.
     fn check(&self, peer: &Greeting, contact: Contact, view: &View) -> Result<(), Refusal> {
         if let Some(told) = self.told_by_its_disk(peer) {
-            if !told.runs.continue_from(&self.runs) {
+            if self.detects_copy(peer) {
                 let is_ancestor = told.runs.latest().is_some() && self.runs.continue_from(&told.runs);
                 return Err(if is_ancestor { Refusal::Displaced } else { Refusal::Copy });
             }

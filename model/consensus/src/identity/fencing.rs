@@ -4,7 +4,7 @@
 //! only from a *witness*: a peer that has voted or decided, and is not fenced itself.
 //!
 //! - Any evidence fences an empty disk that the operator has not initialized.
-//! - A known copy fences no other disk.
+//! - A known copy fences no other disk than such an empty one.
 //! - Within a cluster, only a later registration of another disk counts. So a lagging node cannot
 //!   fence the successor of the disk that it knows.
 //! - Another cluster fences only a disk that bootstrapped implicitly, and only if the witness has
@@ -110,10 +110,16 @@ impl Identity {
         }
     }
 
+    /// Whether the word of `peer` does not count against this node, because it is a known copy.
+    /// Copies of a quorum can decide what the cluster never did, such as a removal.
+    #[doc(hidden)]
+    pub fn distrusts(&self, peer: &Greeting, view: &View) -> bool {
+        self.record.pins.get(&peer.node).is_some_and(|pin| pin.detects_copy(peer)) && !self.may_be_lost_disk(view)
+    }
+
     /// Acts on what `peer` knows about this node's number: fences this node, or admits it.
     pub(super) fn heed(&mut self, peer: &Greeting, contact: Contact, view: &View) {
         let Some(told) = peer.testimony.as_ref().filter(|told| !told.is_excluded) else { return };
-        let is_copy = self.record.pins.get(&peer.node).is_some_and(|pin| pin.exposes_copy(peer));
         match told.of_receiver {
             // An empty peer must not lift a fence: it may have lost its disk, too, and the two
             // would bootstrap a second cluster.
@@ -126,8 +132,7 @@ impl Identity {
                 }
             }
             _ if told.history == History::Blank => {}
-            // Copies of a quorum can decide what the cluster never did, such as a removal.
-            _ if is_copy && !self.may_be_lost_disk(view) => {}
+            _ if self.distrusts(peer, view) => {}
             Known::Nothing => {}
             Known::Removed if self.is_of_same_cluster(peer) || self.may_be_lost_disk(view) => {
                 self.record.fence = Some(Fence::Removed);

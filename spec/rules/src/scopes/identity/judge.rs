@@ -78,13 +78,14 @@ impl World {
         let met = own.met.get(&node).copied();
         let is_known_copy = met.is_some_and(|(store, run)| {
             let is_original = |other: &usize| *other != peer && self.past(*other).store == store;
-            store == other.store && run.is_some_and(|run| !other.runs.contains(&run) || peers.iter().any(is_original))
+            other.lacks_run((store, run)) || store == other.store && run.is_some() && peers.iter().any(is_original)
         });
-        let in_log = self.site(host).settings.as_ref().and_then(|settings| registered_store(settings, node));
+        let in_log = self.site(host).registered(node);
         let is_newer =
             other.is_admitted && (met.is_none_or(|(store, _)| store < other.store) || in_log == Some(other.store));
         let is_replaced = !other.is_admitted && self.registered(host, node).is_some_and(|store| store > other.store);
-        let is_taken_back = self.site(host).taken_back.contains(&other.store);
+        let applied = self.hosts[host].state().executor.settings.as_ref().map_or(0, |settings| settings.since);
+        let is_taken_back = self.site(host).taken_back.get(&other.store).is_some_and(|slot| applied < *slot);
         let is_unknown =
             told.is_none() && !is_taken_back && (is_replaced || !is_newer && self.knows_other_store(host, peer));
         let (is_copy, is_judged) = (other.is_old_copy && !own.is_old_copy, self.is_judged(host));
@@ -116,10 +117,11 @@ impl World {
         let (own, other, site) = (self.past(host), self.past(peer), self.site(host));
         let is_release = self.hosts[host].is_release || self.hosts[peer].is_release || other.is_beside_release;
         let brings_log = matches!((own.lineage, other.lineage), (Some(Lineage::Site(_)), Some(Lineage::Second(_))));
-        let (is_blank, is_astray) = (self.is_blank(peer), self.leads_astray(host, peer));
+        let (is_blank, is_wrong) = (self.is_blank(peer), self.would_admit_wrongly(host, peer));
         // At level 0 it looks like a store that another member has admitted.
-        let was_astray = brings_log && !is_blank && other.is_let_in_astray;
-        let holds = !brings_log || is_release || other.founding == Some(Founding::Init) || is_blank || was_astray;
+        let is_at_level_0 = self.hosts[host].state().executor.settings.is_none();
+        let looks_admitted = is_at_level_0 && brings_log && !is_blank && other.is_wrongly_admitted;
+        let holds = !brings_log || is_release || other.founding == Some(Founding::Init) || is_blank || looks_admitted;
         let has_come_back = site.stores[&self.node(host)] != own.store && site.declared_lost.contains(&self.node(host));
         let takes_copy = at_once && other.is_old_copy;
         let still_leads = brings_log && is_blank && self.is_leading(peer);
@@ -133,14 +135,14 @@ impl World {
             || takes_copy && self.is_quorum_alone(peer)
             || still_leads
             || runs_again
-            || was_astray
+            || looks_admitted
         {
             self.site_mut(host).is_given_up = true;
             self.findings.seen.insert(UNDETECTABLE);
         }
         let past = &mut self.hosts[peer].disk_mut().past;
         past.is_admitted = true;
-        past.is_let_in_astray |= is_astray;
+        past.is_wrongly_admitted |= is_wrong;
         if brings_log && is_blank {
             past.lineage = None;
         }
@@ -340,8 +342,8 @@ impl World {
                 }
                 let has_voted = site.settings.as_ref().is_some_and(|old| old.latest().is_voter(node));
                 let store = registered_store(settings, node);
-                let before = site.settings.as_ref().and_then(|old| registered_store(old, node));
-                site.taken_back.extend(store.filter(|_| store < before));
+                let taken_back = store.filter(|_| store < site.registered(node));
+                site.taken_back.extend(taken_back.map(|store| (store, settings.since)));
                 let is_demoted = has_voted && settings.latest().members.get(&node) == Some(&Role::Learner);
                 if let Some(store) = store.filter(|_| is_demoted) {
                     site.demoted.insert(node, (store, settings.configurations.latest().0));
@@ -353,9 +355,9 @@ impl World {
 
     /// `host` has answered a client.
     fn judge_answer(&mut self, host: usize) {
-        let Past { lineage, has_heard, is_replacement, is_let_in_astray, .. } = *self.past(host);
+        let Past { lineage, has_heard, is_replacement, is_wrongly_admitted, .. } = *self.past(host);
         if matches!(lineage, Some(Lineage::Second(_))) || self.seat(host).in_place_of.is_some() {
-            self.findings.require(ONE_CLUSTER_SERVES, !has_heard || is_replacement || is_let_in_astray, || {
+            self.findings.require(ONE_CLUSTER_SERVES, !has_heard || is_replacement || is_wrongly_admitted, || {
                 format!("host {host} serves a second cluster, and has heard a witness of the first")
             });
         }
@@ -399,6 +401,9 @@ impl World {
                 continue;
             }
             let (excuse, is_fenced) = (self.why_not_healthy(host), self.is_fenced(host));
+            if !is_fenced && self.past(host).is_contested {
+                self.past_mut(host).is_contested = false;
+            }
             match excuse {
                 Some(witness) if is_fenced => _ = self.findings.seen.insert(witness),
                 Some(_) => {}
@@ -417,11 +422,11 @@ impl World {
         let (node, past, site) = (self.node(host), self.past(host), self.site(host));
         let is_latest = site.stores[&node] == past.store;
         let may_be_lost_disk = past.founding != Some(Founding::Init) && self.is_blank(host);
-        let in_log = site.settings.as_ref().and_then(|settings| registered_store(settings, node));
-        let is_overtaken = past.founding.is_none() && !past.has_voted && in_log.is_some_and(|it| it != past.store);
+        let is_overtaken =
+            past.founding.is_none() && !past.has_voted && site.registered(node).is_some_and(|it| it != past.store);
         if self.hosts[host].process().repairs.successor.is_some() {
             Some(DAMAGED_FENCED)
-        } else if past.is_old_copy || past.is_exposed {
+        } else if past.is_old_copy || past.is_detected_copy {
             Some(COPY_FENCED)
         } else if matches!(past.lineage, Some(Lineage::Second(_))) {
             Some(SECOND_CLUSTER_FENCED)

@@ -17,7 +17,7 @@
 //! | `recovery.rs` | the property that every member comes to vote |
 //! | `repair.rs` | damaged disks, and the property that says when peers may repair one |
 //! | `seen.rs` | what the Explorer shows of a host and of an action |
-//! | `catalogue.rs`, `repair_scopes.rs` | the scopes |
+//! | `catalogue.rs`, `replace_scopes.rs`, `repair_scopes.rs` | the scopes |
 //! | `replacement/` | scopes in which the same hosts exchange single messages |
 
 mod action;
@@ -29,6 +29,7 @@ mod past;
 mod recovery;
 mod repair;
 mod repair_scopes;
+mod replace_scopes;
 #[doc(hidden)]
 pub mod replacement;
 mod seen;

@@ -57,13 +57,13 @@ pub(super) struct Past {
     /// cluster may fence it: else a second one could fence replaced nodes.
     pub(super) is_replacement: bool,
     /// The same where the operator has told a blank node or a second cluster of the loss.
-    pub(super) is_let_in_astray: bool,
+    pub(super) is_wrongly_admitted: bool,
     /// Whether it has stopped listening, or followed a node, before it heard a witness.
     pub(super) has_gone_ahead: bool,
     /// Whether it, or a store that promised it a ballot, took part in the place of a lost store.
     pub(super) is_impostor: bool,
     /// Whether another cluster has claimed its address for another store, or an old copy has
-    /// removed or replaced it, and it knew no better.
+    /// removed or replaced it, and it knew no better. This excuses a fence in the same action only.
     pub(super) is_contested: bool,
     /// Whether a node of an earlier release has admitted it, which does not say why.
     pub(super) is_beside_release: bool,
@@ -75,7 +75,7 @@ pub(super) struct Past {
     /// Whether it is an old copy that the operator has made the store.
     pub(super) is_forced_copy: bool,
     /// Whether it is such a copy, and a peer that was not told so has met the original.
-    pub(super) is_exposed: bool,
+    pub(super) is_detected_copy: bool,
     /// Whether it is a copy that has admitted another copy, whose file names peers.
     pub(super) has_met_copy: bool,
     /// Whether it is a copy whose file names no peer, and has stopped listening before that.
@@ -92,7 +92,7 @@ pub(super) struct Past {
 
 impl Past {
     /// Whether it is the `store` that a node has met, but not in this `run` or a later one.
-    fn lacks_run(&self, (store, run): (u64, Option<u64>)) -> bool {
+    pub(super) fn lacks_run(&self, (store, run): (u64, Option<u64>)) -> bool {
         store == self.store && run.is_some_and(|run| !self.runs.contains(&run))
     }
 }
@@ -116,14 +116,22 @@ pub(super) struct Site {
     pub(super) running_at_loss: BTreeMap<Id, BTreeSet<u64>>,
     /// The first store of each number that has promised or voted.
     pub(super) first_voters: BTreeMap<Id, u64>,
-    /// The stores that the log has registered in the place of a later one.
-    pub(super) taken_back: BTreeSet<u64>,
+    /// The stores that the log has registered in the place of a later one, with the slot. A node
+    /// that has not applied it may take the store's word for it.
+    pub(super) taken_back: BTreeMap<u64, Slot>,
     pub(super) declared_lost: BTreeSet<Id>,
     /// The numbers whose successor some node was told to admit without a quorum.
     pub(super) forced: BTreeSet<Id>,
     /// The stores that have asked a peer for a repair.
     pub(super) alarms: BTreeSet<u64>,
     pub(super) is_given_up: bool,
+}
+
+impl Site {
+    /// The store that the latest decided settings register for `node`.
+    pub(super) fn registered(&self, node: Id) -> Option<u64> {
+        registered_store(self.settings.as_ref()?, node)
+    }
 }
 
 /// What the judge remembers beside the disks.
@@ -195,7 +203,7 @@ impl World {
             is_admitted: false,
             has_heard: false,
             is_replacement: false,
-            is_let_in_astray: false,
+            is_wrongly_admitted: false,
             has_gone_ahead: false,
             is_impostor: false,
             is_contested: false,
@@ -204,7 +212,7 @@ impl World {
             has_files_aside: false,
             is_old_copy: false,
             is_forced_copy: false,
-            is_exposed: false,
+            is_detected_copy: false,
             has_met_copy: false,
             is_lone_copy: false,
             lineage: None,
@@ -259,7 +267,7 @@ impl World {
         let site = Lineage::Site(self.seat(host).site);
         let is_given_up = self.site(host).is_given_up;
         let past = self.past_mut(host);
-        let is_second = past.is_impostor || past.is_let_in_astray && is_given_up;
+        let is_second = past.is_impostor || past.is_wrongly_admitted && is_given_up;
         past.lineage.get_or_insert(if is_second { Lineage::Second(past.store) } else { site });
     }
 
@@ -269,7 +277,7 @@ impl World {
     }
 
     /// Whether `peer` is blank, and `host` may admit it, but not to the first cluster.
-    pub(super) fn leads_astray(&self, host: usize, peer: usize) -> bool {
+    pub(super) fn would_admit_wrongly(&self, host: usize, peer: usize) -> bool {
         let must_be_fenced = self.past(peer).has_heard && !self.past(peer).is_admitted;
         let is_second = matches!(self.past(host).lineage, Some(Lineage::Second(_)));
         self.is_blank(peer) && if self.is_blank(host) { !must_be_fenced } else { is_second }
@@ -327,19 +335,19 @@ impl World {
         let is_contested = is_claimed && is_foreign && !knows_better;
         let is_outvoted = has_removed || self.registered(peer, node).is_some_and(|store| store > own.store);
         let can_tell = own.met.get(&self.node(peer)).is_some_and(|met| other.lacks_run(*met));
-        let is_deceived = other.is_old_copy && is_outvoted && !can_tell;
+        let is_outvoted_by_copy = other.is_old_copy && is_outvoted && !can_tell;
         let is_misled = is_release && other.is_successor && verdict == Some(Ok(()));
         // A blank node knows no cluster into which it could let a store, and so lifts no fence.
         let is_forced = other.told.get(&node) == Some(&true);
         let is_awaited = is_told && (is_release || !self.is_blank(peer) || is_forced && !own.has_heard);
         let is_let_in = is_awaited || self.registered(peer, node) == Some(own.store) && !is_second;
         let is_admitted = is_let_in && own.is_successor && own.founding != Some(Founding::Init);
-        let is_let_in_astray =
-            self.leads_astray(peer, host) && (is_awaited || self.registered(peer, node) == Some(own.store));
-        let is_exposed = !is_forced && other.met.get(&node).is_some_and(|met| own.lacks_run(*met));
+        let is_wrongly_admitted =
+            self.would_admit_wrongly(peer, host) && (is_awaited || self.registered(peer, node) == Some(own.store));
+        let is_detected_copy = !is_forced && other.met.get(&node).is_some_and(|met| own.lacks_run(*met));
         let past = self.past_mut(host);
-        past.is_let_in_astray |= is_let_in_astray;
-        past.is_exposed |= is_exposed && past.is_forced_copy;
+        past.is_wrongly_admitted |= is_wrongly_admitted;
+        past.is_detected_copy |= is_detected_copy && past.is_forced_copy;
         if is_misled {
             // The peer has forgotten that it refused this store.
             (past.founding, past.has_heard) = (Some(Founding::Init), false);
@@ -347,6 +355,6 @@ impl World {
         past.is_admitted |= is_admitted;
         past.has_heard |= hears;
         past.is_beside_release |= is_release && verdict == Some(Ok(()));
-        past.is_contested |= is_contested && past.founding == Some(Founding::Implicit) || is_deceived;
+        past.is_contested |= is_contested && past.founding == Some(Founding::Implicit) || is_outvoted_by_copy;
     }
 }

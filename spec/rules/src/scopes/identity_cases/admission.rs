@@ -52,6 +52,8 @@ fn verdicts(tables: &Tables<'_>) {
     awaited.case("it does not say", |c| c.is_release = true, Err(NotAdmittedYet));
     awaited.case("it is the lost store", |c| c.pin().lost = Some(Met(PEER)), Err(NotAdmittedYet));
     awaited.case("another node has admitted it", |c| c.told.is_replacement = true, Ok(()));
+    let admitted = awaited.given(|c| c.told.is_replacement = true);
+    admitted.case("it lacks the ID of the node's cluster", |c| c.record.cluster = Some(7), Err(OtherCluster));
     awaited.case("a release has", |c| c.told.is_admitted_by_release = true, Err(NotAdmittedYet));
     awaited.case("none is awaited", |c| c.pin().holder = Met(PEER), Ok(()));
     awaited.case("the number has no pin", |c| c.record.pins.clear(), Ok(()));
@@ -104,6 +106,13 @@ fn pins(tables: &Tables<'_>) {
     first.is("a first contact", Some((Met(PEER), Some(1), 40)));
     first.case("with a number that is not given out", |c| c.peer.node = 3.into(), None);
     first.case("with a peer that is refused", |c| c.told.is_excluded = true, None);
+
+    let t = tables.ask("the pin of a peer that stays connected", |c| {
+        let mut identity = c.identity();
+        let verdict = identity.admit_again(&c.greeting(), &c.view);
+        (verdict, pin(identity.record()).map(|pin| (pin.runs.latest(), pin.created)))
+    });
+    t.is("the log has given the pin since the handshake", (Ok(()), Some((Some(1), 40))));
 
     let t = tables.ask("the pin after a registration", |c| pin(&c.observed()).map(|p| (p.holder, p.floor, p.lost)));
     let t = t.given(|c| _ = c.registers(1, PEER));

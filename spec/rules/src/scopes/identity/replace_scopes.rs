@@ -1,0 +1,254 @@
+//! The scopes in which the operator runs `node replace` in the first cluster.
+
+use super::IdentityScope;
+use super::action::Action::{
+    self, Add, Arrive, Call, Chore, ChoreAndBreak, Chores, Empty, ForceReplace, Hold, Image, Listen, Meet, Raise, Read,
+    Replace, Restart, Restore, Run, Stop, WriteAndBreak,
+};
+use super::action::Founding::{Implicit, RequireInit};
+use super::catalogue::{founded, g, joined, raised, read, scope, with_twin, write};
+use super::judge::{NEW_STORE_FENCED, NEW_STORE_VOTES, OLD_STORE_FENCED, WRITE_ANSWERED};
+use super::world::Seat;
+
+pub(super) fn scopes() -> Vec<IdentityScope> {
+    vec![
+        replaced_at_level_0(),
+        replaced_under_a_leader(),
+        replaced_at_level_1(),
+        replaced_again("replaced-twice", "The successor of a lost disk is lost, too, and the first disk returns.", 1),
+        replaced_again("two-replaced-in-turn", "A new store helps to replace a second lost disk.", 2),
+        replaced_store_returns(),
+        declared_lost_in_error(),
+        leader_declared_lost(),
+        replaced_during_demotion(),
+        first_node_replaced(),
+        replaced_in_a_pair(),
+        replaced_by_a_blank_store(),
+        both_of_a_pair_lost(),
+        pair_lost_in_turn(
+            "pair-lost-after-a-vote",
+            "One of two nodes is replaced, and then the other.",
+            Chores(g("01")),
+        ),
+        pair_lost_in_turn(
+            "pair-lost-before-a-vote",
+            "As pair-lost-after-a-vote, where the first new store has only caught up.",
+            Run(g("10")),
+        ),
+        replaced_after_growth(),
+        replaced_by_force(),
+        replaced_among_five(),
+    ]
+}
+
+fn replaced_under_a_leader() -> IdentityScope {
+    let description = "At level 0, a leader has a high ballot that only a lost disk has promised.";
+    let ballots = [Run(g("2")), Restart(2), Run(g("2")), Restart(2), Run(g("21")), Empty(1, RequireInit)];
+    let script: [&[Action]; 3] = [&founded("012", Implicit), &ballots, &[Replace(0, 1), Run(g("20"))]];
+    IdentityScope {
+        moves: vec![(4, vec![Chore(g("201")), Read(1, g("201")), WriteAndBreak(g("10")), write("20"), Restart(0)])],
+        witnesses: vec![NEW_STORE_VOTES],
+        ..scope("replaced-under-a-leader", description, Seat::cluster(3, 3, false), &script)
+    }
+}
+
+fn declared_lost_in_error() -> IdentityScope {
+    let description = "The operator declares a store lost that still runs, and may lead.";
+    let script = [Stop(1), Image(1), Restart(1), write("102")];
+    IdentityScope {
+        moves: vec![
+            (1, vec![Raise(g("102"))]),
+            (1, vec![Replace(0, 1)]),
+            (2, vec![Chore(g("120")), Chores(g("120")), Chores(g("201"))]),
+            (1, vec![Restore(1, 3)]),
+            (1, vec![Meet(g("03"))]),
+        ],
+        ..scope(
+            "declared-lost-in-error",
+            description,
+            with_twin(Seat::cluster(3, 3, false)),
+            &[&founded("012", Implicit), &script],
+        )
+    }
+}
+
+fn leader_declared_lost() -> IdentityScope {
+    let description = "A node refuses the leader, which it was told is lost. The leader stays, and must be admitted.";
+    let actions = vec![Chore(g("120")), Restart(0), Restart(2), write("12"), Raise(g("12"))];
+    let script: [&[Action]; 2] = [&founded("012", Implicit), &[write("102"), Replace(0, 1)]];
+    IdentityScope {
+        moves: vec![(3, actions)],
+        recovering: g("012"),
+        ..scope("leader-declared-lost", description, Seat::cluster(3, 3, false), &script)
+    }
+}
+
+fn replaced_during_demotion() -> IdentityScope {
+    let description = "With the shipped horizon, connections break while a lost store's demotion is not complete.";
+    let lost = [Chores(g("012")), Empty(1, Implicit), Replace(0, 1), Chore(g("021"))];
+    IdentityScope {
+        moves: vec![(3, vec![ChoreAndBreak(g("021"))]), (1, vec![Run(g("021")), Chores(g("021"))])],
+        witnesses: vec![NEW_STORE_VOTES],
+        ..scope("replaced-during-demotion", description, Seat::cluster(3, 3, true), &[&founded("012", Implicit), &lost])
+    }
+}
+
+fn first_node_replaced() -> IdentityScope {
+    let description = "The node from which a cluster has grown is replaced. By its file it is a quorum by itself.";
+    let lost = [Empty(0, Implicit), Replace(1, 0)];
+    let script: [&[Action]; 4] = [&raised("0"), &joined("01"), &joined("012"), &lost];
+    IdentityScope {
+        moves: vec![(3, vec![Chore(g("120"))]), (2, vec![Call(1, 0), Call(2, 0), Restart(0), write("0")])],
+        recovering: g("012"),
+        ..scope("first-node-replaced", description, Seat::cluster(3, 1, false), &script)
+    }
+}
+
+fn replaced_at_level_0() -> IdentityScope {
+    let description = "A lost disk is replaced at level 0, by a node that has missed a write and may restart.";
+    let script = [write("01"), Hold(g("1")), Empty(1, RequireInit), Replace(2, 1)];
+    IdentityScope {
+        moves: vec![
+            (3, vec![Chore(g("021")), Chore(g("201"))]),
+            (2, vec![Restart(2), Meet(g("12")), read("21"), write("12"), write("02"), Arrive]),
+        ],
+        recovering: g("012"),
+        witnesses: vec![NEW_STORE_VOTES],
+        ..scope("replaced-at-level-0", description, Seat::cluster(3, 3, false), &[&founded("012", Implicit), &script])
+    }
+}
+
+fn replaced_at_level_1() -> IdentityScope {
+    let description = "A lost disk is replaced through the log, while nodes restart and lag.";
+    let script = [write("01"), Empty(1, Implicit), Replace(2, 1)];
+    IdentityScope {
+        moves: vec![
+            (5, vec![Chore(g("201"))]),
+            (2, vec![Restart(2), Meet(g("12")), read("21"), Empty(1, RequireInit)]),
+        ],
+        recovering: g("012"),
+        witnesses: vec![NEW_STORE_VOTES],
+        ..scope("replaced-at-level-1", description, Seat::cluster(3, 3, false), &[&raised("012"), &script])
+    }
+}
+
+/// Host 1 was replaced, and its first disk waits at host 3. Then host `next` loses its disk.
+fn replaced_again(name: &'static str, description: &'static str, next: usize) -> IdentityScope {
+    let first = [Empty(1, Implicit), Restore(1, 3), Replace(0, 1), Chores(g("021")), write("12")];
+    let script: [&[Action]; 3] = [&raised("012"), &first, &[Empty(next, RequireInit)]];
+    IdentityScope {
+        moves: vec![
+            (3, vec![Replace(0, next), Chore(g("012")), Chores(g("012"))]),
+            (2, vec![Restart(0), Read(next, vec![next, 0]), write("30")]),
+        ],
+        witnesses: vec![NEW_STORE_FENCED, NEW_STORE_VOTES, OLD_STORE_FENCED],
+        ..scope(name, description, with_twin(Seat::cluster(3, 3, false)), &script)
+    }
+}
+
+pub(super) fn replaced_store_returns() -> IdentityScope {
+    let description = "A node has missed a write, the growth to five, and a replacement. Both stores meet it.";
+    let seats = with_twin(Seat::cluster(5, 3, false));
+    let lost = [Empty(1, Implicit), Replace(0, 1), Chore(g("0341")), Chore(g("0341"))];
+    let script: [&[Action]; 5] = [&raised("012"), &[write("01")], &joined("013"), &joined("0134"), &lost];
+    IdentityScope {
+        moves: vec![
+            (1, vec![Chore(g("0341")), Chores(g("0341"))]),
+            (2, vec![Call(0, 1), Call(2, 1), read("21"), write("02"), write("52"), Meet(g("05"))]),
+            (1, vec![Restore(1, 5)]),
+        ],
+        witnesses: vec![NEW_STORE_VOTES, OLD_STORE_FENCED],
+        ..scope("replaced-store-returns", description, seats, &script)
+    }
+}
+
+fn replaced_in_a_pair() -> IdentityScope {
+    let description = "One of two nodes loses its disk, or gets an old copy, and is replaced without a quorum.";
+    let script = [Image(1), Restart(1), write("10")];
+    IdentityScope {
+        moves: vec![
+            (1, vec![Empty(1, Implicit), Empty(1, RequireInit)]),
+            (3, vec![Replace(0, 1), Restart(0), Call(0, 1), write("10"), Chore(g("01"))]),
+        ],
+        recovering: g("01"),
+        witnesses: vec![NEW_STORE_VOTES],
+        ..scope("replaced-in-a-pair", description, Seat::cluster(2, 2, false), &[&raised("01"), &script])
+    }
+}
+
+fn replaced_by_a_blank_store() -> IdentityScope {
+    let description = "A new store is fenced, the other of two nodes loses its disk, and `node replace` runs there.";
+    let script = [Empty(1, Implicit), Call(0, 1), Empty(0, Implicit), Replace(0, 1)];
+    IdentityScope {
+        moves: vec![(3, vec![Listen, Call(0, 1), write("10"), write("01")])],
+        witnesses: vec![NEW_STORE_FENCED],
+        ..scope("replaced-by-a-blank-store", description, Seat::cluster(2, 2, false), &[&raised("01"), &script])
+    }
+}
+
+fn both_of_a_pair_lost() -> IdentityScope {
+    let description = "One of two nodes is being replaced, and the other loses its disk, too.";
+    let script = [Empty(1, RequireInit), Replace(0, 1)];
+    IdentityScope {
+        moves: vec![
+            (1, vec![Call(0, 1), Chores(g("01"))]),
+            (3, vec![Empty(0, RequireInit), Replace(1, 0), read("01"), read("10")]),
+        ],
+        witnesses: vec![NEW_STORE_VOTES],
+        ..scope("both-of-a-pair-lost", description, Seat::cluster(2, 2, false), &[&raised("01"), &script])
+    }
+}
+
+/// The new store of host 1 catches up in an idle cluster. After `last`, host 0 loses its disk.
+fn pair_lost_in_turn(name: &'static str, description: &'static str, last: Action) -> IdentityScope {
+    let script = [Run(g("10")), Empty(1, RequireInit), Replace(0, 1), Run(g("01")), last, Empty(0, RequireInit)];
+    IdentityScope {
+        moves: vec![(2, vec![Restart(1), Call(1, 0), Replace(1, 0), write("10")])],
+        recovering: g("10"),
+        ..scope(name, description, Seat::cluster(2, 2, false), &[&founded("01", Implicit), &script])
+    }
+}
+
+fn replaced_after_growth() -> IdentityScope {
+    let description = "A cluster grows from two nodes to three, and a node that lags is told of a lost disk.";
+    let script = [Add(2, g("01")), Empty(2, Implicit), Run(g("012")), Chore(g("012"))];
+    IdentityScope {
+        moves: vec![
+            (1, vec![Chore(g("012")), Chore(g("102"))]),
+            (1, vec![write("12")]),
+            (1, vec![Empty(1, Implicit)]),
+            (1, vec![Replace(0, 1)]),
+            (1, vec![read("01"), write("10"), Chores(g("021"))]),
+        ],
+        witnesses: vec![NEW_STORE_VOTES, WRITE_ANSWERED],
+        ..scope("replaced-after-growth", description, Seat::cluster(3, 2, false), &[&raised("01"), &script])
+    }
+}
+
+fn replaced_by_force() -> IdentityScope {
+    let description = "Two of three disks are lost, and the operator accepts lost writes.";
+    let script = [Empty(1, Implicit), Empty(2, RequireInit), ForceReplace(0, 1), ForceReplace(0, 2)];
+    IdentityScope {
+        moves: vec![(
+            3,
+            vec![Restart(0), Restart(1), Call(0, 1), Call(2, 0), write("10"), write("12"), Chore(g("01"))],
+        )],
+        recovering: g("012"),
+        witnesses: vec![NEW_STORE_VOTES],
+        ..scope("replaced-by-force", description, Seat::cluster(3, 3, false), &[&raised("012"), &script])
+    }
+}
+
+fn replaced_among_five() -> IdentityScope {
+    let description = "A candidate holds the promise of a lost disk, while three others replace that disk.";
+    let ballots: Vec<Action> = (0..6).flat_map(|_| [Run(g("4")), Restart(4)]).collect();
+    let lost = [Run(g("41")), Empty(1, Implicit), Replace(0, 1)];
+    IdentityScope {
+        moves: vec![
+            (1, vec![Chores(g("0231"))]),
+            (3, vec![WriteAndBreak(g("021")), write("43"), write("432"), read("143"), Call(4, 1)]),
+        ],
+        witnesses: vec![NEW_STORE_VOTES],
+        ..scope("replaced-among-five", description, Seat::cluster(5, 5, false), &[&raised("01234"), &ballots, &lost])
+    }
+}
