@@ -31,6 +31,11 @@ pub(super) enum Refused {
 }
 
 impl Refused {
+    /// Whether the peer has a disk that this node will not admit, however long it waits.
+    pub(super) fn is_for_wrong_disk(&self) -> bool {
+        matches!(self, Refused::Store(Refusal::OtherCluster | Refusal::OtherStore | Refusal::Copy | Refusal::Displaced))
+    }
+
     /// The reason as every release reads it. `hello` is that of the peer.
     pub(super) fn rejection(&self, hello: &Hello) -> Rejection {
         match self {
@@ -200,6 +205,8 @@ impl Pins {
         if peer.testimony.as_ref().is_some_and(|told| told.floor > 0) {
             self.awaited.notify_one();
         }
+        let is_awaited =
+            || self.lock().identity.record().pins.get(&peer.node).is_some_and(|pin| pin.holder.store().is_none());
         match verdict {
             Ok(()) if self.lock().is_unsaved_for(peer.node) => {
                 self.refused.refuse(node, Reason::NotSaved);
@@ -211,6 +218,7 @@ impl Pins {
                 self.awaited.notify_one();
                 self.refused.refuse(node, Reason::NotSafeYet);
             }
+            Err(Refusal::OtherCluster) if is_awaited() => self.refused.refuse(node, Reason::NotEmpty),
             Err(Refusal::OtherStore) => self.refused.refuse(node, Reason::Unexpected),
             Err(Refusal::Copy | Refusal::Displaced) => self.refused.refuse(node, Reason::Copy),
             Err(Refusal::Removed) => self.refused.admit(node),

@@ -4,6 +4,7 @@ use super::address_book::AddressBook;
 use super::codec::Seal;
 use super::explanation;
 use super::handshake::Handshake;
+use super::introduction::Refused;
 use super::pins::{Pins, id};
 use super::rejection::Rejection;
 use super::tcp_frames::{HELLO_MAX, read, write};
@@ -174,7 +175,7 @@ async fn introduce(
         if matches!(verdict, Err(Rejection::Removed(_))) && !peer.as_ref().is_some_and(distrusts) {
             pins.refused.note_removed();
         }
-        note_verdict(node, &verdict, peer.is_some(), pins);
+        note_verdict(node, &verdict, &checked, peer.is_some(), pins);
         pins.until_saved().await;
     }
     verdict.map_err(|rejection| {
@@ -186,10 +187,18 @@ async fn introduce(
     Ok((stream, peer))
 }
 
-/// Notes how `node` has answered. An earlier release sends no handshake with a rejection.
-fn note_verdict(node: u64, verdict: &Result<(), Rejection>, has_handshake: bool, pins: &Pins) {
+/// Notes the `verdict` of `node`, on which this node has its `own`. An earlier release sends no
+/// handshake with a rejection.
+fn note_verdict(
+    node: u64,
+    verdict: &Result<(), Rejection>,
+    own: &Result<(), Refused>,
+    has_handshake: bool,
+    pins: &Pins,
+) {
     let refuses_store = matches!(verdict, Err(Rejection::Store(_)));
-    pins.refused.answered(node, refuses_store);
+    // A wrong disk may refuse every healthy node, and a load balancer would then drop them all.
+    pins.refused.answered(node, refuses_store && !own.as_ref().is_err_and(Refused::is_for_wrong_disk));
     if refuses_store && !has_handshake {
         let greeting = Greeting::new(id(node), 0, None, None);
         pins.apply(|identity, view| identity.heed_verdict(&greeting, Err(Refusal::OtherStore), view));

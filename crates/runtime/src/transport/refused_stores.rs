@@ -26,6 +26,8 @@ pub(crate) enum Reason {
     Unexpected,
     /// The peer was replaced, and answered writes could be lost if its new store voted now.
     NotSafeYet,
+    /// The peer was replaced, but comes with a log that may be another cluster's.
+    NotEmpty,
     /// The peer's store is a copy, or was displaced by one.
     Copy,
     /// The identity of the store cannot be saved.
@@ -125,6 +127,10 @@ fn advice(this_node: u64, peer: u64, reason: Reason) -> String {
         ),
         Reason::NotSafeYet => format!(
             "node {peer} was replaced, and this node admits its new store as soon as it is up to date with a majority"
+        ),
+        Reason::NotEmpty => format!(
+            "node {peer} was replaced, but comes with data that may be another cluster's. Stop it, move its data \
+             directory away, and start it with an empty one"
         ),
         Reason::Copy => format!(
             "two copies of the data directory of node {peer} were started, and this node refuses one. Stop that one for good. If it is the \

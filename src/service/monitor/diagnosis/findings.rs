@@ -41,7 +41,11 @@ pub struct Finding {
 /// The severity, the code and the remedy of a kind of finding.
 type Kind = (Severity, &'static str, &'static str);
 
-const NO_ANSWER: Kind = (Critical, "no_answer", "Ask another node. Check the addresses, the CA and the token.");
+const NO_ANSWER: Kind = (
+    Critical,
+    "no_answer",
+    "Ask another node. Check the addresses, the CA and the token (`PAXOS_TOKEN` or `--token-file`).",
+);
 const ONLY_EXCLUDED: Kind = (Critical, "no_answer", "Ask another member: the cluster may be healthy.");
 const TWO_CLUSTERS: Kind = (
     Critical,
@@ -310,7 +314,11 @@ impl Rules<'_> {
             self.add(NO_MEMORY, &[node], format!("node {node} is out of memory"), why);
         }
         for peer in &status.refuses {
-            if !self.overview.statuses().any(|it| it.node == peer.node && !it.takes_part()) {
+            // Of two nodes that refuse each other, the one without a leader has the wrong disk.
+            let is_healthy = |it: &Status| {
+                status.leader.is_none() && it.leader.is_some() && it.refuses.iter().any(|refused| refused.node == node)
+            };
+            if !self.overview.statuses().any(|it| it.node == peer.node && (!it.takes_part() || is_healthy(it))) {
                 self.add(
                     REFUSED,
                     &[peer.node],

@@ -70,6 +70,19 @@ fn each_fault_has_its_finding_and_no_other() {
 }
 
 #[test]
+fn a_wrong_disk_gets_no_healthy_node_blamed() {
+    let refusal = |node: u64| json!([{"node": node, "why": ""}]);
+    let blamed = |by_leader: Value| {
+        let found = diagnose(3, |all| {
+            (all[0]["refuses"], all[2]["refuses"], all[2]["leader"]) = (by_leader.clone(), refusal(0), Value::Null);
+        });
+        found.findings.into_iter().filter(|it| it.code == "store_refused").flat_map(|it| it.nodes).collect::<Vec<_>>()
+    };
+    assert_eq!(blamed(refusal(2)), [2]);
+    assert_eq!(blamed(json!([])), [0]);
+}
+
+#[test]
 fn the_first_line_counts_the_voters_that_work() {
     assert_eq!(diagnose(5, |_| ()).summary, "Healthy. Survives 2 more failures. All nodes run the checked protocol.");
     assert_eq!(codes(&diagnose(4, |_| ())), "even_voters");
