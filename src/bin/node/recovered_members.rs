@@ -2,7 +2,7 @@
 //! certificates, and the commands that start them.
 
 use super::output::print_line;
-use paxos::config::{Config, split};
+use paxos::config::{Config, check_address, split};
 use paxos::join_command::{as_installed, option, usual_http, word};
 use paxos::tls::authority::{Authority, Wanted};
 use paxos_model::replica::registration::TEXT_MAX;
@@ -27,9 +27,11 @@ pub(crate) fn addresses(add: &[String], own: &Addresses, lost: &[Addresses]) -> 
         let before = lost.iter().find(|[old, _]| **old == *rpc).map(|[_, http]| http.clone());
         let http = http.map(Arc::from).or(before).unwrap_or_else(|| usual_http(rpc, Some([&own[0], &own[1]])).into());
         let new: Addresses = [rpc.into(), http];
-        let is_address = |address: &str| address.len() <= TEXT_MAX && split(address).is_some_and(|(_, port)| port != 0);
-        if let Some(wrong) = new.iter().find(|address| !is_address(address)) {
-            return Err(format!("--add: {wrong:?} is not HOST:PORT"));
+        for address in &new {
+            let port = check_address(address).map_err(|why| format!("--add: {why}"))?;
+            if port == 0 || address.len() > TEXT_MAX {
+                return Err(format!("--add: {address:?} must have a port other than 0, and at most {TEXT_MAX} bytes"));
+            }
         }
         if let Some(taken) =
             new.iter().find(|address| all.iter().flatten().any(|other| other == *address) || new[0] == new[1])
@@ -87,4 +89,24 @@ pub(crate) fn certify(added: &[(u64, Addresses)], cluster: &str, config: &Config
 /// A command of this program, under the name by which it is installed.
 pub(crate) fn command(task: &str) -> String {
     as_installed(&format!("`node {task}")).trim_start_matches('`').to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_added_node_needs_addresses_that_peers_can_dial() {
+        let add = |text: &str| addresses(&[text.to_owned()], &["a:3000".into(), "a:4000".into()], &[]);
+        assert_eq!(add(" b:3000 "), Ok(vec![["b:3000".into(), "b:4000".into()]]));
+        for (text, why) in [
+            ("http://b:3000", "is a URL"),
+            ("b:3000,https://b:4000", "is a URL"),
+            ("b:3000 b:4000", "it contains ' '"),
+            ("b:3000,c:3000,d:3000", "it contains ','"),
+            ("b:0", "a port other than 0"),
+        ] {
+            assert!(add(text).is_err_and(|error| error.contains(why)), "{text}");
+        }
+    }
 }
