@@ -41,6 +41,12 @@ pub fn go_duration(text: &str) -> Option<Duration> {
     Duration::try_from_secs_f64(seconds(text, &[])?).ok()
 }
 
+/// Durations with units, each a whole count of `unit` seconds.
+fn examples(unit: f64) -> String {
+    let is_whole = |text: &&str| seconds(text, &OTHER_UNITS).is_some_and(|seconds| seconds >= unit);
+    ["500ms", "90s", "5m", "1h30m", "7d"].into_iter().filter(is_whole).collect::<Vec<_>>().join(", ")
+}
+
 /// A parser of a duration, which returns it as a count of `unit` in `range`. A bare number is
 /// such a count. Nothing is rounded.
 pub fn duration<T: TryFrom<u64>>(
@@ -49,7 +55,7 @@ pub fn duration<T: TryFrom<u64>>(
 ) -> impl Fn(&str) -> Result<T, String> + Clone {
     move |text| {
         let with_units = || {
-            let form = || format!("it must be a whole number of {name}, or have units: 500ms, 90s, 5m, 1h30m, 7d");
+            let form = || format!("it must be a whole number of {name}, or have units: {}", examples(unit));
             let count = seconds(text.trim(), &OTHER_UNITS).ok_or_else(form)? / unit;
             let is_whole = (count - count.round()).abs() <= count * 1e-12;
             if is_whole { Ok(count.round() as u64) } else { Err(format!("it must be a whole number of {name}")) }
@@ -135,6 +141,16 @@ mod tests {
         }
         assert_eq!(duration::<u32>(MILLISECONDS, 1..=1000)("0.3s"), Ok(300));
         assert_eq!((go_duration("1h30m"), go_duration("1d")), (Some(Duration::from_secs(5400)), None));
+    }
+
+    #[test]
+    fn a_refusal_suggests_only_whole_counts_of_the_unit() {
+        for unit in [MILLISECONDS, SECONDS, DAYS] {
+            let parse = duration::<u64>(unit, 0..=u64::MAX);
+            let refusal = parse("5x").unwrap_err();
+            let (_, suggested) = refusal.split_once(": ").unwrap();
+            assert!(suggested.split(", ").all(|text| parse(text).is_ok()), "{refusal}");
+        }
     }
 
     #[test]
