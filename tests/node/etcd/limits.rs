@@ -276,6 +276,8 @@ fn the_smallest_voter_limits_the_data_also_while_it_is_down_and_starts_again() {
     let (taken, (code, why)) = (0..1000).find_map(|number| Some((number, refusal(number)?))).unwrap();
     // A value counts with a quarter more.
     assert_eq!((taken, code, &*why), (261, 8, "etcdserver: mvcc: database space exceeded"));
+    // A node refuses by the data that it has applied, and node 1 may not have the last value yet.
+    until("node 1 to be full", || cluster.status(1).filter(|status| status["memory"]["full"] == true));
     let refused = cluster.put(1, "k", "v", None).unwrap();
     assert!(refused.status == 503 && refused.body.to_string().contains("memory quota"), "{}", refused.body);
     start(&mut cluster, 2, 64, &[]);
