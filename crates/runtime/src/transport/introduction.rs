@@ -31,7 +31,7 @@ pub(super) enum Refused {
 }
 
 impl Refused {
-    /// Whether the peer has a disk that this node will not admit, however long it waits.
+    /// Whether the peer has a wrong disk, as opposed to a new one that awaits its admission.
     pub(super) fn is_for_wrong_disk(&self) -> bool {
         matches!(self, Refused::Store(Refusal::OtherCluster | Refusal::OtherStore | Refusal::Copy | Refusal::Displaced))
     }

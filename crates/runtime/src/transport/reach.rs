@@ -187,8 +187,8 @@ async fn introduce(
     Ok((stream, peer))
 }
 
-/// Notes the `verdict` of `node`, on which this node has its `own`. An earlier release sends no
-/// handshake with a rejection.
+/// Notes whether `node` has accepted this node (`verdict`). `own` is whether this node accepts
+/// `node`. An earlier release sends no handshake with a rejection.
 fn note_verdict(
     node: u64,
     verdict: &Result<(), Rejection>,

@@ -189,6 +189,11 @@ fn joined(parts: impl IntoIterator<Item = String>) -> String {
     parts.into_iter().collect::<Vec<_>>().join("; ")
 }
 
+fn refuse_each_other(one: &Status, other: &Status) -> bool {
+    let refuses = |by: &Status, peer: &Status| by.takes_part() && by.refuses.iter().any(|it| it.node == peer.node);
+    refuses(one, other) && refuses(other, one)
+}
+
 struct Rules<'a> {
     overview: &'a Overview,
     found: Vec<Finding>,
@@ -198,6 +203,7 @@ struct Rules<'a> {
 pub(super) fn of(overview: &Overview) -> Vec<Finding> {
     let mut rules = Rules { overview, found: Vec::new() };
     rules.split_brain();
+    rules.mutual_refusals();
     if overview.has_active_node() {
         rules.quorum();
     }
@@ -260,6 +266,21 @@ impl Rules<'_> {
         }
     }
 
+    /// Clusters without an ID differ only in their stores. No side is blamed, since the one with a
+    /// leader may be a majority of empty disks.
+    fn mutual_refusals(&mut self) {
+        let all = || self.overview.statuses();
+        let refusals = |one: &Status| {
+            let peers: Vec<u64> = all().filter(|it| refuse_each_other(one, it)).map(|it| it.node).collect();
+            let text = format!("node {} is at slot {}, and refuses {}", one.node, one.applied, named(&peers));
+            (!peers.is_empty()).then_some((one.node, text))
+        };
+        let (nodes, each): (Vec<u64>, Vec<String>) = all().filter_map(refusals).unzip();
+        if !nodes.is_empty() {
+            self.add(TWO_CLUSTERS, &nodes, "nodes refuse each other's stores", joined(each));
+        }
+    }
+
     fn no_answer(&mut self) {
         let overview = self.overview;
         let of_members = overview.members.iter().filter_map(|it| Some((&it.address, it.error.as_ref()?)));
@@ -314,11 +335,8 @@ impl Rules<'_> {
             self.add(NO_MEMORY, &[node], format!("node {node} is out of memory"), why);
         }
         for peer in &status.refuses {
-            // Of two nodes that refuse each other, the one without a leader has the wrong disk.
-            let is_healthy = |it: &Status| {
-                status.leader.is_none() && it.leader.is_some() && it.refuses.iter().any(|refused| refused.node == node)
-            };
-            if !self.overview.statuses().any(|it| it.node == peer.node && (!it.takes_part() || is_healthy(it))) {
+            let has_other_finding = |it: &Status| !it.takes_part() || refuse_each_other(status, it);
+            if !self.overview.statuses().any(|it| it.node == peer.node && has_other_finding(it)) {
                 self.add(
                     REFUSED,
                     &[peer.node],

@@ -70,16 +70,17 @@ fn each_fault_has_its_finding_and_no_other() {
 }
 
 #[test]
-fn a_wrong_disk_gets_no_healthy_node_blamed() {
+fn of_nodes_that_refuse_each_other_none_is_to_be_replaced() {
     let refusal = |node: u64| json!([{"node": node, "why": ""}]);
-    let blamed = |by_leader: Value| {
+    let named = |by_leader: Value| {
         let found = diagnose(3, |all| {
             (all[0]["refuses"], all[2]["refuses"], all[2]["leader"]) = (by_leader.clone(), refusal(0), Value::Null);
         });
-        found.findings.into_iter().filter(|it| it.code == "store_refused").flat_map(|it| it.nodes).collect::<Vec<_>>()
+        let of_stores = found.findings.into_iter().filter(|it| ["store_refused", "two_clusters"].contains(&it.code));
+        of_stores.map(|it| (it.code, it.nodes)).collect::<Vec<_>>()
     };
-    assert_eq!(blamed(refusal(2)), [2]);
-    assert_eq!(blamed(json!([])), [0]);
+    assert_eq!(named(refusal(2)), [("two_clusters", vec![0, 2])]);
+    assert_eq!(named(json!([])), [("store_refused", vec![0])]);
 }
 
 #[test]
