@@ -41,10 +41,13 @@ pub fn go_duration(text: &str) -> Option<Duration> {
     Duration::try_from_secs_f64(seconds(text, &[])?).ok()
 }
 
-/// Durations with units, each a whole count of `unit` seconds.
-fn examples(unit: f64) -> String {
-    let is_whole = |text: &&str| seconds(text, &OTHER_UNITS).is_some_and(|seconds| seconds >= unit);
-    ["500ms", "90s", "5m", "1h30m", "7d"].into_iter().filter(is_whole).collect::<Vec<_>>().join(", ")
+/// Says how to write a count of `unit`, with examples that are in `range`.
+fn form((name, unit): Unit, range: &RangeInclusive<u64>) -> String {
+    let fits = |seconds: f64| seconds >= unit && range.contains(&((seconds / unit).round() as u64));
+    let mut examples = vec!["500ms", "90s", "5m", "1h30m", "7d"];
+    examples.retain(|text| seconds(text, &OTHER_UNITS).is_some_and(fits));
+    let colon = if examples.is_empty() { "" } else { ": " };
+    format!("it must be a whole number of {name}, or have units{colon}{}", examples.join(", "))
 }
 
 /// A parser of a duration, which returns it as a count of `unit` in `range`. A bare number is
@@ -55,8 +58,7 @@ pub fn duration<T: TryFrom<u64>>(
 ) -> impl Fn(&str) -> Result<T, String> + Clone {
     move |text| {
         let with_units = || {
-            let form = || format!("it must be a whole number of {name}, or have units: {}", examples(unit));
-            let count = seconds(text.trim(), &OTHER_UNITS).ok_or_else(form)? / unit;
+            let count = seconds(text.trim(), &OTHER_UNITS).ok_or_else(|| form((name, unit), &range))? / unit;
             let is_whole = (count - count.round()).abs() <= count * 1e-12;
             if is_whole { Ok(count.round() as u64) } else { Err(format!("it must be a whole number of {name}")) }
         };
@@ -144,9 +146,9 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_suggests_only_whole_counts_of_the_unit() {
-        for unit in [MILLISECONDS, SECONDS, DAYS] {
-            let parse = duration::<u64>(unit, 0..=u64::MAX);
+    fn a_refusal_suggests_only_durations_that_are_accepted() {
+        for (unit, range) in [(MILLISECONDS, 1000..=600_000), (SECONDS, 0..=600), (DAYS, 0..=u64::MAX)] {
+            let parse = duration::<u64>(unit, range);
             let refusal = parse("5x").unwrap_err();
             let (_, suggested) = refusal.split_once(": ").unwrap();
             assert!(suggested.split(", ").all(|text| parse(text).is_ok()), "{refusal}");

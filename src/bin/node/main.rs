@@ -275,20 +275,22 @@ fn count_of_nodes(text: &str) -> Result<usize, String> {
         .ok_or_else(|| "it must be 1, 2, 3, 5 or 7".into())
 }
 
+/// Exits as clap does for wrong arguments.
+fn refuse(kind: ErrorKind, why: &str) -> ! {
+    Cli::command().bin_name(recovered_members::command("").trim_end()).error(kind, why).exit()
+}
+
 pub(crate) fn main() -> ExitCode {
     let cli: Cli = arguments::parse();
     if cli.command.is_some() && cli.config.is_some() {
         // Reject a configuration file before a subcommand. clap's `args_conflicts_with_subcommands`
         // would do that too, but it would also forbid the logging flags before a subcommand.
-        Cli::command()
-            .bin_name("node")
-            .error(ErrorKind::ArgumentConflict, "a configuration file goes after the command")
-            .exit();
+        refuse(ErrorKind::ArgumentConflict, "a configuration file goes after the command");
     }
     if let Some(Task::Init { config, index: None, .. }) = &cli.command
         && !config.is_dir()
     {
-        Cli::command().bin_name("node").error(ErrorKind::MissingRequiredArgument, token::no_directory(config)).exit();
+        refuse(ErrorKind::MissingRequiredArgument, &token::no_directory(config));
     }
     if let Err(error) = output::start() {
         let _ = writeln!(io::stderr(), "node: cannot start a thread for the log: {error}");

@@ -2,7 +2,7 @@
 //! certificates, and the commands that start them.
 
 use super::output::print_line;
-use paxos::config::{Config, check_address, split};
+use paxos::config::{Config, check_advertised, split};
 use paxos::join_command::{as_installed, option, usual_http, word};
 use paxos::tls::authority::{Authority, Wanted};
 use paxos_model::replica::registration::TEXT_MAX;
@@ -28,9 +28,9 @@ pub(crate) fn addresses(add: &[String], own: &Addresses, lost: &[Addresses]) -> 
         let http = http.map(Arc::from).or(before).unwrap_or_else(|| usual_http(rpc, Some([&own[0], &own[1]])).into());
         let new: Addresses = [rpc.into(), http];
         for address in &new {
-            let port = check_address(address).map_err(|why| format!("--add: {why}"))?;
-            if port == 0 || address.len() > TEXT_MAX {
-                return Err(format!("--add: {address:?} must have a port other than 0, and at most {TEXT_MAX} bytes"));
+            check_advertised(address).map_err(|why| format!("--add: {why}"))?;
+            if address.len() > TEXT_MAX {
+                return Err(format!("--add: {address:?} has more than {TEXT_MAX} bytes"));
             }
         }
         if let Some(taken) =
@@ -104,7 +104,7 @@ mod tests {
             ("b:3000,https://b:4000", "is a URL"),
             ("b:3000 b:4000", "it contains ' '"),
             ("b:3000,c:3000,d:3000", "it contains ','"),
-            ("b:0", "a port other than 0"),
+            ("b:0", "cannot be 0"),
         ] {
             assert!(add(text).is_err_and(|error| error.contains(why)), "{text}");
         }

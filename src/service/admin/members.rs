@@ -16,7 +16,7 @@ use paxos_model::replica::registration::Promotion;
 use paxos_model::replica::settings::Settings;
 use paxos_runtime::cluster::Member;
 use paxos_runtime::cluster::desired::{Desired, Step};
-use paxos_runtime::config::{check_address, split};
+use paxos_runtime::config::{check_advertised, split};
 use paxos_runtime::node::{Common, Consistency};
 use paxos_runtime::transport;
 use stateright::actor::Id;
@@ -90,10 +90,7 @@ pub(crate) struct Changed {
 
 /// The port of a valid `address`. An error names the `field`.
 fn port_of(field: &str, address: &str) -> Result<u16, Error> {
-    match check_address(address) {
-        Ok(0) => Err(Error::invalid(format!("{field}: others must know the port, so it cannot be 0"))),
-        checked => checked.map_err(|why| Error::invalid(format!("{field}: {why}"))),
-    }
+    check_advertised(address).map_err(|why| Error::invalid(format!("{field}: {why}")))
 }
 
 fn id(number: u64) -> Id {

@@ -49,6 +49,14 @@ pub fn check(address: &str) -> Result<u16, String> {
     Ok(port)
 }
 
+/// Like [`check`], for an address that others are to dial.
+pub fn check_advertised(address: &str) -> Result<u16, String> {
+    match check(address)? {
+        0 => Err("others must know the port, so it cannot be 0".into()),
+        port => Ok(port),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -21,7 +21,7 @@ mod transport;
 mod watch_progress;
 
 #[doc(hidden)]
-pub use address::{check as check_address, split};
+pub use address::{check as check_address, check_advertised, split};
 pub use node::{Listen, NodeConfig, NodeDetails};
 #[doc(hidden)]
 pub use request_limits::OwnLimits;
