@@ -52,7 +52,7 @@ pub fn check(address: &str) -> Result<u16, String> {
 /// Like [`check`], for an address that others are to dial.
 pub fn check_advertised(address: &str) -> Result<u16, String> {
     match check(address)? {
-        0 => Err("others must know the port, so it cannot be 0".into()),
+        0 => Err(format!("others must know the port of {address:?}, so it cannot be 0")),
         port => Ok(port),
     }
 }

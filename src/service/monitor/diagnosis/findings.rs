@@ -53,6 +53,12 @@ const TWO_CLUSTERS: Kind = (
     "Keep clients away until you know which has your data. Correct the address, or stop the other cluster's nodes \
      and add them with empty directories: `kv member add`.",
 );
+const TWO_SETS_OF_STORES: Kind = (
+    Critical,
+    "two_clusters",
+    "Keep clients away until you know which side has your data. Give the other side its right disks. Or stop and \
+     empty its nodes, and run `node replace` for them at each node that has the data.",
+);
 const TWO_LEADERS: Kind = (
     Critical,
     "two_leaders",
@@ -72,6 +78,12 @@ const NO_WINNER: Kind = (
      network between the `rpc` addresses, and the certificates.",
 );
 const FENCED: Kind = (Critical, "fenced", "Do what the node says. Do not run `node init` on a disk that was lost.");
+const QUORUM_FENCED: Kind = (
+    Critical,
+    "fenced",
+    "Most voters are fenced, perhaps by a foreign disk. Erase nothing until `logcat` has shown which disks have your \
+     data: see docs/operate/fencing.md. Do not run `node init` on a disk that was lost.",
+);
 const DAMAGED: Kind = (
     Critical,
     "store_damaged",
@@ -277,7 +289,7 @@ impl Rules<'_> {
         };
         let (nodes, each): (Vec<u64>, Vec<String>) = all().filter_map(refusals).unzip();
         if !nodes.is_empty() {
-            self.add(TWO_CLUSTERS, &nodes, "nodes refuse each other's stores", joined(each));
+            self.add(TWO_SETS_OF_STORES, &nodes, "nodes refuse each other's stores", joined(each));
         }
     }
 
@@ -308,7 +320,10 @@ impl Rules<'_> {
     fn store(&mut self, status: &Status) {
         let node = status.node;
         if let Some(why) = status.fenced.as_ref().filter(|_| !status.removed) {
-            self.add(FENCED, &[node], format!("node {node} is fenced"), why);
+            let fenced = self.overview.voters().flat_map(|it| &it.status).filter(|it| it.fenced.is_some()).count();
+            // New nodes that wait for `node init` have nothing to lose.
+            let kind = if status.applied > 0 && fenced >= self.overview.quorum() { QUORUM_FENCED } else { FENCED };
+            self.add(kind, &[node], format!("node {node} is fenced"), why);
         }
         if status.restoring && self.overview.statuses().find(|it| it.restoring).is_some_and(|it| it.node == node) {
             self.add(RESTORING, &[], "a restore or an import is unfinished", "the cluster has only a part of its data");
@@ -334,9 +349,11 @@ impl Rules<'_> {
             }
             self.add(NO_MEMORY, &[node], format!("node {node} is out of memory"), why);
         }
-        for peer in &status.refuses {
+        // A fenced node's opinion of its peers is that of a wrong disk.
+        for peer in status.refuses.iter().filter(|_| status.takes_part()) {
             let has_other_finding = |it: &Status| !it.takes_part() || refuse_each_other(status, it);
-            if !self.overview.statuses().any(|it| it.node == peer.node && has_other_finding(it)) {
+            let member = self.overview.members.iter().find(|it| it.node == peer.node);
+            if member.is_some_and(|it| !it.status.as_ref().is_some_and(has_other_finding)) {
                 self.add(
                     REFUSED,
                     &[peer.node],

@@ -84,6 +84,22 @@ fn of_nodes_that_refuse_each_other_none_is_to_be_replaced() {
 }
 
 #[test]
+fn a_refusal_by_a_fenced_node_or_of_a_former_member_is_no_finding() {
+    let refusal = |node: u64| json!([{"node": node, "why": ""}]);
+    assert_eq!(codes(&diagnose(3, |all| (all[2]["refuses"], all[2]["fenced"]) = (refusal(0), "why".into()))), "fenced");
+    assert!(diagnose(3, |all| all[0]["refuses"] = refusal(7)).healthy);
+}
+
+#[test]
+fn a_fenced_majority_with_data_is_not_to_be_erased() {
+    for (fenced, applied, warns) in [(2, 9, true), (1, 9, false), (2, 0, false)] {
+        let fence = |status: &mut Value| (status["fenced"], status["applied"]) = ("why".into(), applied.into());
+        let found = diagnose(3, |all| all[3 - fenced..].iter_mut().for_each(fence));
+        assert_eq!(found.findings.iter().any(|it| it.remedy.contains("Erase nothing")), warns, "{fenced} {applied}");
+    }
+}
+
+#[test]
 fn the_first_line_counts_the_voters_that_work() {
     assert_eq!(diagnose(5, |_| ()).summary, "Healthy. Survives 2 more failures. All nodes run the checked protocol.");
     assert_eq!(codes(&diagnose(4, |_| ())), "even_voters");
