@@ -1,6 +1,6 @@
 //! The Multi-Paxos replica: the protocol as it is checked and as it ships.
 //!
-//! A replica is one [`stateright::actor::Actor`], [`replica::Replica`]. The checker in `spec/`
+//! A replica is one `stateright::actor::Actor`, [`replica::Replica`]. The checker in `spec/`
 //! visits every reachable state of bounded systems of replicas. The node in `src/` calls the same
 //! three functions (`on_start`, `on_msg`, `on_timeout`) and carries out their outputs. There is no
 //! second implementation of the protocol.

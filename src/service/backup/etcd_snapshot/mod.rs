@@ -7,7 +7,7 @@
 //! | `lease` | the ID | the lease |
 //! | `auth` | whether it is enabled, and its revision | a number |
 //! | `authUsers`, `authRoles` | the name | the user or the role |
-//! | `paxos` | `state` | [`Own`], in JSON |
+//! | `paxos` | `state` | `Own`, in JSON |
 //! | `paxos` | `v` and a counter | a `ver` that is not its key's version, then that key |
 //!
 //! etcd ignores the last bucket and keeps it. It counts only while etcd has changed nothing.
