@@ -32,6 +32,8 @@ Json = dict[str, Any]
 # The version of rustdoc's JSON that this script reads: that of Rust 1.95.
 FORMAT = 57
 PROGRAMS = [":(glob)benches/*.rs", "examples", "model/examples", "tests/harness/src"]
+# The items of these crates are promised only under the paths that other crates give them.
+BEHIND_MODEL = {"paxos_consensus", "paxos_storage", "paxos_store"}
 # Rustdoc names a foreign item by where it is defined, which is often a private module.
 FOREIGN = [
     (r"(?:core|alloc|std)::(\w+)::.*?(\w+)", r"std::\1::\2"),
@@ -89,7 +91,8 @@ class Api:
         self.paths: dict[Item, list[str]] = {}
         self.imports: dict[str, str] = {}
         # Breadth first, so an item's first path is its shortest.
-        queue = deque((name, self.item(name, crate["root"]), True) for name, crate in sorted(crates.items()))
+        roots = sorted(crates.keys() - BEHIND_MODEL)
+        queue = deque((name, self.item(name, crates[name]["root"]), True) for name in roots)
         seen = {module for _, module, _ in queue}
         while queue:
             path, module, is_first = queue.popleft()
