@@ -366,7 +366,7 @@ def catalogue() -> list[Job]:
             "fuzz",
             OF_NODE,
             "FUZZ_CASES=1000000 cargo test --tests etcd::tests",
-            "FUZZ_CASES=1000000 cargo test --lib bbolt::tests",
+            "FUZZ_CASES=1000000 cargo test --tests bbolt::tests",
             builds=("cargo test --tests --no-run",),
         ),
         search("original", original, f"{CHECK} original", builds=(BUILD_CHECK,)),
