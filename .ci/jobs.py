@@ -390,7 +390,7 @@ def catalogue() -> list[Job]:
         # Without traces, nodes are faster.
         rust("fire:untraced", OF_HARNESS, f"{BUILT}/soak --seconds 60 --untraced --seed 2 --quiet", builds=harness),
         rust("fire:moves", OF_HARNESS, f"{BUILT}/moves --times 10 --seed 1 --quiet", builds=harness),
-        rust("fire:accidents", OF_HARNESS, f"{BUILT}/moves --accidents --times 24 --seed 1 --quiet", builds=harness),
+        rust("fire:accidents", OF_HARNESS, f"{BUILT}/moves --accidents --times 27 --seed 1 --quiet", builds=harness),
         rust("fire:simulation", OF_HARNESS, f"{BUILT}/simulate --seed 1000 --lives 1000", builds=harness),
         rust(
             "fire:power-cuts",

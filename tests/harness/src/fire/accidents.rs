@@ -23,7 +23,7 @@ pub(super) const RECOVERS: &str = "each wrong store is fenced, no other is, and 
 
 type Accident = fn(&mut Mover<'_>) -> Result<(), String>;
 
-const KINDS: [(&str, Accident); 8] = [
+const KINDS: [(&str, Accident); 9] = [
     ("a wiped node starts again, and gets a new number", |mover| mover.wipe_and_renumber()),
     ("a wiped node starts again, and keeps its number", |mover| mover.wipe_and_admit()),
     ("two nodes start without their disks", |mover| mover.unmount_two()),
@@ -32,6 +32,7 @@ const KINDS: [(&str, Accident); 8] = [
     ("a copy of a running node starts beside it", |mover| mover.start_copy(true)),
     ("a node starts on an old copy of its disk", |mover| mover.restore_old_copy()),
     ("a node is to be removed while another is silent", |mover| mover.remove_beside_silent()),
+    ("a new node starts while all members are silent", |mover| mover.join_alone()),
 ];
 
 fn told(error: std::io::Error) -> String {
@@ -131,6 +132,21 @@ impl Mover<'_> {
         self.wipe(old)?;
         self.replace(old, old + 1)?;
         self.leave(&[old])
+    }
+
+    /// In a move, a new node nearly always hears the leader before its own election timeout.
+    fn join_alone(&mut self) -> Result<(), String> {
+        let (members, old) = (self.members(), self.third());
+        let command = self.add(old, old + 1)?;
+        members.iter().for_each(|node| suspend(self.child(*node)));
+        // A read waits for a leader, and for longer than an election takes.
+        let read = (old + 1, ("GET", "/kvstore/alone"));
+        let answer = self.join(old + 1, &command).and_then(|()| self.await_answer(read, "running", |_, _| true));
+        members.iter().for_each(|node| send_signal(self.child(*node), "CONT"));
+        match answer? {
+            (503, _) => self.leave(&[old]),
+            (status, body) => Err(format!("the new node answers a read by itself: {status} {body}")),
+        }
     }
 
     fn wipe_and_admit(&mut self) -> Result<(), String> {

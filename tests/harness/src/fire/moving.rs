@@ -194,13 +194,23 @@ impl Mover<'_> {
 
     /// Adds a node in the place of `old`, and starts it by the command that the cluster gives.
     pub(super) fn replace(&mut self, old: usize, new: usize) -> Result<(), String> {
+        let command = self.add(old, new)?;
+        self.join(new, &command)
+    }
+
+    /// Adds a node in the place of `old`, and returns the command that starts it.
+    pub(super) fn add(&mut self, old: usize, new: usize) -> Result<String, String> {
         let (rpc, http) = addresses(new, self.load.stores[0].ip());
         self.tell(&format!("node {old} is to be replaced by node {new}"));
         let body = json!({"rpc": rpc, "http": http, "replaces": old}).to_string();
         let command = self.ask(("POST", "/members", &body), 2000, |body| {
             (body["node"] == new).then(|| body["command"].as_str().map(str::to_owned))
         })?;
-        let command = command.ok_or("the cluster gives no command for the new node")?;
+        command.ok_or_else(|| "the cluster gives no command for the new node".into())
+    }
+
+    /// Starts a node that was added, and lets the clients ask it.
+    pub(super) fn join(&mut self, new: usize, command: &str) -> Result<(), String> {
         // The cluster suggests the directory `data/nodeN`, and the launcher expects `dataN`.
         let words = command.split(' ').skip(1).map(|word| word.replace("data/node", "data"));
         self.start(new, words.chain(["--config".into(), "config.json".into()]).collect())?;

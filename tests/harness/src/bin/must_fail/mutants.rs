@@ -70,6 +70,7 @@ impl Mutant {
             "local-read-after-restart" => "kill all",
             "read-without-round" => "deposed leader",
             "checksums-unchecked" => "corrupted",
+            "joining-node-rules-alone" => "all members are silent",
             "evidence-ignored" => "without their disks",
             _ => "",
         }
