@@ -317,8 +317,19 @@ impl<'a> Inflictor<'a> {
             self.deposed += 1;
         }
         self.load.serve(|nodes| nodes.push(leader));
+        // It steps down soon after it wakes, so reads must be waiting in its sockets by then.
+        self.await_blocked_clients();
         self.nodes.hang(leader, false);
         Ok(())
+    }
+
+    /// Waits until clients complete no more operations, but no longer than [`BEHIND`].
+    fn await_blocked_clients(&self) {
+        let (end, mut before) = (Instant::now() + BEHIND, None);
+        while Instant::now() < end && before != Some(self.load.operations()) {
+            before = Some(self.load.operations());
+            std::thread::park_timeout(Duration::from_millis(30));
+        }
     }
 
     /// Waits until `node` has applied `slots` more slots, but no longer than [`BEHIND`]. Returns

@@ -7,9 +7,8 @@ use std::path::Path;
 const OWN: &str = "tests/fire/mutants";
 const OF_CHECK: &str = "spec/mutants";
 /// Mutants of `check` that also show under fire, with their verdicts.
-const OF_SPEC: [(&str, &str); 4] = [
+const OF_SPEC: [(&str, &str); 3] = [
     ("read-without-round", LINEARIZABLE),
-    ("vote-not-saved", LINEARIZABLE),
     ("local-read-after-restart", "local reads never go back"),
     ("conflict-answered-as-written", "every answer"),
 ];
@@ -67,7 +66,7 @@ impl Mutant {
     /// rare in a schedule with all kinds.
     pub(crate) fn faults(&self) -> &'static str {
         match self.entry.name.as_str() {
-            "local-read-after-restart" => "kill all",
+            "local-read-after-restart" | "votes-saved-late" => "kill all",
             "read-without-round" => "deposed leader",
             "checksums-unchecked" => "corrupted",
             "joining-node-rules-alone" => "all members are silent",
