@@ -146,6 +146,23 @@ fn a_cluster_at_level_2_also_keeps_its_history_and_its_leases() {
     opens_whole("d5599a87", 14_210);
 }
 
+#[test]
+fn a_cluster_at_level_3_also_keeps_its_roles_passwords_and_owners_of_leases() {
+    opens_whole("620f5095", 14_220);
+}
+
+/// Each password in `expected` must sign its user in, and another must not.
+fn knows_passwords(cluster: &Cluster, node: usize, expected: &Value) {
+    for (name, password) in expected["passwords"].as_object().into_iter().flatten() {
+        for (password, status) in [(password, 200), (&json!("another"), 400)] {
+            let body = json!({"name": name, "password": password}).to_string();
+            let request = json!({"method": "POST", "path": "/v3/auth/authenticate", "headers": {}, "body": body});
+            let answer = send(cluster, node, &request);
+            assert_eq!(answer.status, status, "{body} at node {node}: {}", answer.body);
+        }
+    }
+}
+
 /// Starts the stores that `make_store.py` has made. Each node must answer as the release did.
 fn opens_whole(release: &str, first_port: u16) {
     const LEARNER: usize = 3;
@@ -189,6 +206,8 @@ fn opens_whole(release: &str, first_port: u16) {
         elements(&expected["exchanges"]).iter().for_each(|exchange| answers_alike(&cluster, node, exchange));
     }
 
+    (0..=LEARNER).for_each(|node| knows_passwords(&cluster, node, &expected));
+
     // The learner can take the place of a voter: with two of the old voters it makes a majority.
     until("the change to be accepted", || {
         (send_as(&cluster, 0, "admin", "PUT", "/members/3", r#"{"role": "voter"}"#).status == 200).then_some(())
@@ -227,9 +246,10 @@ fn restores_whole(samples: TempDir) {
     assert!(before.len() > 5 && before[1..before.len() - 1] == now[1..now.len() - 1], "{now:?}");
 }
 
-#[test]
-fn a_backup_of_format_2_is_restored_with_its_revisions_leases_and_users() {
-    let samples = samples_of("d5599a87");
+/// Restores the backup of `release`, which has `format` and users. Returns its lines, and those of a
+/// backup of the restored cluster, without what a restore must change.
+fn restored_with_users(release: &str, format: u32) -> [Vec<Value>; 2] {
+    let samples = samples_of(release);
     let cluster = Cluster::started(1, &[]);
     until_ready(&cluster, 0);
     let path = |name: &str| samples.path().join(name).to_str().expect("the path is text").to_owned();
@@ -239,16 +259,29 @@ fn a_backup_of_format_2_is_restored_with_its_revisions_leases_and_users() {
     fs::write(path("token"), expected["tokens"]["admin"].as_str().expect("a token")).expect("the file can be written");
     let (status, _, said) = kv(&cluster.stores, &["--token-file", &path("token"), "backup", &path("again.ndjson")]);
     assert_eq!(status, 0, "{said}");
+    knows_passwords(&cluster, 0, &expected);
     let lines = |name| read(&samples, name).lines().map(parse).collect::<Vec<Value>>();
     let (before, mut now) = (lines("backup.ndjson"), lines("again.ndjson"));
-    assert_eq!((&before[0]["format"], &before[0]["floor"]), (&json!(2), &now[0]["floor"]));
+    assert_eq!((&before[0]["format"], &before[0]["floor"]), (&json!(format), &now[0]["floor"]));
     assert!(now[1]["revision"].as_u64() > before[1]["revision"].as_u64(), "a restore raises the revision");
     now[1]["revision"] = before[1]["revision"].clone();
-    let settings = now[1]["settings"].as_object_mut().expect("settings");
+    assert!(["key", "lease", "ttl"].iter().all(|field| before.iter().any(|line| line.get(field).is_some())));
+    [before, now].map(|lines| lines[1..lines.len() - 1].to_vec())
+}
+
+#[test]
+fn a_backup_of_format_2_is_restored_with_its_revisions_leases_and_users() {
+    let [before, mut now] = restored_with_users("d5599a87", 2);
+    let settings = now[0]["settings"].as_object_mut().expect("settings");
     assert!(settings.remove("max_txn_ops").and(settings.remove("max_request_bytes")).is_some());
     assert_eq!(settings.insert("history_mib".into(), json!(64)), Some(json!(0)), "the old default gives way to ours");
-    assert!(["key", "lease", "ttl"].iter().all(|field| before.iter().any(|line| line.get(field).is_some())));
-    assert_eq!(before[1..before.len() - 1], now[1..now.len() - 1]);
+    assert_eq!(before, now);
+}
+
+#[test]
+fn a_backup_of_format_3_is_restored_with_its_roles_and_passwords() {
+    let [before, now] = restored_with_users("620f5095", 3);
+    assert_eq!(before, now);
 }
 
 #[test]
@@ -316,8 +349,11 @@ fn messages_between_nodes_are_read_and_written_alike() {
 }
 
 #[test]
-fn traces_of_format_2_are_replayed() {
-    let samples = samples_of("d5599a87");
+fn traces_of_formats_2_and_3_are_replayed() {
+    ["d5599a87", "620f5095"].into_iter().map(samples_of).for_each(replays_traces);
+}
+
+fn replays_traces(samples: TempDir) {
     let replay = Command::new(programs::check()).current_dir(&samples).args(["replay", "traces"]).output();
     let replay = replay.expect("check runs");
     let told = text(&replay.stdout) + &text(&replay.stderr);

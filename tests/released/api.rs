@@ -13,6 +13,10 @@ mod every_item_of_4200a16;
 #[allow(warnings, unused, deprecated, clippy::all, reason = "generated, and never run")]
 #[path = "../data/api/d5599a87.rs"]
 mod every_item_of_d5599a87;
+#[rustfmt::skip]
+#[allow(warnings, unused, deprecated, clippy::all, reason = "generated, and never run")]
+#[path = "../data/api/620f5095.rs"]
+mod every_item_of_620f5095;
 
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -103,7 +107,7 @@ fn the_examples_of_4200a16_compile() {
 }
 
 #[test]
-fn the_examples_of_d5599a87_compile() {
+fn the_examples_of_later_releases_compile() {
     let libraries = [("paxos_harness", "tests/harness/src/lib.rs"), ("work_queue", "examples/work_queue/src/lib.rs")];
     let programs = [
         "benches/endurance.rs",
@@ -114,4 +118,5 @@ fn the_examples_of_d5599a87_compile() {
         "model/examples/counter.rs",
     ];
     compile("d5599a87", &libraries, &programs);
+    compile("620f5095", &libraries, &programs);
 }
